@@ -101,13 +101,14 @@ impl Durability {
         position
     }
 
-    /// The host reports everything up to `position` as durable.
-    pub(crate) fn durable(&mut self, position: PersistPosition) {
+    /// The host reports everything up to `position` as durable. Returns for how long the disk had owed the answer.
+    pub(crate) fn durable(&mut self, position: PersistPosition) -> u32 {
         assert!(
             position <= self.issued_position,
             "{position} is reported durable, but only {} was issued",
             self.issued_position
         );
+        let waited = self.waiting_ticks();
         while let Some(issued) = self
             .issued
             .front()
@@ -117,6 +118,7 @@ impl Durability {
             self.durable_last = issued.last;
             self.issued.pop_front();
         }
+        waited
     }
 
     pub(crate) fn tick(&mut self) {

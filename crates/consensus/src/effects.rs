@@ -45,6 +45,23 @@ pub struct Effects {
     pub install_snapshot: Option<SnapshotMeta>,
     /// Role, term, leader or membership changed.
     pub status_changed: bool,
+    /// This replica led and does not any more. For whoever wants to know; nothing rests on it.
+    pub lead_ended: Option<LeadEnd>,
+}
+
+/// Why a replica leads no more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeadEnd {
+    /// This one was asked to take over, and has begun to.
+    HandedOver(NodeId),
+    /// Another replica is in a newer term.
+    NewerTerm,
+    /// It did not hear a quorum.
+    NoQuorum,
+    /// Its disk owed an answer for too long, and another's did not.
+    DiskStalled,
+    /// Its removal is committed.
+    Removed,
 }
 
 /// One write to the log on disk. The parts take effect in the order of the fields.

@@ -9,6 +9,7 @@ use std::hash::{Hash, Hasher};
 use crate::durability::Durability;
 use crate::effects::{Effects, Persist};
 use crate::input::{Config, HardState, Input, Recovered};
+use crate::leader_election::patience::Patience;
 use crate::leader_election::priority::Precedence;
 use crate::leader_election::round_trip::RoundTrips;
 use crate::leader_election::timer::{ElectionTimer, TimeoutRange};
@@ -59,6 +60,7 @@ pub struct Replica {
     pub(crate) role: Role,
     pub(crate) precedence: Precedence,
     pub(crate) round_trips: RoundTrips,
+    pub(crate) patience: Patience,
     /// As the host says.
     pub(crate) disk_full: bool,
     /// With leases on, while this replica does not lead: ticks since it heard a leader, or since it started, whatever its
@@ -70,7 +72,7 @@ pub struct Replica {
 }
 
 /// Of all that decides what a replica does next, but for the random numbers it has yet to draw, its configuration, and how
-/// long others take to answer, which only makes it wait longer: for searches that must tell states apart.
+/// long others and its disk take to answer, which only makes it wait longer: for searches that must tell states apart.
 impl Hash for Replica {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.term, self.vote, self.written, self.commit).hash(state);
@@ -152,6 +154,7 @@ impl Replica {
             }),
             precedence: Precedence::default(),
             round_trips: RoundTrips::default(),
+            patience: Patience::default(),
             disk_full: false,
             leader_heard_ticks: 0,
             next_read_number,
@@ -198,7 +201,8 @@ impl Replica {
             Input::ProposeMembership { id, change } => self.propose_membership(id, &change),
             Input::Read(tickets) => self.read(tickets),
             Input::Durable(position) => {
-                self.durability.durable(position);
+                let took = self.durability.durable(position);
+                self.patience.disk_took(took, &self.config);
                 self.own_vote_may_be_durable();
             }
             Input::Applied(index) => {
@@ -236,6 +240,7 @@ impl Replica {
     fn tick(&mut self) {
         self.durability.tick();
         self.round_trips.tick(self.config.election_ticks_max);
+        self.patience.tick(&self.config);
         self.tick_forwarded_reads();
         self.tick_precedence();
         if matches!(self.role, Role::Leader(_)) {
@@ -293,6 +298,7 @@ impl Replica {
     fn receive_outdated(&mut self, from: NodeId, message: &Message) {
         match message {
             Message::AppendRequest { .. } | Message::Heartbeat { .. } => {
+                self.patience.still_leads(from, &self.config);
                 let disk_full = self.disk_full;
                 let reply = Message::HeartbeatReply {
                     read_round: 0,

@@ -3,56 +3,21 @@
 //! More than one means that somebody gave up before the votes could be there, or that two campaigned at once: each such term
 //! is a round trip and more without a leader.
 
+mod clusters;
+
 use std::sync::Arc;
 
+use clusters::{SECOND, nothing, until};
 use parking_lot::Mutex;
 use simulator::clock::Micros;
 use simulator::faults::leader;
 use simulator::network::NetworkConditions;
-use simulator::workload::Mixed;
-use simulator::world::{CheckResult, Clients, Death, Event, NodeSettings, Trace, World};
-use simulator::{Random, checkers};
+use simulator::world::{Death, World};
 
-const SECOND: Micros = 1_000_000;
 /// Clusters of each kind.
 const SEEDS: u64 = 8;
 /// Leaders killed one after another in one cluster.
 const KILLS: usize = 3;
-
-fn nothing(_: &mut World, _: Event) -> CheckResult {
-    Ok(())
-}
-
-/// A cluster of voters near each other that nobody uses.
-fn cluster(seed: u64, members: usize) -> World {
-    let mut random = Random::new(seed);
-    let workload = Mixed::new(&mut random.split("workloads"), 0);
-    let clients = Clients::new(1, Box::new(workload), random.split("clients"));
-    let settings = NodeSettings {
-        memtable_bytes: 1 << 14,
-        log_retained_entries: 100,
-        log_segment_bytes: 1 << 16,
-        leases: false,
-    };
-    let trace = Trace::new(std::env::var_os("TRACE").is_some());
-    let mut world = World::new(&mut random, settings, clients, checkers::all(), trace);
-    for at in 0..members {
-        world.add_machine(at == 0, node::FEATURE_LEVEL);
-        world.plan_start(1_000 * (at as Micros + 1), at);
-    }
-    assert!(until(&mut world, |world| voters_of_leader(world) == members));
-    world
-}
-
-fn until(world: &mut World, over: impl FnMut(&World) -> bool) -> bool {
-    let end = world.now + 60 * SECOND;
-    world.run(end, over, nothing).expect("no finding")
-}
-
-fn voters_of_leader(world: &World) -> usize {
-    let node = leader(world).and_then(|at| world.machines[at].node.as_ref());
-    node.map_or(0, |node| node.replica().committed_membership().voters.len())
-}
 
 fn term(world: &World, at: usize) -> u64 {
     let node = world.machines[at].node.as_ref();
@@ -67,7 +32,7 @@ struct Election {
 
 /// Kills one leader after another of a cluster whose members' messages take `way` to arrive.
 fn elections(seed: u64, members: usize, way: Micros) -> Vec<Election> {
-    let mut world = cluster(seed, members);
+    let mut world = clusters::cluster(seed, members, 1, 0);
     world.network.set_conditions(NetworkConditions {
         delay_min: way,
         delay_max: way + way / 10 + 100,
@@ -120,7 +85,7 @@ fn in_one_term(members: usize, way: Micros, seeds: u64) -> (usize, usize) {
 /// A far follower asks the leader, which asks the others: two round trips, which may be longer than an election timeout.
 #[test]
 fn a_read_at_a_far_member_is_answered_however_long_that_takes() {
-    let mut world = cluster(1, 3);
+    let mut world = clusters::cluster(1, 3, 1, 0);
     for way in [80_000, 140_000] {
         world.network.set_conditions(NetworkConditions {
             delay_min: way,

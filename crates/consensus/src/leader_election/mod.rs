@@ -5,6 +5,7 @@
 //! other settle it by their logs and then their ids, so that they do not split the vote.
 
 pub(crate) mod full_disk;
+pub(crate) mod patience;
 pub(crate) mod priority;
 pub(crate) mod round_trip;
 pub(crate) mod timer;
@@ -12,6 +13,7 @@ pub(crate) mod transfer;
 
 use std::collections::BTreeMap;
 
+use crate::effects::LeadEnd;
 use crate::linearizable_reads::forwarded::ForwardedReads;
 use crate::linearizable_reads::lease::Lease;
 use crate::linearizable_reads::rounds::{ReadRounds, Reader};
@@ -22,6 +24,7 @@ use crate::position::{EntryKind, LogPosition, NodeId, Term};
 use crate::replica::Replica;
 use crate::roles::{Candidate, Follower, Leader, PreCandidate, Role};
 use timer::ElectionTimer;
+use transfer::Transfer;
 
 /// A disk that owes an answer for this many longest election timeouts is stalled: its replica must not lead.
 const DISK_STALL_ELECTION_TIMEOUTS: u32 = 4;
@@ -46,6 +49,19 @@ impl Replica {
             self.config.id,
             self.term
         );
+        if let Role::Leader(leader) = &self.role {
+            let outvoted = match leader.transfer.and_then(Transfer::asked) {
+                Some(successor) => LeadEnd::HandedOver(successor),
+                None => LeadEnd::NewerTerm,
+            };
+            let end = if term > self.term {
+                outvoted
+            } else {
+                LeadEnd::NoQuorum
+            };
+            // Whoever knew a better reason has said it.
+            self.out.lead_ended.get_or_insert(end);
+        }
         if term > self.term {
             self.term = term;
             self.vote = None;
@@ -62,6 +78,9 @@ impl Replica {
     fn enter(&mut self, role: Role) {
         match std::mem::replace(&mut self.role, role) {
             Role::Follower(follower) => {
+                if let Some(leader) = follower.leader {
+                    self.patience.gave_up(leader, follower.timer.elapsed());
+                }
                 self.out.reads_failed.extend(follower.reads.into_tickets());
             }
             Role::Leader(leader) => {
@@ -295,11 +314,13 @@ impl Replica {
     /// The disk reported progress: the own vote may count now.
     pub(crate) fn own_vote_may_be_durable(&mut self) {
         let own = self.config.id;
+        let timeouts = self.timeouts();
         if let Role::Candidate(candidate) = &mut self.role
             && self.durability.is_durable(candidate.own_vote_at)
             && candidate.votes.insert(own, true).is_none()
         {
-            // Only then do the requests leave.
+            // Only then do the requests leave, and the wait for their answers begins.
+            candidate.timer = candidate.timer.for_vote(&mut self.random, timeouts);
             for to in self.other_voters() {
                 self.round_trips.asked(to);
             }
@@ -355,6 +376,8 @@ impl Replica {
         if let Role::Follower(follower) = &mut self.role
             && known == Some(from)
         {
+            self.patience
+                .came_back(follower.timer.elapsed(), &self.config);
             follower.timer = ElectionTimer::ordinary(&mut self.random, timeouts);
         } else {
             self.become_follower(self.term, Some(from));
@@ -370,6 +393,9 @@ impl Replica {
         if self.config.lease_ticks.is_some() {
             self.leader_heard_ticks = self.leader_heard_ticks.saturating_add(1);
         }
+        if self.waits_for_own_vote() {
+            return;
+        }
         let Some(timer) = self.role.timer_mut() else {
             return;
         };
@@ -377,6 +403,13 @@ impl Replica {
         if timer.is_due() {
             self.election_due();
         }
+    }
+
+    /// This replica has voted, for itself or another, and its disk still writes: until the vote is there nobody can have
+    /// got it, and another campaign would only begin another term that waits for the same disk.
+    fn waits_for_own_vote(&self) -> bool {
+        let undecided = self.vote.is_some() && self.leader().is_none();
+        undecided && self.durability.waiting_ticks() > 0 && !self.disk_is_stalled()
     }
 
     fn election_due(&mut self) {
@@ -399,6 +432,8 @@ impl Replica {
         match &mut self.role {
             Role::Leader(leader) => {
                 if let Some(progress) = leader.progress.get_mut(&peer) {
+                    self.patience
+                        .came_back(progress.silent_ticks(), &self.config);
                     progress.heard();
                 }
             }
@@ -412,6 +447,11 @@ impl Replica {
     /// The connection of a peer was reset. If it leads, it is probably gone.
     pub(crate) fn peer_disconnected(&mut self, peer: NodeId) {
         self.round_trips.disconnected(peer);
+        self.follow_disconnect(peer);
+        self.patience.disconnected(peer);
+    }
+
+    fn follow_disconnect(&mut self, peer: NodeId) {
         match &mut self.role {
             Role::Leader(leader) => {
                 if let Some(progress) = leader.progress.get_mut(&peer) {
@@ -434,21 +474,42 @@ impl Replica {
 
     /// A leader makes sure that it still reaches a quorum, not counting itself while it is being removed, and that its disk still writes.
     pub(crate) fn tick_leadership(&mut self) {
-        let stalled = self.disk_is_stalled() && !self.other_voters().is_empty();
+        let stalled = self.disk_is_stalled() && self.others_write_more();
         let Role::Leader(leader) = &self.role else {
             return;
         };
         if stalled {
-            self.abdicate();
+            self.abdicate(LeadEnd::DiskStalled);
             return;
         }
         let own = self.config.id;
-        let config = &self.config;
+        let patience = self
+            .config
+            .election_ticks_max
+            .max(self.patience.silence(&self.config));
         let progress = &leader.progress;
-        let active = |id| id == own || progress.get(&id).is_some_and(|p| p.is_in_touch(config));
+        let active = |id| {
+            id == own
+                || progress
+                    .get(&id)
+                    .is_some_and(|p| p.silent_ticks() < patience)
+        };
         if !self.memberships.latest().has_quorum(active) {
             self.become_follower(self.term, None);
         }
+    }
+
+    /// Another voter has entries on disk that this one is still writing: it would lead better. Where all of them wait for
+    /// the same disk, or for as slow ones, nobody would.
+    fn others_write_more(&self) -> bool {
+        let Role::Leader(leader) = &self.role else {
+            return false;
+        };
+        let own = Some(self.durability.last());
+        let mut others = leader.progress.iter();
+        others.any(|(id, progress)| {
+            self.memberships.latest().is_voter(*id) && progress.match_index() > own
+        })
     }
 
     fn timer(&self) -> Option<ElectionTimer> {

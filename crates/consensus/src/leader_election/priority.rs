@@ -73,7 +73,9 @@ impl Replica {
     pub(crate) fn timeouts(&self) -> TimeoutRange {
         // Whoever has free disk space goes first.
         let behind = self.precedence.outranked_by + u32::from(self.disk_full);
-        TimeoutRange::new(&self.config, behind, self.round_trips.longest())
+        let answer = self.round_trips.longest().max(self.patience.disk());
+        TimeoutRange::new(&self.config, behind, answer)
+            .at_least(self.patience.silence(&self.config))
     }
 
     /// Works out anew who outranks this replica, if the membership changed.

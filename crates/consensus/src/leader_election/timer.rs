@@ -39,6 +39,16 @@ impl TimeoutRange {
         }
     }
 
+    /// The same, but no shorter than `ticks`.
+    pub(crate) fn at_least(self, ticks: u32) -> TimeoutRange {
+        let longer = ticks.saturating_sub(self.min);
+        TimeoutRange {
+            min: self.min + longer,
+            max: self.max.saturating_add(longer),
+            ..self
+        }
+    }
+
     /// How long to wait for answers: the round trip and a time within a range.
     fn answer_ticks(self, (min, max): (u32, u32), random: &mut Random) -> u32 {
         let spread = random.ticks(min, max).min(self.max);

@@ -5,6 +5,7 @@
 //! does not: it first waits until all that it took is committed, so that it can still answer for it, tries one
 //! successor after another, and in the end steps down without one.
 
+use crate::effects::LeadEnd;
 use crate::leader_election::full_disk::HANDOVER_PAUSE_ELECTION_TIMEOUTS;
 use crate::messages::Message;
 use crate::position::{LogIndex, NodeId};
@@ -38,6 +39,11 @@ impl Transfer {
             elapsed: 0,
             asked: None,
         }
+    }
+
+    /// The successor, once it was asked to campaign.
+    pub(crate) fn asked(self) -> Option<NodeId> {
+        self.asked.map(|_| self.to)
     }
 }
 
@@ -113,7 +119,7 @@ impl Replica {
             departure.elapsed += 1;
             let patience = election_ticks_max.saturating_mul(DEPARTURE_ELECTION_TIMEOUTS);
             if departure.elapsed >= patience {
-                self.abdicate();
+                self.abdicate(LeadEnd::Removed);
                 return;
             }
         }
@@ -179,12 +185,13 @@ impl Replica {
         }
         match self.best_successor() {
             Some(to) => self.begin_transfer(to),
-            None => self.abdicate(),
+            None => self.abdicate(LeadEnd::Removed),
         }
     }
 
     /// Gives up leadership at once, asking the best successor to campaign.
-    pub(crate) fn abdicate(&mut self) {
+    pub(crate) fn abdicate(&mut self, why: LeadEnd) {
+        self.out.lead_ended = Some(why);
         if let Some(to) = self.longest_log() {
             self.send_now(to, Message::TimeoutNow);
         }

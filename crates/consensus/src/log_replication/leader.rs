@@ -158,6 +158,8 @@ impl Replica {
         let Some(progress) = leader.progress.get_mut(&from) else {
             return;
         };
+        self.patience
+            .came_back(progress.silent_ticks(), &self.config);
         progress.heard();
         match outcome {
             AppendOutcome::Accepted { match_index } if match_index <= last => {

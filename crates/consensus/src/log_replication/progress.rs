@@ -130,6 +130,11 @@ impl Progress {
         self.silent_ticks < config.election_ticks_max
     }
 
+    /// Ticks since it was heard from, or since its first answer could be there.
+    pub(crate) fn silent_ticks(&self) -> u32 {
+        self.silent_ticks
+    }
+
     /// Whether it was heard from within a longest election timeout.
     pub(crate) fn is_recently_active(&self, config: &Config) -> bool {
         self.heard && self.is_in_touch(config)

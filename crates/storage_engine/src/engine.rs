@@ -58,6 +58,19 @@ pub trait Engine: Send + Sync + 'static {
     /// it and the later ones are kept. Never goes back.
     fn set_oldest_reader(&self, version: Version);
 
+    /// Leaves the files as they are until [`Engine::release_files`], for whoever copies them: what
+    /// is written stays in memory. Returns once nothing changes them any more. Files that nothing
+    /// names any more may still go.
+    fn hold_files(&self) {}
+
+    /// Goes on after [`Engine::hold_files`].
+    fn release_files(&self) {}
+
+    /// Asks for a compaction of all tables, in the background. It is done when
+    /// [`EngineStats::full_compactions`] has come to the number returned.
+    fn request_full_compaction(&self) -> u64 {
+        0
+    }
     /// Sorted runs of recent writes that are not compacted yet. When they grow in number, writes
     /// come in faster than they can be compacted, and reads have to look into each: time for a
     /// write stall.
@@ -96,6 +109,8 @@ pub struct EngineStats {
     pub flushes: u64,
     /// Compactions that did something since the start.
     pub compactions: u64,
+    /// Compactions of all tables that were asked for and done since the start.
+    pub full_compactions: u64,
     /// Bytes that flushes have written since the start.
     pub flushed_bytes: u64,
     /// Bytes that compactions have written since the start.

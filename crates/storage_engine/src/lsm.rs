@@ -463,6 +463,18 @@ impl Engine for LsmEngine {
         self.shared.maintenance.raise_oldest_reader(version);
     }
 
+    fn hold_files(&self) {
+        self.shared.maintenance.hold_files();
+    }
+
+    fn release_files(&self) {
+        self.shared.maintenance.release_files();
+    }
+
+    fn request_full_compaction(&self) -> u64 {
+        self.shared.maintenance.request_full_compaction()
+    }
+
     fn runs_waiting(&self) -> u64 {
         let view = self.shared.views.current();
         (view.sealed.len() + view.tables.level_0_runs) as u64
@@ -489,6 +501,7 @@ impl Engine for LsmEngine {
             garbage_entries: garbage,
             flushes: done.flushes,
             compactions: done.compactions,
+            full_compactions: done.full_compactions,
             flushed_bytes: done.flushed_bytes,
             compacted_bytes: done.compacted_bytes,
             durable_version: view.durable,

@@ -6,7 +6,7 @@
 //! then a *major compaction* brings everything into the last level, step by step, where garbage
 //! ends. What came there while readers still needed it is found no other way than by writing the
 //! tables once more; that happens when nothing else is left to do and the estimate of garbage is
-//! still high.
+//! still high, or when somebody asks for it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -67,16 +67,15 @@ pub(crate) fn run_compactions(shared: &Shared) {
     // Where the system refuses, compaction competes as an equal.
     let _ = platform::lower_thread_priority(COMPACTION_NICENESS);
     let mut retired = RetiredViews::default();
-    // How far the last level has been written once more.
-    let mut rewritten_to = Vec::new();
+    let mut major = MajorCompaction::default();
     while shared
         .maintenance
         .wait_for(&mut retired, |state| &mut state.compaction_wanted)
     {
         loop {
-            match compact(shared, &mut rewritten_to, &mut retired) {
+            match compact(shared, &mut major, &mut retired) {
                 Ok(true) => {
-                    retired.free();
+                    shared.maintenance.free(&mut retired);
                     shared.maintenance.state.lock().counters.compactions += 1;
                     shared.maintenance.changed.notify_all();
                 }
@@ -99,13 +98,24 @@ pub(crate) fn run_compactions(shared: &Shared) {
     }
 }
 
+/// A major compaction under way.
+#[derive(Default)]
+struct MajorCompaction {
+    /// How far the last level has been written once more.
+    rewritten_to: Vec<u8>,
+    /// Once it has begun: the last request by then, 0 if there was none. What is asked for later
+    /// has to begin anew, for there may be more to drop.
+    answers: Option<u64>,
+}
+
 /// Does one compaction; false when there is nothing to do (now).
 fn compact(
     shared: &Shared,
-    rewritten_to: &mut Vec<u8>,
+    major: &mut MajorCompaction,
     retired: &mut RetiredViews,
 ) -> lsm_tree::Result<bool> {
     let _under_way = shared.compacting.under_way.lock();
+    let _changing = shared.maintenance.change_files();
     let list = shared.lists.current();
     let (shape, options) = (shape(shared, &list), options(shared));
     let pacing = Pacing::Rests {
@@ -121,27 +131,32 @@ fn compact(
         }
         return run(shared, &list, &compaction, pacing, retired).map(|()| true);
     }
-    if !is_garbage_high(shared) {
+    let wanted = shared.maintenance.wanted_full_compaction();
+    if wanted.is_none() && !is_garbage_high(shared) {
         return Ok(false);
     }
     // To drop nothing would only hide what there is to drop.
     if waits_for_readers(shared, usize::MAX) {
         return Ok(false);
     }
+    major.answers.get_or_insert(wanted.unwrap_or(0));
     if let Some(step) = picker::pick_major_step(&shape, options) {
         return run(shared, &list, &step, pacing, retired).map(|()| true);
     }
-    if let Some(rewrite) = picker::pick_rewrite(&shape, rewritten_to, options) {
+    if let Some(rewrite) = picker::pick_rewrite(&shape, &major.rewritten_to, options) {
         let last_key = inputs_of(&list, &rewrite).iter().map(last).max().cloned();
         run(shared, &list, &rewrite, pacing, retired)?;
-        *rewritten_to = last_key.map_or_else(Vec::new, |key| [&key[..], &[0]].concat());
+        major.rewritten_to = last_key.map_or_else(Vec::new, |key| [&key[..], &[0]].concat());
         return Ok(true);
     }
     // What is left now cannot be dropped: the estimate was too high.
-    rewritten_to.clear();
+    let done = std::mem::take(major);
     let tables = shared.views.current().tables.clone();
     shared.garbage.lock().compacted_all(&tables);
-    Ok(false)
+    shared
+        .maintenance
+        .full_compaction_done(done.answers.unwrap_or(0));
+    Ok(shared.maintenance.wanted_full_compaction().is_some())
 }
 
 fn shape(shared: &Shared, list: &TableList) -> TreeShape {
@@ -176,6 +191,7 @@ fn is_garbage_high(shared: &Shared) -> bool {
 /// Merges all tables into the last level. Blocks; without rest.
 pub(crate) fn compact_all(shared: &Shared) -> lsm_tree::Result<()> {
     let _under_way = shared.compacting.under_way.lock();
+    let _changing = shared.maintenance.change_files();
     let list = shared.lists.current();
     let inputs: BTreeSet<_> = list.tables().map(Table::id).collect();
     if inputs.is_empty() {
@@ -200,6 +216,7 @@ pub(crate) fn compact_all(shared: &Shared) -> lsm_tree::Result<()> {
 #[cfg(test)]
 pub(crate) fn compact_newest_of_level_0(shared: &Shared, runs: usize) -> lsm_tree::Result<()> {
     let _under_way = shared.compacting.under_way.lock();
+    let _changing = shared.maintenance.change_files();
     let list = shared.lists.current();
     let newest = list.levels[0].iter().take(runs);
     let within_level_0 = Compaction {
@@ -373,6 +390,7 @@ fn write_outputs(
         let bytes = (entry.key.user_key.len() + entry.value.len()) as u64;
         turns.went_on(bytes);
         if let Some(due) = pace.entry(bytes, || shared.next_table_id()) {
+            shared.maintenance.pause_change();
             let in_a_hurry = rest(shared, pacing, due);
             let lets_others_go = matches!(pacing, Pacing::Rests { .. }) && takes_long;
             if lets_others_go && turns.may_go_between() {

@@ -56,6 +56,22 @@ pub(super) struct State {
     pub(super) compaction_awaits: Option<Version>,
     pub(super) oldest_reader: Version,
     pub(super) counters: WorkCounters,
+    /// Somebody copies the files.
+    held: bool,
+    /// Threads that may change them.
+    changing: usize,
+    /// Compactions of all tables that were asked for.
+    full_compactions_wanted: u64,
+}
+
+/// A thread may change files until this is dropped.
+pub(super) struct FileChange<'a>(&'a Maintenance);
+
+impl Drop for FileChange<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().changing -= 1;
+        self.0.changed.notify_all();
+    }
 }
 
 /// What the threads have done since the start.
@@ -65,6 +81,7 @@ pub(crate) struct WorkCounters {
     pub compactions: u64,
     pub flushed_bytes: u64,
     pub compacted_bytes: u64,
+    pub full_compactions: u64,
 }
 
 impl Maintenance {
@@ -93,6 +110,75 @@ impl Maintenance {
 
     pub fn counters(&self) -> WorkCounters {
         self.state.lock().counters
+    }
+
+    /// To be called before files are changed: waits while they are held, unless the engine closes.
+    pub(super) fn change_files(&self) -> FileChange<'_> {
+        let mut state = self.state.lock();
+        self.changed
+            .wait_while(&mut state, |state| state.held && !state.stopping);
+        state.changing += 1;
+        FileChange(self)
+    }
+
+    /// Between two pieces of a long change: lets the files be held.
+    pub(super) fn pause_change(&self) {
+        let mut state = self.state.lock();
+        if !state.held {
+            return;
+        }
+        state.changing -= 1;
+        self.changed.notify_all();
+        self.changed
+            .wait_while(&mut state, |state| state.held && !state.stopping);
+        state.changing += 1;
+    }
+
+    /// Frees what was retired, which deletes files, unless those are held; whether nothing is left.
+    pub(super) fn free(&self, retired: &mut RetiredViews) -> bool {
+        let mut state = self.state.lock();
+        if state.held {
+            return false;
+        }
+        state.changing += 1;
+        drop(state);
+        let _changing = FileChange(self);
+        retired.free()
+    }
+
+    /// Returns once no thread changes files, and none will until they are released.
+    pub fn hold_files(&self) {
+        let mut state = self.state.lock();
+        state.held = true;
+        self.changed
+            .wait_while(&mut state, |state| state.changing > 0 && !state.stopping);
+    }
+
+    pub fn release_files(&self) {
+        self.state.lock().held = false;
+        self.changed.notify_all();
+    }
+
+    /// Asks for a compaction of all tables; returns its number.
+    pub fn request_full_compaction(&self) -> u64 {
+        let mut state = self.state.lock();
+        state.full_compactions_wanted += 1;
+        state.compaction_wanted = true;
+        self.changed.notify_all();
+        state.full_compactions_wanted
+    }
+
+    /// The number of the last one that was asked for, if it is not done.
+    pub(super) fn wanted_full_compaction(&self) -> Option<u64> {
+        let state = self.state.lock();
+        let wanted = state.full_compactions_wanted;
+        (wanted > state.counters.full_compactions).then_some(wanted)
+    }
+
+    /// All up to this one are done.
+    pub(super) fn full_compaction_done(&self, number: u64) {
+        let done = &mut self.state.lock().counters.full_compactions;
+        *done = number.max(*done);
     }
 
     /// Waits until `flushed` holds; returns what prevents it.
@@ -135,7 +221,7 @@ impl Maintenance {
         wanted: impl Fn(&mut State) -> &mut bool,
     ) -> bool {
         loop {
-            let all_freed = retired.free();
+            let all_freed = self.free(retired);
             let mut state = self.state.lock();
             if state.stopping || state.fault.is_some() {
                 return false;
@@ -296,11 +382,14 @@ fn run_flushes(shared: &Shared) {
                 }
                 continue;
             }
-            match flush(shared, &oldest, &mut written, &mut retired) {
+            let changing = shared.maintenance.change_files();
+            let flushed = flush(shared, &oldest, &mut written, &mut retired);
+            drop(changing);
+            match flushed {
                 Ok(()) => {}
                 Err(error) if full_disk::may_be_repeated(shared, &error) => {
                     full_disk::flush_found_it_full(shared, error);
-                    retired.free();
+                    shared.maintenance.free(&mut retired);
                     if !shared.maintenance.pause(pause) {
                         return;
                     }
@@ -314,7 +403,7 @@ fn run_flushes(shared: &Shared) {
             }
             pause = full_disk::FLUSH_PAUSE_MIN;
             drop(oldest.memtable);
-            retired.free();
+            shared.maintenance.free(&mut retired);
             let mut state = shared.maintenance.state.lock();
             state.counters.flushes += 1;
             state.compaction_wanted = true;

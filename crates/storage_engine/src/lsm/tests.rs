@@ -9,6 +9,7 @@ use proptest::test_runner::Config as ProptestConfig;
 use super::*;
 use crate::MemoryEngine;
 
+mod files;
 mod merging;
 
 fn small_options() -> Options {

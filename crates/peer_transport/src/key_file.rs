@@ -4,7 +4,7 @@
 //! while one takes the place of another. Each end proves every secret that it has, and is content
 //! with one that it knows.
 
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use hmac::{Hmac, KeyInit, Mac};
@@ -18,6 +18,9 @@ const SECRET_CHARACTERS_MAX: usize = 1024;
 const SECRETS_MAX: usize = 4;
 /// Permissions that anybody but the owner has.
 const OTHERS: u32 = 0o077;
+/// Those that nobody but root gives in root's own files: the group may only read.
+const OTHERS_OF_ROOT: u32 = 0o037;
+const ROOT: u32 = 0;
 /// What the codes are for: those of another version, or of another program with the same secret,
 /// prove nothing here.
 const CONTEXT: &[u8] = b"Collection Store peer 1";
@@ -38,7 +41,8 @@ pub enum KeyFileError {
     },
     /// Others than its owner may use it.
     #[error(
-        "the key file {path} is open to others than its owner (mode {mode:03o}): chmod 600 {path}"
+        "the key file {path} is open to others than its owner (mode {mode:03o}): chmod 600 {path}; or, for a service, let it \
+         belong to root and the service's group: chmod 640 {path}"
     )]
     OpenToOthers {
         /// As given.
@@ -142,14 +146,11 @@ fn read(path: &Path) -> Result<Vec<Secret>, KeyFileError> {
         path: path.to_owned(),
         source,
     };
-    let mode = std::fs::metadata(path)
-        .map_err(unreadable)?
-        .permissions()
-        .mode();
-    if mode & OTHERS != 0 {
+    let file = std::fs::metadata(path).map_err(unreadable)?;
+    if is_open_to_others(file.mode(), file.uid(), platform::user_id()) {
         return Err(KeyFileError::OpenToOthers {
             path: path.to_owned(),
-            mode: mode & 0o777,
+            mode: file.mode() & 0o777,
         });
     }
     let text = std::fs::read(path).map_err(unreadable)?;
@@ -157,6 +158,16 @@ fn read(path: &Path) -> Result<Vec<Secret>, KeyFileError> {
         path: path.to_owned(),
         reason,
     })
+}
+
+/// A service that is not root reads its secrets as a member of the group that root gave them to: so
+/// do packages and Kubernetes lay them down.
+fn is_open_to_others(mode: u32, owner: u32, reader: u32) -> bool {
+    let others = match owner == ROOT && reader != ROOT {
+        true => OTHERS_OF_ROOT,
+        false => OTHERS,
+    };
+    mode & others != 0
 }
 
 fn parse(text: &[u8]) -> Result<Vec<Secret>, String> {
@@ -191,6 +202,23 @@ fn parse(text: &[u8]) -> Result<Vec<Secret>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_service_may_read_what_root_gave_to_its_group() {
+        const US: u32 = 1000;
+        for (mode, owner, reader, is_open) in [
+            (0o600, US, US, false),
+            (0o640, US, US, true),
+            (0o640, ROOT, US, false),
+            (0o440, ROOT, US, false),
+            (0o660, ROOT, US, true),
+            (0o644, ROOT, US, true),
+            (0o640, ROOT, ROOT, true),
+        ] {
+            let found = is_open_to_others(mode, owner, reader);
+            assert_eq!(found, is_open, "{mode:o} of {owner} for {reader}");
+        }
+    }
 
     #[test]
     fn a_secret_may_be_wrapped_and_a_list_holds_several() {

@@ -45,6 +45,11 @@ pub fn raise_open_files_max() -> io::Result<()> {
     Ok(())
 }
 
+/// The user whose rights this process has.
+pub fn user_id() -> u32 {
+    rustix::process::geteuid().as_raw()
+}
+
 /// What else may hold a port that no server listens on: the system gives those of a range to outgoing connections, of any
 /// program. Empty for a port outside of it.
 pub fn taken_port_hint(port: u16) -> String {

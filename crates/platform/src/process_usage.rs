@@ -1,0 +1,69 @@
+//! What the process has taken of the machine since it started.
+
+use std::time::Duration;
+
+/// Counts of `getrusage(2)`; 0 where the system does not keep them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProcessUsage {
+    /// Processor time of its own code.
+    pub user_time: Duration,
+    /// Processor time that the system took for it.
+    pub system_time: Duration,
+    /// The most memory it has had, KiB.
+    pub resident_kib_max: u64,
+    /// Blocks of 512 bytes that were read from a disk for it.
+    pub blocks_read: u64,
+    /// Blocks of 512 bytes that it had written.
+    pub blocks_written: u64,
+    /// Pages that were in memory when it asked for them.
+    pub page_reclaims: u64,
+    /// Pages that had to be read from a disk.
+    pub page_faults: u64,
+    /// How often its threads waited for something.
+    pub voluntary_switches: u64,
+    /// How often they had to give a processor to others.
+    pub involuntary_switches: u64,
+}
+
+/// Of this process; `None` where the system does not say.
+pub fn process_usage() -> Option<ProcessUsage> {
+    let mut usage = std::mem::MaybeUninit::<libc::rusage>::uninit();
+    // SAFETY: the pointer is to memory of a `rusage`, which the kernel fills and keeps nothing of.
+    let outcome = unsafe { libc::getrusage(libc::RUSAGE_SELF, usage.as_mut_ptr()) };
+    // SAFETY: the call succeeded, so it has filled all of it.
+    let usage = (outcome == 0).then(|| unsafe { usage.assume_init() })?;
+    let count = |value: libc::c_long| u64::try_from(value).unwrap_or_default();
+    let time = |value: libc::timeval| {
+        let micros = u64::try_from(value.tv_usec).unwrap_or_default();
+        let seconds = u64::try_from(value.tv_sec).unwrap_or_default();
+        Duration::from_secs(seconds) + Duration::from_micros(micros)
+    };
+    Some(ProcessUsage {
+        user_time: time(usage.ru_utime),
+        system_time: time(usage.ru_stime),
+        resident_kib_max: count(usage.ru_maxrss),
+        blocks_read: count(usage.ru_inblock),
+        blocks_written: count(usage.ru_oublock),
+        page_reclaims: count(usage.ru_minflt),
+        page_faults: count(usage.ru_majflt),
+        voluntary_switches: count(usage.ru_nvcsw),
+        involuntary_switches: count(usage.ru_nivcsw),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_takes_processor_time_and_memory() {
+        let before = process_usage().expect("the system counts");
+        let mut numbers = vec![1_u64; 1 << 20];
+        while process_usage().expect("it still does").user_time <= before.user_time {
+            numbers.iter_mut().for_each(|it| *it = it.wrapping_mul(3));
+        }
+        let after = process_usage().expect("it still does");
+        assert!(after.resident_kib_max >= 8 << 10, "{after:?}");
+        assert!(after.page_reclaims > before.page_reclaims);
+    }
+}

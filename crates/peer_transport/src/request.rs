@@ -16,7 +16,10 @@ use crate::{Handler, JoinReply, JoinRequest, PeerAddress, TransportError, codec,
 
 /// Bytes of a request or its reply unacknowledged for this long: the connection is broken.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for one member's answer to a join; another member is asked then.
+/// How long one member's answer to a join is waited for; another member is asked then. Doubles from
+/// round to round: of nodes that are all told to join each other, those that are no members yet take
+/// connections and do not answer.
+const JOIN_ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const JOIN_ATTEMPT_MAX: Duration = Duration::from_secs(10);
 /// Pause after no member could answer: an election may be under way.
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
@@ -34,6 +37,7 @@ pub fn request_join(
     let deadline = Instant::now() + timeout;
     // What each of them said last.
     let mut said: BTreeMap<String, String> = BTreeMap::new();
+    let mut patience = JOIN_ATTEMPT_MIN;
     loop {
         let mut to_ask: VecDeque<PeerAddress> = addresses.iter().cloned().collect();
         let mut redirects_left = REDIRECTS_MAX;
@@ -42,7 +46,7 @@ pub fn request_join(
             if left.is_zero() {
                 break;
             }
-            match ask_to_join(security, &address, request, left.min(JOIN_ATTEMPT_MAX)) {
+            match ask_to_join(security, &address, request, left.min(patience)) {
                 Ok(JoinReply::Redirect { leader }) if redirects_left > 0 => {
                     redirects_left -= 1;
                     said.insert(
@@ -76,6 +80,7 @@ pub fn request_join(
                 },
             });
         }
+        patience = (patience * 2).min(JOIN_ATTEMPT_MAX);
         thread::sleep(left.min(JOIN_PAUSE));
     }
 }

@@ -72,6 +72,17 @@ impl Subject {
     }
 }
 
+/// When the first of these certificates ends, in seconds since 1970.
+pub(crate) fn valid_until_s(certificates: &[CertificateDer<'_>]) -> Result<u64, der::Error> {
+    let mut first = u64::MAX;
+    for certificate in certificates {
+        let certificate = Certificate::from_der(certificate)?;
+        let validity = certificate.tbs_certificate().validity();
+        first = first.min(validity.not_after.to_unix_duration().as_secs());
+    }
+    Ok(first)
+}
+
 /// `NAME=value`, escaped; an attribute nobody has a name for is written in numbers.
 fn attribute(attribute: &AttributeTypeAndValue) -> String {
     let written = attribute.to_string();

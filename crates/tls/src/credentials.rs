@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, Error, InconsistentKeys, RootCertStore, ServerConfig};
 
-use crate::certificate::Subject;
+use crate::certificate::{Subject, valid_until_s};
 use crate::explain::certificate_fault;
 use crate::pem::{self, KeyedChain};
 use crate::{Tell, TlsError, Watched};
@@ -38,6 +38,8 @@ pub struct Loaded {
     pub to_members: Arc<ClientConfig>,
     /// Whose the certificate is.
     pub subject: Subject,
+    /// When it, or the first of those that signed it and stand in its file, ends: seconds since 1970.
+    pub valid_until_s: u64,
 }
 
 impl Credentials {
@@ -143,6 +145,7 @@ fn load(certificate_key_file: &Path, ca_file: &Path) -> Result<Loaded, TlsError>
         .map_err(unusable)?;
     members.session_storage = Arc::new(NoServerSessionStorage {});
     members.send_tls13_tickets = 0;
+    let ends = valid_until_s(&chain);
     let mut to_members = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(tls13)
         .map_err(unusable)?
@@ -151,15 +154,16 @@ fn load(certificate_key_file: &Path, ca_file: &Path) -> Result<Loaded, TlsError>
         .map_err(unusable)?;
     to_members.resumption = Resumption::disabled();
 
-    let subject = Subject::of(&own).map_err(|error| TlsError::BadCertificate {
+    let unreadable = |error: x509_cert::der::Error| TlsError::BadCertificate {
         path: certificate_key_file.to_owned(),
         subject: "without a readable subject".to_owned(),
         reason: error.to_string(),
-    })?;
+    };
     Ok(Loaded {
         clients: Arc::new(clients),
         members: Arc::new(members),
         to_members: Arc::new(to_members),
-        subject,
+        subject: Subject::of(&own).map_err(unreadable)?,
+        valid_until_s: ends.map_err(unreadable)?,
     })
 }

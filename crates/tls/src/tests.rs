@@ -88,6 +88,24 @@ fn members(one: &Credentials, other: &Credentials, host: &str) -> Result<[Sessio
 }
 
 #[test]
+fn a_chain_is_valid_until_its_first_certificate_ends() {
+    let (files, authority) = (Files::new(), Authority::new("ca"));
+    let (valid, expired) = (
+        authority.issue("CN=a,O=members", HOSTS),
+        authority.issue_expired("CN=b,O=members", HOSTS),
+    );
+    let ends = |text: &str| {
+        let path = files.write("chain.pem", text);
+        let chain = pem::read_certificates(&path).expect("certificates");
+        certificate::valid_until_s(&chain).expect("readable")
+    };
+    let start_of_2002 = 1_009_843_200;
+    assert_eq!(ends(&expired), start_of_2002);
+    assert_eq!(ends(&(valid.clone() + &expired)), start_of_2002);
+    assert!(ends(&valid) > start_of_2002);
+}
+
+#[test]
 fn members_know_each_other_and_what_they_say_arrives() {
     let (files, authority) = (Files::new(), Authority::new("ca"));
     let own = authority.issue("CN=a,O=members", HOSTS);

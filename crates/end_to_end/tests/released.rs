@@ -50,13 +50,20 @@ async fn contents(database: &Database, collection: &str) -> (u64, String) {
     (count, digest)
 }
 
-/// The indexes as the server describes them, by name.
+/// The indexes as the server describes them, by name. The released version left out that `_id_` has the
+/// collation of its collection.
 async fn indexes(database: &Database, collection: &str) -> Vec<Value> {
     let command = doc! { "listIndexes": collection };
     let reply = database.run_command(command).await.expect("it has indexes");
     let cursor = reply.get_document("cursor").expect("a cursor");
     let batch = cursor.get_array("firstBatch").expect("a batch").iter();
-    by_name(batch.map(|index| index.clone().into_relaxed_extjson()))
+    by_name(batch.map(|index| {
+        let mut index = index.as_document().expect("a description").clone();
+        if index.get_str("name").is_ok_and(|name| name == "_id_") {
+            index.remove("collation");
+        }
+        Bson::Document(index).into_relaxed_extjson()
+    }))
 }
 
 fn by_name(indexes: impl Iterator<Item = Value>) -> Vec<Value> {

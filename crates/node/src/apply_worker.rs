@@ -107,7 +107,12 @@ impl<D: Disk> ApplyWorker<D> {
                         }
                         last_command = Some(command.clone());
                     }
+                    // Whoever proposes a client's write waits for it.
+                    let is_of_others = matches!(waiter, Waiter::Nobody);
                     self.apply(entry, waiter).map_err(Fault::from)?;
+                    if is_of_others {
+                        self.gauges.replicated.add(self.machine.change_counts());
+                    }
                     let changes = self.machine.changes();
                     if !changes.is_empty() {
                         let planned_ms = self.machine.planned_ms();
@@ -115,14 +120,17 @@ impl<D: Disk> ApplyWorker<D> {
                     }
                     self.replay.applied(index);
                     if self.machine.wants_rotate() {
-                        // Said before the engine can say that it is flushed.
-                        self.core.push(Event::Sealed(LogIndex(index)));
-                        self.rotate();
+                        self.seal(index);
                     }
                     if index.is_multiple_of(RELEASE_EVERY) {
                         self.waiters.release(index);
                     }
                     last = Some(index);
+                }
+                ApplyWork::Seal { done } => {
+                    let index = self.machine.applied().index;
+                    self.seal(index);
+                    done(index);
                 }
                 ApplyWork::Install { staged, done } => {
                     last = Some(self.install(staged)?);
@@ -146,12 +154,20 @@ impl<D: Disk> ApplyWorker<D> {
 
     /// Flushes everything, so that the next start has nothing to replay.
     pub fn finish(&mut self) -> Result<(), Fault> {
+        self.engine.release_files();
         self.rotate();
         match self.engine.flush_all() {
             // What a full disk kept from being flushed is in the log.
             Err(fault) if fault.is_disk_full() => Ok(()),
             outcome => Ok(outcome?),
         }
+    }
+
+    /// Has everything flushed up to this index, the last one applied.
+    fn seal(&mut self, index: u64) {
+        // Said before the engine can say that it is flushed.
+        self.core.push(Event::Sealed(LogIndex(index)));
+        self.rotate();
     }
 
     fn rotate(&mut self) {
@@ -195,7 +211,8 @@ impl<D: Disk> ApplyWorker<D> {
         let index = staged.meta.position.index;
         engine_dirs::make_current(&self.disk, &self.engine_root, &staged.directory, index)?;
         let engine = (self.open_engine)(&staged.directory)?;
-        let machine = StateMachine::open(engine.clone())?;
+        let mut machine = StateMachine::open(engine.clone())?;
+        machine.planned_before(self.machine.planned_ms());
         let applied = machine.applied();
         assert_eq!(
             applied.index, staged.meta.position.index.0,

@@ -72,6 +72,8 @@ pub(crate) struct Core {
     /// The index up to which the engine can be reopened without the log.
     flushed: LogIndex,
     removed: LogIndex,
+    /// Somebody copies the log's files.
+    holds_log: bool,
     /// The last entry in the log at the start that is still there: up to it anything may have been
     /// known to be committed.
     known_at_start: LogIndex,
@@ -128,6 +130,7 @@ impl Core {
             disk_space: DiskSpace::default(),
             flushed,
             removed,
+            holds_log: false,
             known_at_start,
             archived: None,
             staged: None,

@@ -8,19 +8,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use consensus::RoleName;
+use consensus::{LeadEnd, RoleName};
 use parking_lot::{Condvar, Mutex};
 use platform::{Clock, ProcessorWait};
 use state_machine::Command;
 
 use crate::applied_waiters::AppliedWaiters;
-use crate::config::Notices;
+use crate::chronicle::Chronicle;
 use crate::core::{Core, Outputs};
 use crate::error::ExitReason;
 use crate::events::{ApplyWork, BackgroundWork, Event, LogWork, SegmentWork, StagedSnapshot};
 use crate::housekeeping::Housekeeping;
 use crate::mailbox::Mailbox;
 use crate::metrics::ReplicationClock;
+use crate::notices::{Notices, Part};
 use crate::peers::Peers;
 use crate::peers_file::KnownPeers;
 use crate::rounds::Hold;
@@ -127,6 +128,8 @@ pub(crate) struct CoreWorker<C: Clock> {
     pub processor_wait: ProcessorWait,
     /// Hears when the disk fills up, and when there is free space again.
     pub notices: Notices,
+    /// Tells the log who leads and who is lost.
+    pub chronicle: Chronicle,
     /// The members as last handed on to be written down.
     pub recorded_peers: String,
 }
@@ -135,7 +138,7 @@ impl<C: Clock> CoreWorker<C> {
     /// Carries out what consensus asked for at its start.
     pub fn begin(&mut self) {
         self.next_tick = self.clock.monotonic() + self.tick;
-        self.publish();
+        self.publish(None);
         if let Some(first) = self.first.take() {
             let out = self.core.begin(first);
             self.hand_out(out);
@@ -198,6 +201,9 @@ impl<C: Clock> CoreWorker<C> {
         if self.ticks_to_housekeeping == 0 {
             self.ticks_to_housekeeping = HOUSEKEEPING_TICKS;
             self.release_versions_when_idle();
+            let now = self.clock.monotonic();
+            let health = self.peers.health();
+            self.chronicle.look(&self.board.latest(), &health, now);
             if self.core.writable() {
                 let level = self.core.feature_level().0;
                 // Only others can be behind.
@@ -268,7 +274,7 @@ impl<C: Clock> CoreWorker<C> {
         }
         self.measure();
         if out.status_changed {
-            self.publish();
+            self.publish(out.lead_ended);
         }
         for (index, done) in out.reads {
             self.waiters.wait(index.0, done);
@@ -322,22 +328,28 @@ impl<C: Clock> CoreWorker<C> {
 
     fn tell_of_disk_space(&self, before: Option<&str>) {
         match (before, self.core.disk_full()) {
-            (None, Some(what)) => self.notices.say(&format!(
-                "the disk is full ({what}): this member takes no writes until there is room, and looks for it"
-            )),
-            (Some(_), None) => self.notices.say("there is room on the disk again"),
+            (None, Some(what)) => {
+                let sentence = format!(
+                    "the disk is full ({what}): this member takes no writes until there is free space, and looks for it"
+                );
+                self.notices.warn(Part::Storage, sentence);
+            }
+            (Some(_), None) => {
+                self.notices
+                    .say(Part::Storage, "the disk has free space again");
+            }
             _ => {}
         }
     }
 
-    fn publish(&mut self) {
+    fn publish(&mut self, lead_ended: Option<LeadEnd>) {
         self.record_peers();
         let replica = self.core.replica();
         let old = self.board.latest();
         self.tell_of_disk_space(old.disk_full.as_deref());
         let membership = replica.membership().clone();
         self.peers.set_peers(self.core.peer_addresses());
-        self.board.publish(NodeStatus {
+        let new = NodeStatus {
             cluster_id: old.cluster_id,
             id: old.id,
             role: replica.role(),
@@ -351,7 +363,10 @@ impl<C: Clock> CoreWorker<C> {
             removed: self.core.removed(),
             disk_full: self.core.disk_full().map(str::to_owned),
             revision: old.revision,
-        });
+        };
+        let now = self.clock.monotonic();
+        self.chronicle.status_changed(&old, &new, lead_ended, now);
+        self.board.publish(new);
     }
 
     /// Everybody who waits is answered, those too whose request was not looked at yet.
@@ -359,7 +374,7 @@ impl<C: Clock> CoreWorker<C> {
         self.core.set_stopping();
         // Before anybody is turned away: drivers that still find a primary here would come straight
         // back.
-        self.publish();
+        self.publish(None);
         self.inboxes.core.close();
         self.inboxes.core.take(events);
         for answer in self.core.turn_away(events) {

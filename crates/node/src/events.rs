@@ -227,6 +227,8 @@ pub(crate) enum Event {
     Sealed(LogIndex),
     Flushed(LogIndex),
     LogRemoved(LogPosition),
+    /// Nothing is to be removed from the log for now, or it may be again.
+    HoldLog(bool),
     /// Everything up to here is archived, or will never be.
     Archived(LogIndex),
     /// A part of the storage found the disk full, and says what it was about to do; `None`: it has
@@ -304,6 +306,10 @@ pub(crate) enum ApplyWork {
     Entry {
         entry: Entry,
         waiter: Waiter,
+    },
+    /// Begin another memtable, so that what is applied is flushed; say up to where that is.
+    Seal {
+        done: Box<dyn FnOnce(u64) + Send>,
     },
     /// Replace the whole state; answer when done.
     Install {

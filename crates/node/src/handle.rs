@@ -207,6 +207,11 @@ impl Node {
         self.parts.throttle.delay(bytes, runs, now)
     }
 
+    /// Whether [`Node::write_delay`] slows writers down.
+    pub fn is_throttled(&self) -> bool {
+        Throttle::slows(self.parts.reader.read().runs_waiting())
+    }
+
     /// Asks for an index at which a read is linearizable; `done` is called exactly once, after that
     /// index is applied here. Works on every member (Raft §8, read index).
     pub fn read_index(&self, done: ReadDone) {
@@ -316,6 +321,7 @@ impl Node {
             engine: self.parts.reader.read().engine_stats(),
             queues: self.parts.gauges.queues.read(),
             replication: self.parts.gauges.replication.read(),
+            replicated: self.parts.gauges.replicated.read(),
             prefetched_keys: self.parts.gauges.prefetched.load(Ordering::Relaxed),
         }
     }

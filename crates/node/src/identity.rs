@@ -10,8 +10,8 @@ use std::path::Path;
 use consensus::NodeId;
 use platform::Disk;
 
-use crate::config::Notices;
 use crate::error::StartError;
+use crate::notices::{Notices, Part};
 use crate::small_file;
 
 /// The format this version writes; it reads version 1, which had no checksum, too.
@@ -45,7 +45,7 @@ impl Identity {
         };
         if let Some(what) = to_mend {
             identity.store(disk, data_dir)?;
-            notices.say(&format!("{}: {what}", data_dir.display()));
+            notices.warn(Part::Storage, format!("{}: {what}", data_dir.display()));
         }
         Ok(Some(identity))
     }

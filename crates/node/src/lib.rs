@@ -24,6 +24,7 @@ mod background;
 mod backlog;
 mod backup;
 mod change_history;
+mod chronicle;
 mod config;
 mod core;
 mod core_worker;
@@ -31,6 +32,8 @@ mod engine_dirs;
 mod entry_codec;
 mod error;
 mod events;
+mod files;
+mod founding;
 mod handle;
 mod housekeeping;
 mod identity;
@@ -42,6 +45,7 @@ mod mailbox;
 mod memory;
 mod metrics;
 mod new_history;
+mod notices;
 mod opened_directory;
 mod parts;
 mod peers;
@@ -72,7 +76,7 @@ pub use backup::{
     RestoreSummary, restore,
 };
 pub use change_history::{ChangeBatch, HistoryError, HistoryLimits, HistorySize, Listener};
-pub use config::{Addresses, FEATURE_LEVEL, MemberContext, NodeConfig, Notices};
+pub use config::{Addresses, FEATURE_LEVEL, MemberContext, NodeConfig};
 pub use consensus::{
     Member, Membership, MembershipChange, MembershipRefusal, NodeId, RoleName, Term, VOTERS_MAX,
 };
@@ -82,6 +86,7 @@ pub use events::{
     BeginDone, HoldDone, HoldOutcome, MembershipDone, MembershipOutcome, ProposeDone,
     ProposeOutcome, ReadCondition, ReadDone, ReadError, TransactionId, TransactionStart,
 };
+pub use founding::{Founding, found};
 pub use handle::Node;
 pub use housekeeping::ClientDrivesBuild;
 pub use identity::{hex, unhex};
@@ -94,6 +99,7 @@ pub use metrics::{
     ReplicationMetrics,
 };
 pub use new_history::terms_begin_at_s;
+pub use notices::{Detail, Notice, Notices, Part, Severity};
 pub use parts::Joiner;
 pub use peer_transport::{KeyFile, KeyFileError, NothingTellsMembers, Security};
 pub use peers::{GROUP, Peers, SnapshotDone};

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use state_machine::ChangeCounts;
 use storage_engine::EngineStats;
 use write_ahead_log::WalStats;
 
@@ -34,6 +35,8 @@ pub struct Metrics {
     pub queues: QueueBytes,
     /// How long entries took to be committed while this member led.
     pub replication: ReplicationMetrics,
+    /// What entries have changed here that others proposed.
+    pub replicated: ChangeCounts,
     /// Keys looked up for entries that were waiting to be applied, because applying them waited for
     /// a disk.
     pub prefetched_keys: u64,
@@ -139,6 +142,40 @@ impl ReplicationCounters {
         ReplicationMetrics {
             entries: std::array::from_fn(|class| self.entries[class].load(Ordering::Relaxed)),
             total_micros: self.total_micros.load(Ordering::Relaxed),
+        }
+    }
+}
+
+/// [`Metrics::replicated`] as the apply thread keeps it.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicatedCounters {
+    inserted: AtomicU64,
+    updated: AtomicU64,
+    deleted: AtomicU64,
+    others: AtomicU64,
+}
+
+impl ReplicatedCounters {
+    /// An entry has changed so much.
+    pub fn add(&self, counts: ChangeCounts) {
+        for (counter, count) in [
+            (&self.inserted, counts.inserted),
+            (&self.updated, counts.updated),
+            (&self.deleted, counts.deleted),
+            (&self.others, counts.others),
+        ] {
+            if count > 0 {
+                counter.fetch_add(count, Ordering::Relaxed);
+            }
+        }
+    }
+
+    pub fn read(&self) -> ChangeCounts {
+        ChangeCounts {
+            inserted: self.inserted.load(Ordering::Relaxed),
+            updated: self.updated.load(Ordering::Relaxed),
+            deleted: self.deleted.load(Ordering::Relaxed),
+            others: self.others.load(Ordering::Relaxed),
         }
     }
 }

@@ -21,6 +21,7 @@ use crate::error::StartError;
 use crate::events::{Event, StoragePart};
 use crate::identity::Identity;
 use crate::mailbox::Mailbox;
+use crate::notices::Part;
 use crate::parts::Machine;
 use crate::recovery::{self, engine_root, last_index, recover};
 use crate::start::identity_of;
@@ -98,22 +99,28 @@ fn open_once<D: Disk, C: Clock>(
     let (log, recovered) = recover(disk, config, &state.machine, &identity, clock.wall_ms())?;
     let log_read = clock.monotonic();
     if log_read.saturating_sub(began) >= LONG_OPENING {
-        config.notices.say(&format!(
-            "opened the engine, which holds the log up to {}, in {} ms; read the log up to {} in {} ms",
-            recovered.applied.0,
-            state_opened.saturating_sub(began).as_millis(),
-            last_index(&recovered).0,
-            log_read.saturating_sub(state_opened).as_millis()
-        ));
+        config.notices.say(
+            Part::Storage,
+            format!(
+                "opened the engine, which holds the log up to {}, in {} ms; read the log up to {} in {} ms",
+                recovered.applied.0,
+                state_opened.saturating_sub(began).as_millis(),
+                last_index(&recovered).0,
+                log_read.saturating_sub(state_opened).as_millis()
+            ),
+        );
     }
 
     if let Some(cause) = damage_met {
         repair::clear_mark(disk, &config.data_dir)?;
-        config.notices.say(&format!(
-            "{}: damage was met before ({cause}), but log and engine are as they were written: the disk or the memory of \
-             this machine may be failing",
-            config.data_dir.display()
-        ));
+        config.notices.warn(
+            Part::Storage,
+            format!(
+                "{}: damage was met before ({cause}), but log and engine are as they were written: the disk or the memory of \
+                 this machine may be failing",
+                config.data_dir.display()
+            ),
+        );
     }
     Ok(OpenedDirectory {
         identity,
@@ -189,9 +196,12 @@ fn rebuild_engine<D: Disk>(
         .data_dir
         .join(repair::free_aside(disk, &config.data_dir)?);
     repair::move_aside(disk, &config.data_dir, &aside, &[layout::ENGINE])?;
-    config.notices.say(&format!(
-        "{error}. The log holds everything since the first entry: the engine is made anew from it, the damaged one is in {}",
-        aside.display()
-    ));
+    config.notices.warn(
+        Part::Storage,
+        format!(
+            "{error}. The log holds everything since the first entry: the engine is made anew from it, the damaged one is in {}",
+            aside.display()
+        ),
+    );
     Ok(true)
 }

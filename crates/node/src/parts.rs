@@ -22,6 +22,7 @@ use crate::apply_worker::{ApplySide, ApplyWorker};
 use crate::archive::{Archiver, ArchiverParts};
 use crate::background::BackgroundWorker;
 use crate::change_history::{self, ChangeHistory};
+use crate::chronicle::Chronicle;
 use crate::config::{INFLIGHT_MESSAGES_MAX, MemberContext, NodeConfig};
 use crate::core::{Core, LogSizes};
 use crate::core_worker::{CoreWorker, Exit, Inboxes};
@@ -83,7 +84,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
     let OpenedDirectory {
         identity,
         inboxes,
-        state,
+        mut state,
         log,
         recovered,
     } = open(config, &machine)?;
@@ -92,7 +93,9 @@ pub(crate) fn build<D: Disk, C: Clock>(
 
     // Consensus, from where the log ends.
     let gauges = initial_gauges(&recovered);
-    gauges.applied_command_of(written_ms(&log.reader(), recovered.applied));
+    let written_ms = written_ms(&log.reader(), recovered.applied);
+    gauges.applied_command_of(written_ms);
+    state.machine.planned_before(written_ms.unwrap_or_default());
     let last = last_index(&recovered);
     let replay = Replay::new(recovered.applied, last, config.notices.clone());
     let log_sizes = LogSizes::found(&log.reader());
@@ -324,6 +327,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             idle_at: (0, 0),
             replication: ReplicationClock::default(),
             processor_wait: ProcessorWait::default(),
+            chronicle: Chronicle::new(self.config.notices.clone()),
             recorded_peers: String::new(),
             notices: self.config.notices.clone(),
         }

@@ -20,6 +20,7 @@ use crate::error::StartError;
 use crate::identity::Identity;
 use crate::layout;
 use crate::new_history::{first_term, is_of_new_history};
+use crate::notices::Part;
 use crate::peers::GROUP;
 
 /// Entries among which the time of the last write is looked for at a start.
@@ -103,22 +104,28 @@ pub(crate) fn recover<D: Disk>(
     let (mut log, mut found) =
         WriteAheadLog::open_examined(found, log_options(config, &identity.directory), &held)?;
     if let Some(dropped) = &found.dropped {
-        config.notices.say(&format!(
-            "{}: {}; all that stood there is in the engine, so the log now begins after entry {}; the damaged files are \
-             kept: {:?}",
-            data_dir.display(),
-            StartError::Log(write_ahead_log::WalError::Damaged(dropped.damage[0].clone())),
-            applied.index,
-            dropped.set_aside
-        ));
+        config.notices.warn(
+            Part::Storage,
+            format!(
+                "{}: {}; all that stood there is in the engine, so the log now begins after entry {}; the damaged files are \
+                 kept: {:?}",
+                data_dir.display(),
+                StartError::Log(write_ahead_log::WalError::Damaged(dropped.damage[0].clone())),
+                applied.index,
+                dropped.set_aside
+            ),
+        );
     }
     if let Some(torn) = &found.torn_tail {
-        config.notices.say(&format!(
-            "{} at offset {}: {}",
-            torn.segment.display(),
-            torn.offset,
-            torn.detail
-        ));
+        config.notices.warn(
+            Part::Storage,
+            format!(
+                "{} at offset {}: {}",
+                torn.segment.display(),
+                torn.offset,
+                torn.detail
+            ),
+        );
     }
     let group = found.groups.remove(&GROUP.0).unwrap_or_default();
     let mut log_start = position_of(group.start);

@@ -21,6 +21,7 @@ use crate::config::{MemberContext, NodeConfig};
 use crate::error::StartError;
 use crate::identity::{Identity, hex, unhex};
 use crate::layout;
+use crate::notices::Part;
 use crate::parts::Joiner;
 use crate::peers_file::KnownPeers;
 use crate::small_file::{self, seal, unseal, value};
@@ -130,11 +131,14 @@ pub(crate) fn run<D: Disk>(
         aside: free_aside(disk, &config.data_dir)?,
         admitted: None,
     };
-    config.notices.say(&format!(
-        "{} is damaged: {}. The other members are asked to take it in anew",
-        config.data_dir.display(),
-        repair.cause
-    ));
+    config.notices.warn(
+        Part::Storage,
+        format!(
+            "{} is damaged: {}. The other members are asked to take it in anew",
+            config.data_dir.display(),
+            repair.cause
+        ),
+    );
     go_on(disk, config, joiner, repair)
 }
 
@@ -277,13 +281,16 @@ fn finish<D: Disk>(disk: &D, config: &NodeConfig, repair: &Repair) -> Result<(),
         || "this member".to_owned(),
         |(id, _)| format!("member {id}"),
     );
-    config.notices.say(&format!(
-        "{}: {was} was damaged ({}) and comes back as member {node_id}, which fetches everything from the others; \
-         what was left of it is in {}",
-        data_dir.display(),
-        repair.cause,
-        aside.display()
-    ));
+    config.notices.warn(
+        Part::Storage,
+        format!(
+            "{}: {was} was damaged ({}) and comes back as member {node_id}, which fetches everything from the others; \
+             what was left of it is in {}",
+            data_dir.display(),
+            repair.cause,
+            aside.display()
+        ),
+    );
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use consensus::LogIndex;
 
-use crate::config::Notices;
+use crate::notices::{Notices, Part};
 
 /// Entries between two sentences; a start that has fewer to apply says nothing.
 const STEP_ENTRIES: u64 = 100_000;
@@ -34,9 +34,10 @@ impl Replay {
         self.next = (index + STEP_ENTRIES).min(self.until);
         let (done, all) = (index - self.from, self.until - self.from);
         let percent = done * 100 / all;
-        self.notices.say(&format!(
-            "applied {done} of the {all} entries that the engine lacked ({percent}%)"
-        ));
+        self.notices.say(
+            Part::Storage,
+            format!("applied {done} of the {all} entries that the engine lacked ({percent}%)"),
+        );
         if index == self.until {
             self.next = u64::MAX;
         }
@@ -54,7 +55,7 @@ mod tests {
     fn said(entries: u64) -> Vec<String> {
         let said: Arc<Mutex<Vec<String>>> = Arc::default();
         let hears = said.clone();
-        let notices = Notices::new(move |what| hears.lock().push(what.to_owned()));
+        let notices = Notices::new(move |what| hears.lock().push(what.sentence.clone()));
         let mut replay = Replay::new(LogIndex(10), LogIndex(10 + entries), notices);
         for index in 11..10 + entries + 500_000 {
             replay.applied(index);

@@ -21,11 +21,12 @@ use crate::error::StartError;
 use crate::handle::Node;
 use crate::identity::{self, Identity, hex, unhex};
 use crate::inbound::Inbound;
+use crate::notices::Part;
 use crate::parts::{self, Joiner, Machine};
 use crate::peers::GROUP;
 use crate::recovery::{log_dir, log_options};
 use crate::threads;
-use crate::{backup, layout, repair, small_file};
+use crate::{backup, founding, layout, repair, small_file};
 
 /// How long a joining node looks for a member that admits it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -57,7 +58,7 @@ impl Node {
         loop {
             match Self::start_once(&config, &platform) {
                 Err(waiting @ StartError::AwaitingRepair { .. }) => {
-                    config.notices.say(&waiting.to_string());
+                    config.notices.warn(Part::Storage, waiting.to_string());
                     std::thread::sleep(pause);
                     pause = (pause * 2).min(ASK_PAUSE_MAX);
                 }
@@ -102,6 +103,7 @@ impl Node {
             .map_err(|source| StartError::io("start threads for", &config.data_dir, source))?;
         node.run_by(threads);
         node.announce();
+        founding::say_if_alone(&node, config);
         Ok(node)
     }
 }
@@ -202,30 +204,51 @@ pub(crate) fn identity_of<D: Disk>(
     if let Some(identity) = Identity::load(disk, &config.data_dir, &config.notices)? {
         return Ok(identity);
     }
+    if config.join.is_empty() {
+        return found_cluster(disk, config, entropy);
+    }
     refuse_used_log(disk, config)?;
-    let identity = if config.join.is_empty() {
-        Identity {
-            cluster_id: random_id(entropy),
-            node_id: NodeId(1),
-            directory: random_id(entropy),
-            founder: true,
-        }
-    } else {
-        let directory = joining_directory(disk, config, entropy)?;
-        let context = MemberContext::of(config, directory);
-        let addresses: Vec<PeerAddress> = config
-            .join
-            .iter()
-            .map(|address| PeerAddress(address.clone()))
-            .collect();
-        let request = JoinRequest::fresh(directory, context.encode().to_vec());
-        let (cluster_id, node_id) = ask_to_join(config, joiner, &addresses, &request)?;
-        Identity {
-            cluster_id,
-            node_id,
-            directory,
-            founder: false,
-        }
+    let directory = joining_directory(disk, config, entropy)?;
+    let context = MemberContext::of(config, directory);
+    let addresses: Vec<PeerAddress> = others_to_join(config).cloned().map(PeerAddress).collect();
+    if addresses.is_empty() {
+        return Err(StartError::NotAdmitted {
+            reason: "it was told to join nobody but itself; `cstore init` founds a cluster here"
+                .to_owned(),
+        });
+    }
+    let request = JoinRequest::fresh(directory, context.encode().to_vec());
+    let (cluster_id, node_id) = ask_to_join(config, joiner, &addresses, &request)?;
+    let identity = Identity {
+        cluster_id,
+        node_id,
+        directory,
+        founder: false,
+    };
+    begin_log(disk, config, &identity.directory)?;
+    identity.store(disk, &config.data_dir)?;
+    Ok(identity)
+}
+
+/// Whom the node is told to join: every node may be started with the addresses of all.
+pub(crate) fn others_to_join(config: &NodeConfig) -> impl Iterator<Item = &String> {
+    let own = &config.advertise.peer;
+    let addresses = config.join.iter();
+    addresses.filter(move |address| !address.eq_ignore_ascii_case(own))
+}
+
+/// Makes a fresh directory the first member of a cluster of its own.
+pub(crate) fn found_cluster<D: Disk>(
+    disk: &D,
+    config: &NodeConfig,
+    entropy: &dyn Entropy,
+) -> Result<Identity, StartError> {
+    refuse_used_log(disk, config)?;
+    let identity = Identity {
+        cluster_id: random_id(entropy),
+        node_id: NodeId(1),
+        directory: random_id(entropy),
+        founder: true,
     };
     begin_log(disk, config, &identity.directory)?;
     identity.store(disk, &config.data_dir)?;
@@ -288,10 +311,13 @@ fn ask_to_join(
     let reply = match joiner(addresses, request, JOIN_FIRST_LOOK) {
         Err(TransportError::JoinTimedOut { last, .. }) => {
             let seconds = JOIN_TIMEOUT.as_secs();
-            config.notices.say(&format!(
-                "not admitted yet: {last}. Asking again for {seconds} s; --join takes the peer addresses of several members, \
-                 separated by commas"
-            ));
+            config.notices.warn(
+                Part::Replication,
+                format!(
+                    "not admitted yet: {last}. Asking again for {seconds} s; --join takes the peer addresses of several members, \
+                     separated by commas"
+                ),
+            );
             joiner(addresses, request, JOIN_TIMEOUT)
         }
         decided => decided,
@@ -380,14 +406,15 @@ fn demand_proof_once_all_can(node: &Node, transport: Weak<Transport>, config: &N
         });
         transport.demand_proof(all_can);
         if said.lock().replace(all_can) != Some(all_can) {
-            notices.say(match all_can {
+            let sentence = match all_can {
                 true => {
                     "all members have a key file: from now on nobody is heard without the secret"
                 }
                 false => {
                     "some members have no key file yet: they are heard until the last one has it"
                 }
-            });
+            };
+            notices.say(Part::Access, sentence);
         }
     }));
 }

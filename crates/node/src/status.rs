@@ -7,7 +7,7 @@ use consensus::{LogIndex, Membership, NodeId, RoleName, Term};
 use parking_lot::RwLock;
 
 use crate::config::MemberContext;
-use crate::metrics::{LogCounters, QueueGauges, ReplicationCounters};
+use crate::metrics::{LogCounters, QueueGauges, ReplicatedCounters, ReplicationCounters};
 
 /// A node's place in its cluster. Changes of it are pushed to observers.
 #[derive(Debug, Clone)]
@@ -93,6 +93,7 @@ pub(crate) struct Gauges {
     pub queues: QueueGauges,
     pub replication: ReplicationCounters,
     pub prefetched: AtomicU64,
+    pub replicated: ReplicatedCounters,
     /// When the last applied command was planned that says so, milliseconds since 1970; 0: not
     /// known.
     pub written_ms: AtomicI64,

@@ -27,9 +27,14 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
+    /// Whether writers are slowed down, `runs` being what waits in the engine.
+    pub fn slows(runs: u64) -> bool {
+        runs > STALL_BEGINS_RUNS
+    }
+
     /// How long a command of so many bytes has to wait, `runs` being what waits in the engine.
     pub fn delay(&self, bytes: usize, runs: u64, now: Instant) -> Duration {
-        if runs <= STALL_BEGINS_RUNS {
+        if !Self::slows(runs) {
             return Duration::ZERO;
         }
         let cost = Duration::from_secs_f64(bytes as f64 / rate(runs));

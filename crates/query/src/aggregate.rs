@@ -117,6 +117,7 @@ impl ParsedPipeline {
             max: None,
             shape: RowOptions::default(),
             is_in_batches: false,
+            is_of_write: false,
             collation,
             needed,
             resources: request.context.resources().clone(),

@@ -42,7 +42,7 @@ pub fn distinct(
     let scan = DistinctScan::of(&planned, &path);
     let planned = match &scan {
         Some(scan) => planned.announced_for_distinct(&scan.0),
-        None => planned.announced(),
+        None => planned.announced_for_values(),
     };
     Ok(distinct_values(state, planned, scan, &path)?.0.in_order())
 }

@@ -54,6 +54,7 @@ pub(crate) struct ParsedFind {
     pub shape: RowOptions,
     /// As [`FindRequest::is_in_batches`].
     pub is_in_batches: bool,
+    pub is_of_write: bool,
     pub collation: Option<Collation>,
     /// The top-level fields that are asked for, where no projection says it; `None` if that may be
     /// anything.
@@ -102,6 +103,7 @@ impl ParsedFind {
                 show_record_id: request.show_record_id,
             },
             is_in_batches: request.is_in_batches,
+            is_of_write: request.is_of_write,
             collation,
             needed: None,
             resources: context.resources().clone(),

@@ -113,6 +113,8 @@ pub struct FindRequest {
     /// The client said how many rows it wants at a time. Of no effect here; `explain` names another
     /// stage for it.
     pub is_in_batches: bool,
+    /// It looks for what a write is about.
+    pub is_of_write: bool,
     /// What expressions may know besides the documents.
     pub context: Context,
     /// Asked before every step.
@@ -135,6 +137,7 @@ impl FindRequest {
             return_key: false,
             show_record_id: false,
             is_in_batches: false,
+            is_of_write: false,
             context: Context::none(),
             interrupt: Interrupt::never(),
         }

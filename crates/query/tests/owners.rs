@@ -74,7 +74,8 @@ fn finds_say_their_plan_and_what_they_looked_at() {
         (doc! {"a": 3}, "IXSCAN { a: 1 }", 4, 4),
         (doc! {"b": 3}, "IXSCAN { b: -1, c: 1 }", 10, 10),
         (doc! {"a": 3, "c": 1}, "IXSCAN { a: 1 }", 4, 4),
-        (doc! {"_id": 3}, "IDHACK", 1, 1),
+        (doc! {"_id": 3}, "EXPRESS_IXSCAN { _id: 1 }", 1, 1),
+        (doc! {"_id": 3, "a": 3}, "IXSCAN { _id: 1 }", 1, 1),
         (doc! {"c": 3}, "COLLSCAN", 0, 40),
         (doc! {"a": {"$in": []}}, "EOF", 0, 0),
         (

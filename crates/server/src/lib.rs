@@ -11,8 +11,12 @@
 //! #     clients: tokio::net::TcpListener,
 //! #     admins: tokio::net::TcpListener,
 //! # ) {
-//! let notices = node::Notices::new(|line| eprintln!("{line}"));
-//! let server = server::RunningServer::start(node, settings, notices, clients, admins);
+//! let log = server::ProgramLog::new(
+//!     server::LogFormat::Text,
+//!     server::Levels::default(),
+//!     |_severity, line| eprintln!("{line}"),
+//! );
+//! let server = server::RunningServer::start(node, settings, log, clients, admins);
 //! // … until the process is told to end; the node is stopped after this.
 //! server.stop().await;
 //! # }
@@ -24,8 +28,11 @@
 
 mod admin_http;
 mod mongo_wire;
+mod program_log;
 mod running;
 mod settings;
 
+pub use mongo_wire::{RefusedOption, refused_options};
+pub use program_log::{BadLevel, Level, LevelOption, Levels, LogFormat, ProgramLog};
 pub use running::RunningServer;
 pub use settings::Settings;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::{Node, Notices};
+use node::Node;
 use platform::{Clock, OsClock};
 use state_machine::Catalog;
 use tokio::net::TcpListener;
@@ -15,6 +15,7 @@ use tokio::time::{Instant, interval, sleep, timeout};
 
 use crate::admin_http;
 use crate::mongo_wire::{self, Server};
+use crate::program_log::ProgramLog;
 use crate::settings::Settings;
 
 /// How long a clean stop waits for another member to take over.
@@ -35,19 +36,20 @@ pub struct RunningServer {
 
 impl RunningServer {
     /// Answers MongoDB clients on `clients`, and HTTP requests for health and metrics on `admins`.
-    /// What is to be told of operations, the slow ones among others, goes to `notices`, a line
-    /// each. To be called within a tokio runtime.
+    /// What is to be told of operations, the slow ones among others, goes to `log`. To be called
+    /// within a tokio runtime.
     pub fn start(
         node: Node,
         settings: Settings,
-        notices: Notices,
+        log: Arc<ProgramLog>,
         clients: TcpListener,
         admins: TcpListener,
     ) -> Self {
-        let server = Server::new(node, settings, notices);
+        let server = Server::new(node, settings, log);
         mongo_wire::answer_members(&server);
         tokio::spawn(admin_http::serve(server.clone(), admins));
         tokio::spawn(sweep_cursors(server.clone()));
+        tokio::spawn(mongo_wire::activity::run(server.clone()));
         tokio::spawn(mongo_wire::ttl::run(server.clone()));
         tokio::spawn(mongo_wire::change_streams::earlier::run(server.clone()));
         let accepting = tokio::spawn(server.clone().accept(clients));
@@ -58,6 +60,7 @@ impl RunningServer {
     /// it is stopped next.
     pub async fn stop(self) {
         let server = &self.server;
+        server.fsync_lock.release();
         let others = server.node.status().membership.voters.len() > 1;
         let mut views = server.topology.subscribe();
         if others && views.borrow_and_update().is_primary() {

@@ -120,10 +120,36 @@ mod kind {
     pub(super) const DROP_INDEXES: u8 = 11;
 }
 
+/// How many changes of each sort an entry has made.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ChangeCounts {
+    /// Documents put in.
+    pub inserted: u64,
+    /// Documents changed or replaced.
+    pub updated: u64,
+    /// Documents removed.
+    pub deleted: u64,
+    /// Changes of collections and indexes.
+    pub others: u64,
+}
+
+impl ChangeCounts {
+    fn add(&mut self, kind: u8) {
+        match kind {
+            kind::INSERT => self.inserted += 1,
+            kind::UPDATE | kind::REPLACE => self.updated += 1,
+            kind::DELETE => self.deleted += 1,
+            _ => self.others += 1,
+        }
+    }
+}
+
 /// The changes of the command that is being applied, as they are written down.
 #[derive(Default)]
 pub(crate) struct ChangeRecord {
     output: Output,
+    /// Of what is in it.
+    pub counts: ChangeCounts,
     /// The collection that the last change was in.
     collection: Option<u32>,
     transaction: Option<SessionStamp>,
@@ -168,6 +194,7 @@ impl ChangeRecord {
             self.collection = Some(collection.id);
             self.name(&collection.namespace, &collection.uuid);
         }
+        self.counts.add(kind);
         self.output.u8(kind);
         &mut self.output
     }
@@ -236,6 +263,7 @@ impl ChangeRecord {
     pub(crate) fn drop_database(&mut self, database: &str) {
         self.collection = None;
         self.name(&Namespace::new(database, ""), &[0; 16]);
+        self.counts.add(kind::DROP_DATABASE);
         self.output.u8(kind::DROP_DATABASE);
     }
 

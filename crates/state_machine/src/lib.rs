@@ -36,7 +36,7 @@ pub use catalog::{
     Sequence, Timestamps, ValidationLevel, Validator, View, check_index_specs,
     parse_expire_after_seconds,
 };
-pub use changes::{Change, ChangeKind, ChangedEntry};
+pub use changes::{Change, ChangeCounts, ChangeKind, ChangedEntry};
 pub use command::{
     COMMAND_FEATURE_LEVEL, CollectionChanges, Command, DecodeError, DocumentChange, FormatTooNew,
     Image, IndexChange, IndexSelection, KnownCollection, Operation, SessionStamp, Statement,
@@ -47,8 +47,8 @@ pub use error::CommandError;
 pub use expiry::ExpiredBatch;
 pub use machine::{AppliedPosition, StateMachine};
 pub use reader::{
-    CollectionCounts, EntryScan, IndexVerification, ReadableState, Reader, RetainedVersion,
-    Snapshot,
+    CollectionCounts, EntryScan, ExtendedSnapshot, IndexVerification, ReadableState, Reader,
+    RetainedVersion, Snapshot,
 };
 pub use reply::{
     CatalogReply, IndexBefore, IndexBuildProgress, Reply, StatementResult, WriteReply,

@@ -13,6 +13,7 @@ use storage_engine::{Engine, StorageFault};
 
 use crate::apply::{self, Effect, SessionCache};
 use crate::catalog::{damaged, encode_counts, load};
+use crate::changes::ChangeCounts;
 use crate::command::{Command, DecodeError, Input, Output};
 use crate::error::CommandError;
 use crate::keyspace;
@@ -47,6 +48,7 @@ pub struct StateMachine {
     meta_written_at: u64,
     /// What the last entry has changed.
     changes: Vec<u8>,
+    change_counts: ChangeCounts,
     /// When the last command was planned that says it.
     planned_ms: i64,
 }
@@ -83,6 +85,7 @@ impl StateMachine {
             sessions: SessionCache::default(),
             dirty_counters: BTreeSet::new(),
             changes: Vec::new(),
+            change_counts: ChangeCounts::default(),
             planned_ms: 0,
         })
     }
@@ -109,6 +112,7 @@ impl StateMachine {
             }
         };
         let is_about_access = command.is_about_access();
+        let is_about_settings = command.is_about_settings();
         let position = (index, term);
         let effect = apply::run(
             &*self.engine,
@@ -126,6 +130,7 @@ impl StateMachine {
             reclaim_pending,
             changes,
         } = effect;
+        self.change_counts = changes.counts;
         self.changes = changes.finish(self.planned_ms);
         if !batch.is_empty() {
             self.engine.write(index, &batch);
@@ -140,6 +145,9 @@ impl StateMachine {
         self.publish(counts);
         if is_about_access {
             self.shared.access_since.store(index, Ordering::Release);
+        }
+        if is_about_settings {
+            self.shared.settings_since.store(index, Ordering::Release);
         }
         Ok(reply)
     }
@@ -163,10 +171,22 @@ impl StateMachine {
         &self.changes
     }
 
+    /// How many of them there are.
+    pub fn change_counts(&self) -> ChangeCounts {
+        self.change_counts
+    }
+
     /// When the last command was planned that says it, milliseconds since the epoch; 0 before the
-    /// first since the start.
+    /// first since the start, unless [`StateMachine::planned_before`] has told.
     pub fn planned_ms(&self) -> i64 {
         self.planned_ms
+    }
+
+    /// When the last command was planned that was applied before the start: the engine does not
+    /// keep it, but the log does. Commands that do not say when they were planned have it from
+    /// there.
+    pub fn planned_before(&mut self, planned_ms: i64) {
+        self.planned_ms = planned_ms;
     }
 
     /// Writes, at the applied index, what has to become durable with the memtable: the applied
@@ -214,6 +234,7 @@ impl StateMachine {
         self.applied.index = index;
         self.applied.term = term;
         self.changes.clear();
+        self.change_counts = ChangeCounts::default();
     }
 
     fn publish(&mut self, counts: BTreeMap<u32, crate::catalog::CountsChange>) {

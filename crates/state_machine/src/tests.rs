@@ -3,6 +3,7 @@
 mod ddl;
 mod editions;
 mod expiry;
+mod extended;
 mod host;
 mod index_build;
 mod kinds;

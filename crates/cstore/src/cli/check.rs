@@ -13,6 +13,7 @@ use bson::{Bson, Document, rawdoc};
 use node::DirectoryReport;
 use platform::OsDisk;
 
+use super::transfer_progress::{TransferProgress, Unit};
 use super::{CliError, ClusterArgs, status};
 use crate::client::{Access, ClientError};
 
@@ -83,8 +84,10 @@ pub(crate) fn run(args: &CheckArgs) -> Result<ExitCode, CliError> {
 }
 
 fn check_directory(directory: &Path) -> Result<ExitCode, CliError> {
-    let report = node::examine_directory(&OsDisk, directory)
-        .map_err(|error| CliError::Failed(error.to_string()))?;
+    let examined = TransferProgress::during("reading every file", || {
+        node::examine_directory(&OsDisk, directory)
+    });
+    let report = examined.map_err(|error| CliError::Failed(error.to_string()))?;
     super::print(&directory_text(directory, &report))?;
     Ok(match report.damage.is_empty() {
         true => ExitCode::SUCCESS,
@@ -143,10 +146,20 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
             missing: missing.collect(),
             ..Comparison::default()
         };
-        for thread in asked {
-            let (member, hashed) = thread
-                .join()
-                .map_err(|_| CliError::Failed("a thread broke".to_owned()))?;
+        let progress = TransferProgress::of(Unit::Pieces, Some(asked.len() as u64), false);
+        progress.say("members have read everything");
+        let answers: Vec<_> = asked
+            .into_iter()
+            .map(|thread| {
+                let answer = thread.join();
+                progress.add(1);
+                answer
+            })
+            .collect();
+        progress.finish();
+        for answer in answers {
+            let (member, hashed) =
+                answer.map_err(|_| CliError::Failed("a thread broke".to_owned()))?;
             match hashed {
                 Ok(Some((hashes, errors))) => {
                     if !errors.is_empty() {

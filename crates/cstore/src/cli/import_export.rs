@@ -1,4 +1,4 @@
-//! What `import` and `export` share: where the cluster is, in the words of MongoDB's tools too, and
+//! What `import`, `export`, `dump` and `restore` share: where the cluster is, in the words of MongoDB's tools too, and
 //! the flags of those tools that mean nothing here, each refused by name.
 
 use clap::{Arg, ArgAction, ArgMatches, Command, Error, error::ErrorKind};
@@ -7,13 +7,20 @@ use super::{CliError, ClusterArgs};
 
 const DATABASE_DEFAULT: &str = "test";
 
-/// Which cluster and database.
+/// Which cluster, by its connection string or by the parts of one.
 #[derive(clap::Args, Debug)]
-pub(crate) struct ServerArgs {
+pub(crate) struct ConnectionArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
     #[command(flatten)]
     named: NamedArgs,
+}
+
+/// Which cluster and database.
+#[derive(clap::Args, Debug)]
+pub(crate) struct ServerArgs {
+    #[command(flatten)]
+    connection: ConnectionArgs,
     /// Database [default: the one in the connection string, or test]
     #[arg(long, short)]
     db: Option<String>,
@@ -55,7 +62,7 @@ struct NamedArgs {
     allow_invalid_hostnames: bool,
 }
 
-impl ServerArgs {
+impl ConnectionArgs {
     /// The cluster, whichever way it was named.
     pub fn cluster(&self) -> Result<ClusterArgs, CliError> {
         let mut cluster = self.cluster.clone();
@@ -67,11 +74,20 @@ impl ServerArgs {
         Ok(cluster)
     }
 
+    /// The database that the connection string names.
+    pub fn database(&self) -> Option<String> {
+        self.cluster.uri.database.clone()
+    }
+}
+
+impl ServerArgs {
+    /// The cluster, whichever way it was named.
+    pub fn cluster(&self) -> Result<ClusterArgs, CliError> {
+        self.connection.cluster()
+    }
+
     pub fn database(&self) -> String {
-        let named = self
-            .db
-            .clone()
-            .or_else(|| self.cluster.uri.database.clone());
+        let named = self.db.clone().or_else(|| self.connection.database());
         named.unwrap_or_else(|| DATABASE_DEFAULT.to_owned())
     }
 }

@@ -5,14 +5,21 @@ mod backup;
 mod bench;
 mod check;
 mod dev;
+mod dump;
+mod dump_format;
 mod export;
+mod health;
 mod import;
 mod import_export;
+mod init;
+mod manual;
 mod member;
 mod password;
 mod recover;
 mod restore;
+mod senders;
 mod status;
+mod top;
 mod transfer_progress;
 mod uri_parser;
 mod user;
@@ -46,10 +53,16 @@ struct CommandLine {
 enum Command {
     /// Run one node
     Serve(crate::serve::ServeFlags),
+    /// Found a cluster in an empty directory, where every node is started with --join
+    Init(init::InitFlags),
     /// Run a local cluster, one process per node
     Dev(dev::DevArgs),
     /// Show the members of a cluster and how far each has come
     Status(status::StatusArgs),
+    /// Watch a cluster at work: rates, latencies, busy collections, slow commands, events
+    Top(top::TopArgs),
+    /// Ask one node whether it can serve, for service managers and containers
+    Health(health::HealthArgs),
     /// List and change the members of a cluster
     #[command(subcommand)]
     Member(member::MemberCommand),
@@ -60,16 +73,22 @@ enum Command {
     Import(Box<import::ImportArgs>),
     /// Write what a query finds as JSON or CSV
     Export(Box<export::ExportArgs>),
+    /// Write databases as mongodump does, to move them elsewhere
+    Dump(Box<dump::DumpArgs>),
     /// Measure throughput and latency
     Bench(bench::BenchArgs),
     /// Write a consistent copy of everything into one file while the cluster works
     Backup(backup::BackupArgs),
     /// Make a new cluster from a backup, and an archive up to an index or a time
-    Restore(restore::RestoreArgs),
+    Restore(Box<restore::RestoreArgs>),
     /// Compare every collection across the members of a cluster
     Check(check::CheckArgs),
     /// Go on with what is left of a stopped directory, when the other members are lost for good
     Recover(recover::RecoverArgs),
+    /// Print what completes this command line in a shell
+    Completions(manual::CompletionsArgs),
+    /// Write the manual pages of all subcommands
+    Man(manual::ManArgs),
 }
 
 /// Which cluster a subcommand talks to.
@@ -142,17 +161,23 @@ pub fn main() -> ExitCode {
             dev::stop_with_parent();
             return crate::serve::run(flags);
         }
+        Command::Init(flags) => init::run(flags),
         Command::Dev(args) => dev::run(args),
         Command::Status(args) => status::run(&args),
+        Command::Top(args) => top::run(&args),
+        Command::Health(args) => health::run(&args),
         Command::Member(command) => member::run(&command),
         Command::User(command) => user::run(&command),
         Command::Import(args) => import::run(&args),
         Command::Export(args) => export::run(&args),
+        Command::Dump(args) => dump::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => restore::run(&args),
         Command::Check(args) => check::run(&args),
         Command::Recover(args) => recover::run(&args),
+        Command::Completions(args) => manual::print_completions(&args),
+        Command::Man(args) => manual::write_pages(&args),
     };
     match outcome {
         Ok(code) => code,

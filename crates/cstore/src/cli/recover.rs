@@ -9,6 +9,7 @@ use node::{AcceptedLosses, LastResort, examine_directory};
 use platform::{Clock, OsClock, OsDisk, OsEntropy};
 
 use super::CliError;
+use super::transfer_progress::TransferProgress;
 
 /// The flags of `recover`.
 #[derive(clap::Args, Debug)]
@@ -39,7 +40,10 @@ pub(crate) struct RecoverArgs {
 
 pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, CliError> {
     let failed = |error: node::StartError| CliError::Failed(error.to_string());
-    let report = examine_directory(&OsDisk, &args.data_dir).map_err(failed)?;
+    let examined = TransferProgress::during("reading every file", || {
+        examine_directory(&OsDisk, &args.data_dir)
+    });
+    let report = examined.map_err(failed)?;
     super::print(&super::check::directory_text(&args.data_dir, &report))?;
     let given_up = AcceptedLosses {
         other_members: args.force_new_cluster,

@@ -45,6 +45,14 @@ pub(crate) struct MemberStatus {
     pub disk_full: Option<String>,
     /// Why it is not reachable.
     pub error: Option<String>,
+    pub space: SpaceStatus,
+}
+
+/// What a member's files take.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub(crate) struct SpaceStatus {
+    pub engine_bytes: i64,
 }
 
 impl MemberStatus {

@@ -4,7 +4,10 @@ use bson::RawDocument;
 
 /// Roles and the commands of this program that they allow.
 const CLUSTER_ROLES: &[(&str, &[&str])] = &[
-    ("clusterMonitor", &["cstoreStatus", "cstoreHash"]),
+    (
+        "clusterMonitor",
+        &["cstoreStatus", "cstoreActivity", "cstoreHash"],
+    ),
     (
         "backup",
         &["cstoreBackup", "cstoreBackupNext", "cstoreBackupEnd"],

@@ -1,6 +1,8 @@
 //! `cstore serve`: options to settings, start, signals, clean stop.
 
 mod addresses;
+mod journal;
+mod log_dir;
 mod options;
 mod process;
 mod security;
@@ -8,9 +10,12 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
+use node::{Founding, Notice, Part, Severity};
 pub(crate) use options::ServeFlags;
+use server::LogFormat;
 use settings::{Settings, SettingsError};
 
 /// The exit code of a wrong command line.
@@ -27,17 +32,36 @@ pub(crate) fn run(flags: ServeFlags) -> ExitCode {
     let settings = match settings(flags) {
         Ok(settings) => settings,
         Err(error) => {
-            eprintln!("cstore: {error}");
+            eprintln!("{}cstore: {error}", journal::prefix(Severity::Error));
             return ExitCode::from(USAGE);
         }
     };
+    let log = settings.log.clone();
     match process::run(settings) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("cstore: {error}");
+            match log.format() {
+                LogFormat::Text => {
+                    eprintln!("{}cstore: {error}", journal::prefix(Severity::Error));
+                }
+                LogFormat::Json => log.notices().tell(&Notice::new(
+                    Severity::Error,
+                    Part::Control,
+                    error.to_string(),
+                )),
+            }
             ExitCode::FAILURE
         }
     }
+}
+
+/// Makes the data directory that the options name the first member of a new cluster, without running
+/// it.
+pub(crate) fn found(flags: ServeFlags) -> Result<(PathBuf, Founding), String> {
+    let config = settings(flags).map_err(|error| error.to_string())?.node;
+    let founding = node::found(&platform::OsDisk, &platform::OsEntropy, &config);
+    let founding = founding.map_err(|error| error.to_string())?;
+    Ok((config.data_dir, founding))
 }
 
 fn settings(flags: ServeFlags) -> Result<Settings, SettingsError> {

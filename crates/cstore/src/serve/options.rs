@@ -20,13 +20,17 @@ pub(crate) struct ServeOptions {
     /// Directory of this node's data; created when missing.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
+    /// Directory of this node's write-ahead log, on a steady disk of its own; a log that lies elsewhere is moved there
+    /// [default: in the data directory].
+    #[arg(long, value_name = "DIR")]
+    pub log_dir: Option<PathBuf>,
     /// Address for MongoDB clients.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:27017")]
     pub listen: String,
     /// Address for the other members [default: the client port + 10000].
     #[arg(long, value_name = "HOST:PORT")]
     pub peer_listen: Option<String>,
-    /// Address for health and metrics over HTTP [default: the client port + 1000].
+    /// Address for the dashboard, health and metrics over HTTP [default: the client port + 1000].
     #[arg(long, value_name = "HOST:PORT")]
     pub admin_listen: Option<String>,
     /// The client address that drivers and members are told [default: the address listened on].
@@ -132,6 +136,13 @@ pub(crate) struct ServeOptions {
         default_value_t = 100
     )]
     pub slow_ms: i32,
+    /// How the program's log is written, on standard error.
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormatOption::Text)]
+    pub log_format: LogFormatOption,
+    /// How much of it: error, warning, info, debug, or 0 to 5 as with MongoDB; of one part with
+    /// PART=LEVEL, such as network=debug [default: info].
+    #[arg(long, value_name = "LEVEL", value_delimiter = ',')]
+    pub log_level: Vec<String>,
     /// Copy the committed log into this directory, for `cstore restore --to-time` and `--to-index`;
     /// better on another disk.
     #[arg(long, value_name = "DIR")]
@@ -162,6 +173,16 @@ pub(crate) enum TransactionLevel {
     Snapshot,
     /// Strict serializability.
     Strict,
+}
+
+/// How the program's log is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum LogFormatOption {
+    /// Lines for people.
+    Text,
+    /// Lines of JSON, in the shape of MongoDB's.
+    Json,
 }
 
 /// Which connections are encrypted.

@@ -3,17 +3,17 @@
 //! The ports are taken before the data directory is opened, so that a taken port is reported at
 //! once. On a signal the server stops first, then the node, which flushes.
 
-use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use node::{ExitReason, Node, Notices, Platform, StartError};
+use node::{ExitReason, Node, Part, Platform, StartError};
 use platform::{OsClock, OsDisk, OsEntropy};
-use server::RunningServer;
+use server::{LogFormat, ProgramLog, RunningServer};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
+use super::log_dir::{self, LogDirError};
 use super::settings::Settings;
 
 /// Connections that may wait to be accepted.
@@ -36,6 +36,8 @@ pub(super) enum ServeError {
     Runtime(std::io::Error),
     #[error("cannot watch for signals: {0}")]
     Signals(std::io::Error),
+    #[error(transparent)]
+    LogDir(#[from] LogDirError),
     #[error(transparent)]
     Start(#[from] StartError),
     #[error("the node ended: {0}")]
@@ -62,25 +64,31 @@ async fn serve(settings: Settings) -> Result<(), ServeError> {
     let admins = listen("health and metrics", "admin-listen", settings.admin_listen)?;
     let mut stop = StopSignals::new().map_err(ServeError::Signals)?;
     let peer_listen = settings.node.peer_listen.clone();
-    let starting = tokio::task::spawn_blocking(move || Node::start(settings.node, platform()));
+    let log_dir = settings.log_dir;
+    let starting = tokio::task::spawn_blocking(move || -> Result<Node, ServeError> {
+        if let Some(log_dir) = &log_dir {
+            log_dir::place(&settings.node.data_dir, log_dir, &settings.node.notices)?;
+        }
+        Ok(log_dir::start_node(settings.node, log_dir.is_some())?)
+    });
     let node = tokio::select! {
         started = starting => started.expect("starting a node does not panic")?,
         // A joining node may wait long to be admitted; nothing of it needs a clean stop.
         () = stop.received() => return Ok(()),
     };
-    println!(
-        "cstore {} serves clients on {} (replica set {}), members on {}, health on http://{}/health/ready",
+    let serves = format!(
+        "cstore {} serves clients on {} (replica set {}), members on {}, dashboard on http://{}/",
         env!("CARGO_PKG_VERSION"),
         settings.server.advertise,
         settings.server.replica_set,
         peer_listen,
         settings.admin_listen,
     );
+    announce(&settings.log, serves);
     let server = RunningServer::start(
         node.clone(),
         settings.server,
-        // A log that cannot be written, on a full disk maybe, ends nothing.
-        Notices::new(|line| drop(writeln!(std::io::stderr().lock(), "{line}"))),
+        settings.log.clone(),
         clients,
         admins,
     );
@@ -92,13 +100,21 @@ async fn serve(settings: Settings) -> Result<(), ServeError> {
             Ok(reason) => Err(ServeError::Ended(reason)),
         },
         () = stop.received() => {}
-        Ok(text) = removed => println!("{text}"),
+        Ok(text) = removed => announce(&settings.log, text),
     }
     server.stop().await;
     let stopping = tokio::task::spawn_blocking(move || node.stop());
     match stopping.await.expect("stopping a node does not panic") {
         ExitReason::Stopped => Ok(()),
         reason => Err(ServeError::Ended(reason)),
+    }
+}
+
+/// Says on standard output what scripts wait for; with a log of JSON, that has it.
+fn announce(log: &Arc<ProgramLog>, text: String) {
+    match log.format() {
+        LogFormat::Text => println!("{text}"),
+        LogFormat::Json => log.notices().say(Part::Control, text),
     }
 }
 
@@ -142,7 +158,7 @@ fn listen(
     })
 }
 
-fn platform() -> Platform<OsDisk, OsClock> {
+pub(super) fn platform() -> Platform<OsDisk, OsClock> {
     Platform {
         disk: OsDisk,
         clock: OsClock::new(),

@@ -4,11 +4,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use node::{KeyFile, KeyFileError, NothingTellsMembers, Security};
+use node::{KeyFile, KeyFileError, NothingTellsMembers, Notices, Part, Security};
 use tls::{Credentials, Encryption, Tell, TlsError};
 
 use super::options::{ServeOptions, TlsMode};
-use super::settings::notices;
 
 /// What protects the ports of one node.
 pub(super) struct Protection {
@@ -38,11 +37,11 @@ pub(crate) enum ProtectionError {
 }
 
 impl Protection {
-    pub fn load(options: &ServeOptions) -> Result<Protection, ProtectionError> {
-        let encryption = encryption(options)?;
+    pub fn load(options: &ServeOptions, notices: &Notices) -> Result<Protection, ProtectionError> {
+        let encryption = encryption(options, notices)?;
         let key_file = options.key_file.as_deref();
         let key_file = key_file
-            .map(|path| KeyFile::load(path, tell()))
+            .map(|path| KeyFile::load(path, tell(notices)))
             .transpose()?;
         Ok(Protection {
             members: Security::new(encryption.clone(), key_file)?,
@@ -51,7 +50,10 @@ impl Protection {
     }
 }
 
-fn encryption(options: &ServeOptions) -> Result<Option<Encryption>, ProtectionError> {
+fn encryption(
+    options: &ServeOptions,
+    notices: &Notices,
+) -> Result<Option<Encryption>, ProtectionError> {
     let certificate = &options.tls_certificate_key_file;
     let authorities = &options.tls_ca_file;
     let mode = match options.tls_mode {
@@ -85,12 +87,16 @@ fn encryption(options: &ServeOptions) -> Result<Option<Encryption>, ProtectionEr
         "members check each other's certificates with it",
     )?;
     Ok(Some(Encryption {
-        credentials: Arc::new(Credentials::load(&certificate, &authorities, tell())?),
+        credentials: Arc::new(Credentials::load(
+            &certificate,
+            &authorities,
+            tell(notices),
+        )?),
         is_required: options.tls_mode == TlsMode::Require,
     }))
 }
 
-fn tell() -> Tell {
-    let notices = notices();
-    Arc::new(move |what| notices.say(what))
+fn tell(notices: &Notices) -> Tell {
+    let notices = notices.clone();
+    Arc::new(move |what| notices.say(Part::Access, what))
 }

@@ -1,6 +1,7 @@
 //! What one node is started with: the options checked, and told to its parts.
 
 use std::fs::{File, OpenOptions};
+use std::io::Write as _;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -8,9 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node::{HistoryLimits, MEMORY_BYTES_MIN, MemoryBudget, NodeConfig, Notices};
+use server::{BadLevel, Levels, LogFormat, ProgramLog};
 
 use super::addresses::NodeAddresses;
-use super::options::{ConfigError, ServeOptions, TransactionLevel};
+use super::journal;
+use super::options::{ConfigError, LogFormatOption, ServeOptions, TransactionLevel};
 use super::security::{Protection, ProtectionError};
 
 /// Length of a consensus tick.
@@ -24,6 +27,10 @@ pub(crate) struct Settings {
     pub admin_listen: SocketAddr,
     /// Threads that serve client connections.
     pub worker_threads: usize,
+    /// Where the write-ahead log is to be, if not in the data directory.
+    pub log_dir: Option<PathBuf>,
+    /// What the program says while it runs.
+    pub log: Arc<ProgramLog>,
     pub node: NodeConfig,
     pub server: server::Settings,
 }
@@ -69,6 +76,8 @@ pub(crate) enum SettingsError {
         path: PathBuf,
         reason: String,
     },
+    #[error("--log-level: {0}")]
+    LogLevel(#[from] BadLevel),
     #[error("--{flag} must be at least {least}")]
     TooSmall { flag: &'static str, least: u64 },
     #[error(
@@ -86,14 +95,16 @@ impl Settings {
         let data_dir = options.data_dir.clone().ok_or(SettingsError::NoDataDir)?;
         let addresses = NodeAddresses::resolve(options)?;
         check_limits(options)?;
+        let log = program_log(options)?;
         let Protection {
             encryption,
             members,
-        } = Protection::load(options)?;
+        } = Protection::load(options, &log.notices())?;
         let advertise = addresses.advertise.clone();
         Ok(Settings {
             admin_listen: addresses.admin_listen,
             worker_threads: options.worker_threads,
+            log_dir: options.log_dir.clone(),
             server: server::Settings {
                 data_dir: data_dir.clone(),
                 listen: addresses.listen,
@@ -124,13 +135,19 @@ impl Settings {
             },
             node: NodeConfig {
                 security: members,
-                ..node_config(options, data_dir, addresses)
+                ..node_config(options, data_dir, addresses, log.notices())
             },
+            log,
         })
     }
 }
 
-fn node_config(options: &ServeOptions, data_dir: PathBuf, addresses: NodeAddresses) -> NodeConfig {
+fn node_config(
+    options: &ServeOptions,
+    data_dir: PathBuf,
+    addresses: NodeAddresses,
+    notices: Notices,
+) -> NodeConfig {
     let ticks =
         |milliseconds: u64| u32::try_from(milliseconds.div_ceil(TICK_MS)).unwrap_or(u32::MAX / 4);
     let election_ticks_min = ticks(options.election_timeout_ms);
@@ -154,14 +171,24 @@ fn node_config(options: &ServeOptions, data_dir: PathBuf, addresses: NodeAddress
         log_retained_bytes: mib(options.log_retained_mib),
         log_retained_entries: options.log_retained_entries,
         log_segment_bytes: kib(options.log_segment_kib),
-        notices: notices(),
+        notices,
         ..config
     }
 }
 
-/// The program's log.
-pub(super) fn notices() -> Notices {
-    Notices::new(|what| eprintln!("cstore: {what}"))
+fn program_log(options: &ServeOptions) -> Result<Arc<ProgramLog>, BadLevel> {
+    let format = match options.log_format {
+        LogFormatOption::Text => LogFormat::Text,
+        LogFormatOption::Json => LogFormat::Json,
+    };
+    let levels = options.log_level.iter().map(|level| level.parse());
+    let levels = levels.collect::<Result<Vec<_>, _>>()?;
+    // A log that cannot be written, on a full disk maybe, ends nothing.
+    let write = |severity, line: &str| {
+        let prefix = journal::prefix(severity);
+        drop(writeln!(std::io::stderr().lock(), "{prefix}{line}"));
+    };
+    Ok(ProgramLog::new(format, Levels::of(&levels), write))
 }
 
 /// The memory the node may take.

@@ -1,5 +1,7 @@
 //! Each option of `serve`, as a flag and in the configuration file.
 
+mod shipped;
+
 use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -19,6 +21,12 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         r#"data_dir = "a""#,
         r#"data_dir = "b""#,
         r#"data_dir: "a""#,
+    ),
+    (
+        "--log-dir=a",
+        r#"log_dir = "a""#,
+        r#"log_dir = "b""#,
+        r#"write-ahead log in Some("a")"#,
     ),
     (
         "--listen=127.0.0.1:27020",
@@ -179,6 +187,18 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
     ),
     ("--slow-ms=-1", "slow_ms = -1", "slow_ms = 6", "slow_ms: -1"),
     (
+        "--log-format=json",
+        r#"log_format = "json""#,
+        r#"log_format = "text""#,
+        "log in Json",
+    ),
+    (
+        "--log-level=debug",
+        r#"log_level = ["debug"]"#,
+        r#"log_level = ["network=error"]"#,
+        "Levels { all: 1,",
+    ),
+    (
         "--archive-dir=a",
         r#"archive_dir = "a""#,
         r#"archive_dir = "b""#,
@@ -263,8 +283,13 @@ fn started_with(flags: &[&str], file: &str) -> Result<String, String> {
         .flags;
     let settings = settings(flags).map_err(|error| error.to_string())?;
     Ok(format!(
-        "{:?} {:?} admin on {} {} threads",
-        settings.node, settings.server, settings.admin_listen, settings.worker_threads
+        "{:?} {:?} admin on {} {} threads log in {:?} write-ahead log in {:?}",
+        settings.node,
+        settings.server,
+        settings.admin_listen,
+        settings.worker_threads,
+        settings.log,
+        settings.log_dir
     ))
 }
 
@@ -394,7 +419,7 @@ fn what_is_wrong_in_the_file_is_named() {
     let base = ["--data-dir=d"];
     let unknown = started_with(&base, "\nlistne = \"x\"").expect_err("an unknown key");
     assert!(
-        unknown.contains("unknown field `listne`, expected one of `data_dir`, `listen`"),
+        unknown.contains("unknown field `listne`, expected one of `data_dir`, `log_dir`, `listen`"),
         "{unknown}"
     );
     assert!(

@@ -23,12 +23,12 @@ use super::format::{
     ArchivedEntry, BLOCK_HEAD_BYTES, BlockHead, FileHead, FoundHead, HEAD_BYTES, encode_block,
     file_name, parse_name, term_of,
 };
-use crate::config::Notices;
 use crate::core_worker::Exit;
 use crate::entry_codec::HEADER_BYTES;
 use crate::events::Event;
 use crate::identity::hex;
 use crate::mailbox::Mailbox;
+use crate::notices::{Notices, Part};
 use crate::peers::GROUP;
 use crate::status::Gauges;
 
@@ -154,7 +154,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
                         "the archive falls behind: {what}. It is tried again; writes go on, and the log is kept for it within \
                          its bounds"
                     );
-                    self.parts.notices.say(&said);
+                    self.parts.notices.warn(Part::Storage, said);
                 }
             }
             Ok(true) if status.failing.take().is_some() => {
@@ -162,7 +162,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
                     "the archive is written again, up to entry {} so far",
                     status.archived_index
                 );
-                self.parts.notices.say(&said);
+                self.parts.notices.say(Part::Storage, said);
             }
             Ok(_) => {}
         }
@@ -222,7 +222,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
             "the archive of this member lacks the entries {from} to {to}: they came with a snapshot, or left the log before \
              they could be archived. Unless another member's archive holds them, take a new backup: no restore leads over them"
         );
-        self.parts.notices.say(&said);
+        self.parts.notices.warn(Part::Storage, said);
         self.status.lock().gap = Some((from, to));
         self.file = None;
         self.archived(to);

@@ -11,10 +11,10 @@ use platform::{Clock, Disk, SimulatedDisk};
 use write_ahead_log::{Start, WriteAheadLog};
 
 use super::*;
-use crate::config::Notices;
 use crate::core_worker::Exit;
 use crate::entry_codec::{decode_entry, entry_header};
 use crate::mailbox::Mailbox;
+use crate::notices::Notices;
 use crate::peers::GROUP;
 use crate::status::Gauges;
 
@@ -137,7 +137,7 @@ fn archiver(
         gauges: gauges.clone(),
         core: Arc::new(Mailbox::new(1 << 20)),
         exit: Arc::new(Exit::default()),
-        notices: Notices::new(move |what| said.lock().push(what.to_owned())),
+        notices: Notices::new(move |what| said.lock().push(what.sentence.clone())),
         directory: DIRECTORY.into(),
         cluster_id: CLUSTER,
         member,

@@ -24,10 +24,11 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use platform::Disk;
 
-use crate::config::Notices;
 use block::Block;
 use segment::{Segment, SegmentName};
 use state_machine::ChangedEntry;
+
+use crate::notices::{Notices, Part};
 
 /// Bytes of records after which a block is written, at most.
 const BLOCK_BYTES_MAX: u64 = 256 << 10;
@@ -94,6 +95,8 @@ pub struct HistorySize {
     pub since_ms: i64,
     /// Bytes of files.
     pub bytes: u64,
+    /// The oldest files go when there are more.
+    pub bytes_max: u64,
     /// This member was sent the state as of [`HistorySize::since`]: others know what came before,
     /// and [`crate::Node::add_earlier_changes`] takes it.
     pub is_partial: bool,
@@ -157,10 +160,13 @@ impl<D: Disk> ChangeHistory<D> {
     ) -> ChangeHistory<D> {
         let found = segment::open_all(&disk, &directory, cluster_id, durable);
         let segments = found.unwrap_or_else(|error| {
-            notices.say(&format!(
-                "{}: the history of changes begins anew: {error}",
-                directory.display()
-            ));
+            notices.warn(
+                Part::Storage,
+                format!(
+                    "{}: the history of changes begins anew: {error}",
+                    directory.display()
+                ),
+            );
             VecDeque::new()
         });
         let history = ChangeHistory {
@@ -331,11 +337,14 @@ impl<D: Disk> ChangeHistory<D> {
     }
 
     fn fail(&self, state: &mut State<D>, error: &io::Error) {
-        self.notices.say(&format!(
-            "{}: the history of changes begins anew, for it cannot be kept: {error}. Change streams that have not read up to \
-             here will have to start again",
-            self.directory.display()
-        ));
+        self.notices.warn(
+            Part::Storage,
+            format!(
+                "{}: the history of changes begins anew, for it cannot be kept: {error}. Change streams that have not read up to \
+                 here will have to start again",
+                self.directory.display()
+            ),
+        );
         let until = state.until;
         self.begin_anew(state, until);
     }
@@ -393,6 +402,7 @@ impl<D: Disk> ReadChanges for ChangeHistory<D> {
                 known => known,
             },
             bytes: state.segments.iter().map(Segment::bytes).sum(),
+            bytes_max: self.limits.bytes,
             is_partial: state.is_partial,
         }
     }

@@ -59,6 +59,10 @@ impl Core {
             Event::LogRemoved(position) => Input::LogCompacted(position),
             Event::Fetched { to, entries } => Input::EntriesFetched { to, entries },
             Event::Archived(index) => return self.archived(index, out),
+            Event::HoldLog(holds) => {
+                self.holds_log = holds;
+                return;
+            }
 
             // The state machine and its engine.
             Event::Applied(index) => self.applied(index),

@@ -116,6 +116,9 @@ impl Core {
 
     /// Removes from the log what nobody is likely to need.
     pub(super) fn remove_log_prefix(&mut self, out: &mut Outputs) {
+        if self.holds_log {
+            return;
+        }
         // A flush may be heard of before the application that it contains.
         let safe = self.flushed.min(self.applied);
         let by_count = safe.0.saturating_sub(self.log_retained_entries);

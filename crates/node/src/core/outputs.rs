@@ -1,7 +1,7 @@
 //! The way out: what consensus asks for, as work for the node's threads.
 
 use consensus::{
-    Effects, Entry, Envelope, LogIndex, LogPosition, Persist, PersistPosition, ProposalId,
+    Effects, Entry, Envelope, LeadEnd, LogIndex, LogPosition, Persist, PersistPosition, ProposalId,
     ProposalResult, ReadTicket, SnapshotMeta,
 };
 
@@ -21,6 +21,7 @@ pub(crate) struct Outputs {
     pub send_now: Vec<Envelope>,
     pub apply: Vec<ApplyWork>,
     pub status_changed: bool,
+    pub lead_ended: Option<LeadEnd>,
     /// Reads to answer once this index is applied.
     pub reads: Vec<(LogIndex, ReadDone)>,
     pub answers: Vec<Answer>,
@@ -57,6 +58,7 @@ impl Core {
             send_snapshot,
             install_snapshot,
             status_changed,
+            lead_ended,
         } = effects;
         // One that is not accepted is let go.
         let staged = self.staged.take();
@@ -88,6 +90,7 @@ impl Core {
                 .push(BackgroundWork::SendSnapshot { to, term });
         }
         out.status_changed |= status_changed;
+        out.lead_ended = lead_ended.or(out.lead_ended);
     }
 
     fn proposal_answered(&mut self, id: ProposalId, result: ProposalResult, out: &mut Outputs) {

@@ -44,7 +44,7 @@ fn stopped(size: usize, written: i32) -> Stopped {
     let said: Arc<Mutex<Vec<String>>> = Arc::default();
     for config in &mut configs {
         let said = said.clone();
-        config.notices = Notices::new(move |what| said.lock().push(what.to_owned()));
+        config.notices = Notices::new(move |what| said.lock().push(what.sentence.clone()));
     }
     Stopped {
         directories,
@@ -319,7 +319,7 @@ fn when_a_majority_is_damaged_nobody_is_taken_in() {
     let before = content(&run.path(2, "wal"));
     let mut config = run.configs[2].clone();
     let (sender, said) = crossbeam_channel::unbounded();
-    config.notices = Notices::new(move |what| drop(sender.send(what.to_owned())));
+    config.notices = Notices::new(move |what| drop(sender.send(what.sentence.clone())));
     // It never ends: the test does.
     std::thread::spawn(move || start(config).err().map(|error| panic!("{error}")));
     let hear = || {

@@ -2,18 +2,40 @@
 //! by that name, with less about the index. Here they take the same way as all others; what is
 //! chosen is the same.
 
+use std::sync::Arc;
+
 use bson::{Document, RawBsonRef, doc};
 use query_language::projection::Projection;
-use state_machine::catalog::describe;
+use state_machine::catalog::{IndexEntry, describe};
 
 use crate::find::{ParsedFind, PlannedFind};
 use crate::planner::plan::{Access, IndexScan};
 
 /// The one stage of such a find; `None` if it is none.
 pub(crate) fn stage(planned: &PlannedFind) -> Option<Document> {
+    let (key, name) = match index(planned)? {
+        ExpressIndex::Id => ("{ _id: 1 }".to_owned(), "_id_"),
+        ExpressIndex::Other(index) => (describe(&index.key), &*index.name),
+    };
+    Some(
+        doc! { "isCached": false, "stage": "EXPRESS_IXSCAN", "keyPattern": key, "indexName": name },
+    )
+}
+
+/// What such a find looks into.
+pub(crate) enum ExpressIndex<'a> {
+    Id,
+    Other(&'a Arc<IndexEntry>),
+}
+
+/// The index of such a find; `None` if it is none.
+pub(crate) fn index(planned: &PlannedFind) -> Option<ExpressIndex<'_>> {
     let find = &planned.find;
     let is_one_condition = find.filter.conjunct_count() == 1;
-    if !is_one_condition || find.skip > 0 || find.hint.is_some() || find.is_in_batches {
+    if !is_one_condition || find.skip > 0 || find.hint.is_some() {
+        return None;
+    }
+    if find.is_in_batches || find.is_of_write {
         return None;
     }
     if find.min.is_some()
@@ -25,17 +47,11 @@ pub(crate) fn stage(planned: &PlannedFind) -> Option<Document> {
     }
     match &planned.plan.access {
         Access::Id(_) if find.projection.as_ref().is_none_or(Projection::is_plain) => {
-            Some(of_index("{ _id: 1 }", "_id_"))
+            Some(ExpressIndex::Id)
         }
-        Access::Index(scan) if is_equality(find, scan) => {
-            Some(of_index(&describe(&scan.index.key), &scan.index.name))
-        }
+        Access::Index(scan) if is_equality(find, scan) => Some(ExpressIndex::Other(&scan.index)),
         _ => None,
     }
-}
-
-fn of_index(key: &str, name: &str) -> Document {
-    doc! { "isCached": false, "stage": "EXPRESS_IXSCAN", "keyPattern": key, "indexName": name }
 }
 
 /// Whether one value of the index's first field is asked for, and one document at most has it or is

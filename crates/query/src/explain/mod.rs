@@ -1,7 +1,7 @@
 //! `explain`, in the shape of MongoDB's `queryPlanner`, `executionStats` and `allPlansExecution`.
 //! The caller adds what only it knows: the command, the server, and how long it took.
 
-mod express;
+pub(crate) mod express;
 mod stages;
 mod trial;
 mod write;

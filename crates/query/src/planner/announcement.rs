@@ -8,6 +8,7 @@ use state_machine::catalog::IndexEntry;
 
 use super::plan::{Access, IndexScan};
 use super::plan_summary::PlanSummary;
+use crate::explain::express::{self, ExpressIndex};
 use crate::find::PlannedFind;
 use crate::read_source::ReadSource;
 use crate::usage::{self, IndexUsage};
@@ -16,10 +17,24 @@ impl PlannedFind {
     /// The same plan, after its use was counted and its owner told. Called once for each search,
     /// when it starts.
     pub fn announced(self) -> Self {
-        self.count_use();
-        self.find.interrupt.planned(&|| self.summary());
-        self.find.interrupt.reads_from(self.source());
+        self.announce(&|| match express::index(&self) {
+            Some(ExpressIndex::Id) => PlanSummary::ExpressId,
+            Some(ExpressIndex::Other(index)) => PlanSummary::ExpressIndex(Arc::clone(index)),
+            None => self.summary(),
+        });
         self
+    }
+
+    /// The same for a plan whose rows are read through for their values.
+    pub fn announced_for_values(self) -> Self {
+        self.announce(&|| self.summary());
+        self
+    }
+
+    fn announce(&self, summary: &dyn Fn() -> PlanSummary) {
+        self.count_use();
+        self.find.interrupt.planned(summary);
+        self.find.interrupt.reads_from(self.source());
     }
 
     /// The same for a plan whose rows are counted.
@@ -90,7 +105,8 @@ impl PlannedFind {
         match &self.plan.access {
             Access::Nothing => PlanSummary::Nothing,
             Access::Collection(_) => PlanSummary::Collection,
-            Access::Id(_) => PlanSummary::Id,
+            Access::Id(_) if self.find.filter.conjunct_count() == 1 => PlanSummary::Id,
+            Access::Id(_) => PlanSummary::IdAndMore,
             Access::Index(scan) => PlanSummary::Index(Arc::clone(&scan.index)),
             Access::Intersection(scan) => {
                 let sides = scan.sides.iter();

@@ -61,7 +61,10 @@ pub(crate) fn choose(
     if let Some(limits) = &wanted.limits {
         return plan_between(collection, limits, wanted);
     }
-    if let Some(plan) = plan_by_id(wanted) {
+    // One that a member has in memory has no index at all.
+    if let Some(plan) = plan_by_id(wanted)
+        && !collection.indexes.is_empty()
+    {
         return Ok(plan);
     }
     let conjunction = Conjunction::of_filter(wanted.filter, wanted.collation);
@@ -294,12 +297,20 @@ fn wants_order(sort: Option<&SortSpec>) -> bool {
     sort.is_some_and(|sort| !sort.is_empty())
 }
 
+/// What the order by `_id` is called in a collection that was created as a clustered one.
+fn clustered_name(collection: &CollectionEntry) -> Option<&str> {
+    let index = collection.options.get_document("clusteredIndex").ok()?;
+    index.get_str("name").ok()
+}
+
 fn hinted_index<'a>(
     collection: &'a CollectionEntry,
     hint: &Hint,
 ) -> Result<&'a Arc<IndexEntry>, CommandError> {
     let is_meant = |index: &&Arc<IndexEntry>| match hint {
-        Hint::Name(name) => index.name == *name,
+        Hint::Name(name) => {
+            index.name == *name || index.is_id() && clustered_name(collection) == Some(name)
+        }
         Hint::KeyPattern(pattern) => {
             order::compare_documents(&index.key, pattern) == Ordering::Equal
         }

@@ -14,6 +14,12 @@ pub enum PlanSummary {
     Nothing,
     /// The document with one `_id`.
     Id,
+    /// The same, which is then tested further.
+    IdAndMore,
+    /// The one with an `_id`, where MongoDB takes its "express" path.
+    ExpressId,
+    /// One value of an index, on that path.
+    ExpressIndex(Arc<IndexEntry>),
     /// All documents.
     Collection,
     /// The collection's counter: no documents at all.
@@ -33,6 +39,9 @@ impl fmt::Display for PlanSummary {
         match self {
             PlanSummary::Nothing => formatter.write_str("EOF"),
             PlanSummary::Id => formatter.write_str("IDHACK"),
+            PlanSummary::IdAndMore => formatter.write_str("IXSCAN { _id: 1 }"),
+            PlanSummary::ExpressId => formatter.write_str("EXPRESS_IXSCAN { _id: 1 }"),
+            PlanSummary::ExpressIndex(index) => write_scan(formatter, "EXPRESS_IXSCAN", index),
             PlanSummary::Collection => formatter.write_str("COLLSCAN"),
             PlanSummary::Counter => formatter.write_str("RECORD_STORE_FAST_COUNT"),
             PlanSummary::Index(index) => write_scan(formatter, "IXSCAN", index),

@@ -390,6 +390,7 @@ impl Change {
             hint: self.hint.clone(),
             context,
             interrupt: options.interrupt.clone(),
+            is_of_write: true,
             ..FindRequest::new(options.namespace.clone(), self.filter.clone())
         }
     }

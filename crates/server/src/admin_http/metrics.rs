@@ -142,6 +142,7 @@ pub(super) fn render(server: &Server) -> String {
     }
     write_transactions(&mut text, server);
     archive(&mut text, server, indices.applied);
+    certificate(&mut text, server);
     for number in space_report::files(server) {
         let name = format!("cstore_{}", number.name);
         metric(&mut text, &name, number.help, "gauge", number.value);
@@ -219,6 +220,20 @@ fn archive(text: &mut String, server: &Server, applied: u64) {
     ] {
         metric(text, name, help, "gauge", value);
     }
+}
+
+/// When the certificate ends that this member shows, where it has one.
+fn certificate(text: &mut String, server: &Server) {
+    let Some(encryption) = &server.settings.encryption else {
+        return;
+    };
+    metric(
+        text,
+        "cstore_certificate_expires_seconds",
+        "When this member's certificate ends, since 1970.",
+        "gauge",
+        encryption.credentials.current().valid_until_s,
+    );
 }
 
 /// The other members, as seen from here.

@@ -1,14 +1,19 @@
-//! The admin port: `/health/live`, `/health/ready` and `/metrics` (Prometheus text) over HTTP/1.1.
+//! The admin port: the dashboard, `/health/live`, `/health/ready` and `/metrics` (Prometheus text)
+//! over HTTP/1.1.
 //!
 //! Answers GET and HEAD, one request per connection, and reads at most a few kilobytes of it. Shows
 //! no documents. Can ask for a token, but for the health of the member.
 
+mod dashboard;
 mod metrics;
 mod storage_metrics;
 
+use std::borrow::Cow;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use platform::panics;
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -20,6 +25,11 @@ use crate::mongo_wire::{Server, containment};
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUESTS_MAX: usize = 64;
+/// What browsers are told with every response: nothing is loaded from elsewhere, no script or style
+/// stands in a page, no other page frames this one, and nothing of it is kept.
+const SAFETY_HEADERS: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; \
+     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'\r\n\
+     X-Content-Type-Options: nosniff\r\nReferrer-Policy: no-referrer\r\nCache-Control: no-store\r\n";
 
 /// Answers requests until the task is dropped.
 pub(crate) async fn serve(server: Arc<Server>, listener: TcpListener) {
@@ -70,8 +80,26 @@ async fn answer(server: &Arc<Server>, mut stream: TcpStream) -> std::io::Result<
         words.next().unwrap_or_default(),
         words.next().unwrap_or_default(),
     );
-    let (server, method, path) = (Arc::clone(server), method.to_owned(), path.to_owned());
     let with_body = method != "HEAD";
+    if let Some(query) = dashboard::activity_query(method, path)
+        && may_see_all
+    {
+        let is_misled = server.settings.admin_token.is_none()
+            && stream.local_addr()?.ip().is_loopback()
+            && !dashboard::names_this_machine(&request, &server.settings.admin_advertise);
+        if is_misled {
+            return write(&mut stream, &dashboard::refusal(), with_body).await;
+        }
+        let answering = pin!(dashboard::activity(server, query));
+        return match panics::catch_async(answering).await {
+            Ok(response) => write(&mut stream, &response, with_body).await,
+            Err(panic) => {
+                containment::tell(&server.notices, "an answer of the admin port", &panic);
+                Ok(())
+            }
+        };
+    }
+    let (server, method, path) = (Arc::clone(server), method.to_owned(), path.to_owned());
     let notices = server.notices.clone();
     let responding = containment::blocking(&notices, "an answer of the admin port", move || {
         respond(&server, &method, &path, may_see_all)
@@ -87,11 +115,11 @@ async fn answer(server: &Arc<Server>, mut stream: TcpStream) -> std::io::Result<
 struct Response {
     status: u16,
     content_type: &'static str,
-    body: String,
+    body: Cow<'static, str>,
 }
 
 impl Response {
-    fn text(status: u16, body: impl Into<String>) -> Self {
+    fn text(status: u16, body: impl Into<Cow<'static, str>>) -> Self {
         Response {
             status,
             content_type: "text/plain; charset=utf-8",
@@ -105,13 +133,17 @@ fn shows_token(request: &[u8], token: Option<&str>) -> bool {
     let Some(token) = token else {
         return true;
     };
-    let head = String::from_utf8_lossy(request);
-    let given = head.lines().find_map(|line| {
-        let (name, value) = line.split_once(':')?;
-        let is_it = name.eq_ignore_ascii_case("authorization");
-        is_it.then(|| value.trim().strip_prefix("Bearer "))?
-    });
+    let given = header(request, "authorization");
+    let given = given.as_deref().and_then(|it| it.strip_prefix("Bearer "));
     given.is_some_and(|given| given.trim().as_bytes().ct_eq(token.as_bytes()).into())
+}
+
+/// The value of the first header of this name.
+fn header(request: &[u8], wanted: &str) -> Option<String> {
+    let head = String::from_utf8_lossy(request);
+    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
+    let found = headers.find(|(name, _)| name.eq_ignore_ascii_case(wanted));
+    found.map(|(_, value)| value.trim().to_owned())
 }
 
 fn respond(server: &Server, method: &str, path: &str, may_see_all: bool) -> Response {
@@ -121,19 +153,21 @@ fn respond(server: &Server, method: &str, path: &str, may_see_all: bool) -> Resp
     match path.split('?').next().unwrap_or_default() {
         "/health/live" => Response::text(200, "live\n"),
         "/health/ready" => ready(server),
-        "/metrics" if !may_see_all => Response::text(
+        dashboard::ACTIVITY | "/metrics" if !may_see_all => Response::text(
             401,
             "this needs the token of --admin-token-file, as 'Authorization: Bearer TOKEN'\n",
         ),
         "/metrics" => Response {
             status: 200,
             content_type: "text/plain; version=0.0.4; charset=utf-8",
-            body: metrics::render(server),
+            body: metrics::render(server).into(),
         },
-        _ => Response::text(
-            404,
-            "not found; there are /health/live, /health/ready and /metrics\n",
-        ),
+        path => dashboard::file(path).unwrap_or_else(|| {
+            Response::text(
+                404,
+                "not found; there are / (the dashboard), /health/live, /health/ready and /metrics\n",
+            )
+        }),
     }
 }
 
@@ -162,14 +196,16 @@ async fn write(
 ) -> std::io::Result<()> {
     let reason = match response.status {
         200 => "OK",
+        400 => "Bad Request",
         401 => "Unauthorized",
+        403 => "Forbidden",
         404 => "Not Found",
         405 => "Method Not Allowed",
         431 => "Request Header Fields Too Large",
         _ => "Service Unavailable",
     };
     let mut text = format!(
-        "HTTP/1.1 {} {reason}\r\nContent-Type: {}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+        "HTTP/1.1 {} {reason}\r\nContent-Type: {}\r\nContent-Length: {}\r\nConnection: close\r\n{SAFETY_HEADERS}\r\n",
         response.status,
         response.content_type,
         response.body.len()

@@ -151,7 +151,8 @@ pub(crate) async fn next(
     let control = cursor.control.clone();
     if let Some(tail) = cursor.awaited() {
         let changes = &invocation.server.changes;
-        await_rows(tail, &control, changes, await_time(invocation)).await?;
+        let rows = await_rows(tail, &control, changes, await_time(invocation));
+        control.wait(rows).await?;
     }
     // Whoever waits takes no memory from others.
     let capacity = invocation.server.budget.reserve_batch();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bson::Document;
 use node::{NodeId, NodeStatus, RoleName, hex};
 
+use super::activity::{self, ACTIVITY};
 use super::change_streams::earlier::{self, CHANGES};
 use super::containment::blocking;
 use super::member_status::MemberStatus;
@@ -43,6 +44,7 @@ pub(crate) fn own(server: &Server) -> MemberStatus {
         commit_index: indices.commit,
         applied_index: indices.applied,
         durable_index: indices.durable,
+        written_ms: server.node.written_ms(),
         snapshot_bytes: server.node.incoming_snapshot_bytes(),
         memory: named_numbers(memory_use::report(server)),
         archived_index: archive.as_ref().map(|archive| archive.archived_index),
@@ -102,6 +104,7 @@ pub(crate) fn answer_members(server: &Arc<Server>) {
         match kind {
             MEMBER_REPORT => answer(&hex(&server.node.status().cluster_id), &own(&server)),
             CHANGES => earlier::answer(&server.node, body),
+            ACTIVITY => activity::answer(&server, body),
             _ => Err(format!("a question of kind {kind} is not known here")),
         }
     }));

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::{Buf, BytesMut};
+use node::{Notice, Part, Severity};
 use platform::panics;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -94,6 +95,16 @@ impl From<FrameError> for Ending {
     }
 }
 
+/// For whoever looks into connections; costs a look at the level where nobody does.
+fn tell(server: &Server, connection: i64, sentence: impl FnOnce() -> String) {
+    let levels = server.log.levels();
+    if levels.lets_through(Part::Network, Severity::Debug) {
+        let notice = Notice::new(Severity::Debug, Part::Network, sentence());
+        let number = u64::try_from(connection).unwrap_or_default();
+        server.notices.tell(&notice.with("connection", number));
+    }
+}
+
 /// Serves one client until either side ends it.
 pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: SocketAddr, id: i64) {
     // Without it a reply would wait for the client's acknowledgement; a socket that refuses is just
@@ -122,6 +133,7 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
         next_request_id: 1,
         answered: None,
     };
+    tell(server, id, || format!("a client has connected from {peer}"));
     let ended = {
         let running = pin!(connection.run());
         panics::catch_async(running).await
@@ -129,6 +141,15 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
     if let Some(encrypted) = &connection.encrypted {
         encrypted.close(stream);
     }
+    tell(server, id, || {
+        let how = match &ended {
+            Ok(Ok(()) | Err(Ending::Closed)) => "was closed",
+            Ok(Err(Ending::Io)) => "broke",
+            Ok(Err(Ending::Protocol)) => "ended: what came was not the protocol",
+            Err(_) => "ended by a fault of the program",
+        };
+        format!("the connection from {peer} {how}")
+    });
     match ended {
         Ok(Err(Ending::Protocol)) => Counters::add(&server.counters.protocol_errors, 1),
         Ok(_) => {}

@@ -6,7 +6,7 @@
 //! else that panics still ends the process: see [`platform::panics`].
 
 use bson::raw::{RawBsonRef, RawDocument};
-use node::Notices;
+use node::{Notice, Notices, Part, Severity};
 use platform::panics::{self, Panic};
 use tokio::task::JoinHandle;
 
@@ -15,9 +15,9 @@ use super::failure::{Code, Failure};
 
 /// Tells the log of work that a panic has ended.
 pub(crate) fn tell(notices: &Notices, what: &str, panic: &Panic) {
-    notices.say(&format!(
-        "cstore: {what} ended by {panic}. This is a fault of the program: please report this line. The member goes on"
-    ));
+    notices.tell(&Notice::new(Severity::Error, Part::Control, format!(
+        "{what} ended by {panic}. This is a fault of the program: please report this line. The member goes on"
+    )));
 }
 
 /// What the client hears of it.

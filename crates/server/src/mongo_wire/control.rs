@@ -1,10 +1,11 @@
 //! What a running operation must heed, and what it has said of how it goes.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use bson::Document;
 use parking_lot::Mutex;
 use query::{Interrupt, InterruptReason, Owner, PlanSummary, ReadSource};
 use tokio::sync::Notify;
@@ -24,6 +25,12 @@ pub(crate) struct Control {
     keys: AtomicU64,
     documents: AtomicU64,
     returned: AtomicU64,
+    /// It waits for others to change something.
+    waits: AtomicBool,
+    /// How long it has done so.
+    waited_micros: AtomicU64,
+    /// The command that opened the cursor, where its database was profiled then.
+    origin: OnceLock<Box<Document>>,
 }
 
 impl Control {
@@ -38,6 +45,9 @@ impl Control {
             keys: AtomicU64::new(0),
             documents: AtomicU64::new(0),
             returned: AtomicU64::new(0),
+            waits: AtomicBool::new(false),
+            waited_micros: AtomicU64::new(0),
+            origin: OnceLock::new(),
         })
     }
 
@@ -51,7 +61,8 @@ impl Control {
 
     /// Counts from zero, for the next batch of a cursor.
     pub(crate) fn count_anew(&self) {
-        for counter in [&self.keys, &self.documents, &self.returned] {
+        let counters = [&self.keys, &self.documents, &self.returned];
+        for counter in counters.into_iter().chain([&self.waited_micros]) {
             counter.store(0, Ordering::Relaxed);
         }
     }
@@ -83,6 +94,27 @@ impl Control {
         add(&self.returned, 1);
     }
 
+    /// Does work that waits for others to change something, which is no time of its own.
+    pub(crate) async fn wait<T>(&self, work: impl Future<Output = T>) -> T {
+        let began = Instant::now();
+        self.waits.store(true, Ordering::Relaxed);
+        let done = work.await;
+        self.waits.store(false, Ordering::Relaxed);
+        let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+        add(&self.waited_micros, micros);
+        done
+    }
+
+    /// Whether it waits for others to change something.
+    pub(crate) fn waits(&self) -> bool {
+        self.waits.load(Ordering::Relaxed)
+    }
+
+    /// How long the command has waited for that.
+    pub(crate) fn waited(&self) -> Duration {
+        Duration::from_micros(self.waited_micros.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn interrupt(self: &Arc<Self>) -> Interrupt {
         Interrupt::of(self.clone())
     }
@@ -94,6 +126,15 @@ impl Control {
     /// What a cursor's later rows come from; `None` when there is nothing left to read.
     pub(crate) fn source(&self) -> Option<ReadSource> {
         self.source.lock().clone()
+    }
+
+    pub(crate) fn remember_origin(&self, command: Document) {
+        // A cursor is opened once.
+        let _ = self.origin.set(Box::new(command));
+    }
+
+    pub(crate) fn origin(&self) -> Option<&Document> {
+        self.origin.get().map(|command| &**command)
     }
 
     /// Index entries and documents that were looked at.

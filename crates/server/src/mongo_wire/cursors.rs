@@ -252,7 +252,20 @@ impl DerefMut for TakenCursor<'_> {
 enum Slot {
     Idle(Box<OpenCursor>),
     /// A command is pulling rows.
-    InUse(Arc<Control>, Ownership),
+    InUse {
+        control: Arc<Control>,
+        ownership: Ownership,
+        session: Option<Vec<u8>>,
+    },
+}
+
+impl Slot {
+    fn session(&self) -> Option<&[u8]> {
+        match self {
+            Slot::Idle(cursor) => cursor.session.as_deref(),
+            Slot::InUse { session, .. } => session.as_deref(),
+        }
+    }
 }
 
 /// All cursors of one node.
@@ -312,7 +325,7 @@ impl Cursors {
     pub(crate) fn ownership(&self, id: i64) -> Option<Ownership> {
         self.open.lock().get(&id).map(|slot| match slot {
             Slot::Idle(cursor) => cursor.ownership.clone(),
-            Slot::InUse(_, ownership) => ownership.clone(),
+            Slot::InUse { ownership, .. } => ownership.clone(),
         })
     }
 
@@ -329,7 +342,7 @@ impl Cursors {
         let mut open = self.open.lock();
         let slot = open.get_mut(&id).ok_or_else(|| not_found(id))?;
         match slot {
-            Slot::InUse(..) => Err(Failure::new(
+            Slot::InUse { .. } => Err(Failure::new(
                 Code::CursorInUse,
                 format!("cursor id {id} is already in use"),
             )),
@@ -341,10 +354,14 @@ impl Cursors {
                 ),
             )),
             Slot::Idle(cursor) => {
-                let in_use = Slot::InUse(cursor.control.clone(), cursor.ownership.clone());
+                let in_use = Slot::InUse {
+                    control: cursor.control.clone(),
+                    ownership: cursor.ownership.clone(),
+                    session: cursor.session.clone(),
+                };
                 match std::mem::replace(slot, in_use) {
                     Slot::Idle(cursor) => Ok(cursor),
-                    Slot::InUse(..) => {
+                    Slot::InUse { .. } => {
                         unreachable!("the slot was seen to be idle under the same lock")
                     }
                 }
@@ -365,46 +382,52 @@ impl Cursors {
     pub(crate) fn close(&self, id: i64) -> bool {
         // Dropped outside the lock: rows may hold much.
         let slot = self.open.lock().remove(&id);
-        if let Some(Slot::InUse(control, _)) = &slot {
+        if let Some(Slot::InUse { control, .. }) = &slot {
             control.kill();
         }
         slot.is_some()
     }
 
-    /// Closes a session's cursors.
+    /// Closes a session's cursors, also one that a command is waiting on: that ends.
     pub(crate) fn close_session(&self, session: &[u8]) {
-        self.close_where(|cursor| cursor.session.as_deref() == Some(session));
+        self.close_slots(|slot| slot.session() == Some(session));
     }
 
     /// Closes those of a transaction that has ended.
     pub(crate) fn close_transaction(&self, session: &[u8], number: i64) {
-        self.close_where(|cursor| {
+        self.close_idle(|cursor| {
             cursor.transaction == Some(number) && cursor.session.as_deref() == Some(session)
         });
     }
 
     /// Closes the cursors of all sessions.
     pub(crate) fn close_all_sessions(&self) {
-        self.close_where(|cursor| cursor.session.is_some());
+        self.close_slots(|slot| slot.session().is_some());
     }
 
     /// Closes what lay unused for too long. Called from time to time.
     pub(crate) fn close_timed_out(&self) {
         let now = Instant::now();
         let closed =
-            self.close_where(|cursor| !cursor.no_timeout && now - cursor.used >= CURSOR_TIMEOUT);
+            self.close_idle(|cursor| !cursor.no_timeout && now - cursor.used >= CURSOR_TIMEOUT);
         self.timed_out.fetch_add(closed, Ordering::Relaxed);
     }
 
-    fn close_where(&self, condition: impl Fn(&OpenCursor) -> bool) -> u64 {
+    fn close_idle(&self, condition: impl Fn(&OpenCursor) -> bool) -> u64 {
+        self.close_slots(|slot| matches!(slot, Slot::Idle(cursor) if condition(cursor)))
+    }
+
+    fn close_slots(&self, condition: impl Fn(&Slot) -> bool) -> u64 {
         let mut open = self.open.lock();
-        let chosen: Vec<i64> = open
-            .iter()
-            .filter(|(_, slot)| matches!(slot, Slot::Idle(cursor) if condition(cursor)))
-            .map(|(id, _)| *id)
-            .collect();
-        let closed: Vec<Option<Slot>> = chosen.iter().map(|id| open.remove(id)).collect();
+        let chosen = open.extract_if(|_, slot| condition(slot));
+        // Dropped outside the lock: rows may hold much.
+        let closed: Vec<Slot> = chosen.map(|(_, slot)| slot).collect();
         drop(open);
+        for slot in &closed {
+            if let Slot::InUse { control, .. } = slot {
+                control.kill();
+            }
+        }
         closed.len() as u64
     }
 }

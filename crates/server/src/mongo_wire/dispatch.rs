@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::validate;
 use platform::panics;
@@ -19,12 +20,14 @@ use super::commands::{self, Access, Command};
 use super::connection::Session;
 use super::containment;
 use super::document_writer::DocumentWriter;
+use super::ended_command::EndedCommand;
 use super::fail_point::{FailPointEffect, WriteCut};
 use super::failure::{
     Code, Failure, NO_WRITES_PERFORMED, NON_RESUMABLE_CHANGE_STREAM, RESUMABLE_CHANGE_STREAM,
     RETRYABLE_WRITE, TRANSIENT_TRANSACTION,
 };
 use super::frame::{Message, Query};
+use super::member_collections;
 use super::operation::Operation;
 use super::request::{COMMAND_NESTING_MAX, ReadLevel, Request};
 use super::security;
@@ -106,6 +109,7 @@ pub(super) async fn contained(
 ) -> Reply {
     panics::catch_async(running).await.unwrap_or_else(|panic| {
         containment::tell(&server.notices, &containment::name_of(body), &panic);
+        Counters::add(&server.counters.faults, 1);
         failed(server, &containment::failure(), &Context::default())
     })
 }
@@ -252,6 +256,10 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     if reads_changes && request.name == "getMore" {
         request.options.await_ms = request.options.max_time_ms.take();
     }
+    let checked = checked.and_then(|()| {
+        let defaults = &server.concern_defaults;
+        defaults.apply(server, command, reads_changes, &mut request)
+    });
     let part = Part::of(command, &request);
     let context = Context {
         retryable: command.access == Access::Write
@@ -364,24 +372,67 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         }
         Err(_) => None,
     };
-    // A handshake may wait on purpose.
-    if !context.is_handshake {
-        let (failure, elapsed) = (outcome.as_ref().err(), began.elapsed());
-        server
-            .slow_log
-            .note(command.name, &invocation, elapsed, failure);
-        server.latencies.note(command, &invocation.request, elapsed);
-    }
-    match outcome {
-        _ if cut.close => closing(server, &context),
+    let (reply, failure) = match outcome {
         Ok(mut answer) => {
             if let Some(error) = concern {
                 write_concern_error(&mut answer.fields, &error, &context);
             }
-            succeeded(server, answer, &context)
+            (succeeded(server, answer, &context), None)
         }
-        Err(failure) => failed_with(server, &failure, concern.as_ref(), &context),
+        Err(failure) => {
+            let reply = failed_with(server, &failure, concern.as_ref(), &context);
+            (reply, Some(failure))
+        }
+    };
+    // A handshake may wait on purpose.
+    if !context.is_handshake {
+        let ended = EndedCommand {
+            command,
+            invocation: &invocation,
+            elapsed: began.elapsed().saturating_sub(session.operation.waited()),
+            failure: failure.as_ref(),
+            reply: &reply.body,
+        };
+        ended.tell(server);
+        let latencies = &server.latencies;
+        let kind = latencies.note(command, &invocation.request, ended.elapsed);
+        server.activity.note(kind, ended.elapsed);
     }
+    match cut.close {
+        true => closing(server, &context),
+        false => reply,
+    }
+}
+
+/// Runs a command as a part of another one, for the same client and with his rights; its reply
+/// without `ok`.
+pub(crate) fn nested<'a>(
+    outer: &'a Invocation<'a>,
+    database: &'a str,
+    body: &'a RawDocument,
+) -> Pin<Box<dyn Future<Output = Result<RawDocumentBuf, Failure>> + Send + 'a>> {
+    Box::pin(async move {
+        let mut request = Request::parse(body, &[], Some(database), false)?;
+        let Some(command) = commands::find(request.name) else {
+            let text = format!("no such command: '{}'", request.name);
+            return Err(Failure::new(Code::CommandNotFound, text));
+        };
+        request.check_fields(command.name, command.fields.as_ref())?;
+        security::authorize(outer.server, outer.session, command, &request)?;
+        let invocation = Invocation {
+            server: outer.server,
+            session: outer.session,
+            request,
+            deadline: outer.deadline,
+            write: WriteProgress::default(),
+            transaction: None,
+        };
+        let outcome = (command.run)(&invocation).await;
+        if invocation.write.has_proposed() {
+            outer.write.note_proposed();
+        }
+        Ok(RawDocumentBuf::from_bytes(outcome?.fields.finish())?)
+    })
 }
 
 /// The transaction that a statement is a part of, begun within the statement's time.
@@ -442,6 +493,7 @@ async fn for_client(
 
 fn check_access(command: &Command, request: &Request<'_>) -> Result<(), Failure> {
     transactions::check(command, request)?;
+    member_collections::check(command, request)?;
     if command.admin_only && request.database != "admin" {
         return Err(Failure::new(
             Code::Unauthorized,

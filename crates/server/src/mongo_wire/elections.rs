@@ -23,6 +23,24 @@ pub(crate) struct ElectionTimes {
     pub writable: Duration,
 }
 
+/// Attempts to be elected for one reason, since the start of the process.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Attempts {
+    pub called: u64,
+    pub won: u64,
+}
+
+/// What came of elections since the start of the process.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct ElectionCounts {
+    /// No leader was heard of for too long.
+    pub after_timeout: Attempts,
+    /// The leader asked this member to take over, which then asks without a pre-vote.
+    pub after_hand_over: Attempts,
+    /// This member led until another term began.
+    pub deposed: u64,
+}
+
 /// The member's attempts to be elected.
 #[derive(Default)]
 pub(crate) struct Elections {
@@ -32,9 +50,22 @@ pub(crate) struct Elections {
 #[derive(Default)]
 struct State {
     began: Option<(Instant, i64)>,
+    by_hand_over: bool,
+    leads: bool,
+    counts: ElectionCounts,
     elected: Option<Duration>,
     last: Option<ElectionTimes>,
     won: u64,
+}
+
+impl State {
+    /// Those for the reason of the last one.
+    fn attempts(&mut self) -> &mut Attempts {
+        match self.by_hand_over {
+            true => &mut self.counts.after_hand_over,
+            false => &mut self.counts.after_timeout,
+        }
+    }
 }
 
 impl Elections {
@@ -45,6 +76,15 @@ impl Elections {
 
     fn update_at(&self, status: &NodeStatus, now: Instant) {
         let mut state = self.state.lock();
+        let leads = status.role == RoleName::Leader;
+        state.counts.deposed += u64::from(state.leads && !leads);
+        state.leads = leads;
+        if state.began.is_none() && !matches!(status.role, RoleName::Follower | RoleName::Learner) {
+            // Nor does the only voter need a pre-vote.
+            let others = status.membership.voters.len() > 1;
+            state.by_hand_over = others && status.role == RoleName::Candidate;
+            state.attempts().called += 1;
+        }
         match status.role {
             RoleName::PreCandidate | RoleName::Candidate => {
                 state.began.get_or_insert_with(|| (now, wall_ms()));
@@ -58,6 +98,7 @@ impl Elections {
                 let counted = state.last.is_some_and(|won| won.term == status.term.0);
                 if status.writable && !counted {
                     state.won += 1;
+                    state.attempts().won += 1;
                     state.last = Some(ElectionTimes {
                         term: status.term.0,
                         began_ms,
@@ -78,6 +119,11 @@ impl Elections {
         self.state.lock().last
     }
 
+    /// What came of all since the start of the process.
+    pub(crate) fn counts(&self) -> ElectionCounts {
+        self.state.lock().counts
+    }
+
     /// Elections won since the start of the process.
     pub(crate) fn won(&self) -> u64 {
         self.state.lock().won
@@ -86,6 +132,8 @@ impl Elections {
 
 #[cfg(test)]
 mod tests {
+    use node::NodeId;
+
     use super::super::tests::status;
     use super::*;
 
@@ -120,5 +168,28 @@ mod tests {
         elections.update_at(&status(RoleName::Leader, 6, true), after(1_007));
         let won = elections.last().expect("it was won");
         assert_eq!((won.term, won.writable), (6, Duration::from_millis(7)));
+        let timeouts = Attempts { called: 2, won: 1 };
+        assert_eq!(elections.counts().after_timeout, timeouts);
+    }
+
+    #[test]
+    fn who_is_asked_to_take_over_needs_no_timeout() {
+        let elections = Elections::default();
+        let now = Instant::now();
+        for (role, term, writable) in [
+            (RoleName::Candidate, 5, false),
+            (RoleName::Leader, 5, true),
+            (RoleName::Follower, 6, false),
+        ] {
+            let mut status = status(role, term, writable);
+            status.membership.voters.insert(NodeId(2));
+            elections.update_at(&status, now);
+        }
+        let expected = ElectionCounts {
+            after_hand_over: Attempts { called: 1, won: 1 },
+            deposed: 1,
+            ..ElectionCounts::default()
+        };
+        assert_eq!(elections.counts(), expected);
     }
 }

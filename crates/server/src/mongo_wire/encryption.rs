@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use node::Notices;
+use node::{Notices, Part};
 use parking_lot::Mutex;
 use tls::{Encryption, Session};
 use tokio::net::TcpStream;
@@ -200,8 +200,9 @@ impl Refusals {
             more => format!("; {more} others were refused since this was last said"),
         };
         told.at = Some(Instant::now());
-        notices.say(&format!(
-            "cstore: refused a client at {peer}: it {reason}{more}"
-        ));
+        notices.say(
+            Part::Network,
+            format!("refused a client at {peer}: it {reason}{more}"),
+        );
     }
 }

@@ -13,6 +13,9 @@ pub(crate) const EXCERPT_BYTES_MAX: usize = 1024;
 /// Commands that carry passwords, or what proves that one is known: only their names are kept.
 const SECRET: &[&str] = &["createUser", "saslContinue", "saslStart", "updateUser"];
 
+/// The longest command that [`whole_or_excerpt`] gives whole.
+pub(crate) const WHOLE_BYTES_MAX: usize = 50_000;
+
 /// Documents and texts begin with their lengths.
 const LENGTH_BYTES: usize = 4;
 
@@ -85,6 +88,41 @@ impl Excerpt {
         }
         document
     }
+}
+
+/// A command that is not very long as it came, the statements that came apart from it included, but
+/// not inserted documents; the beginning of any other.
+pub(crate) fn whole_or_excerpt(request: &Request<'_>) -> Document {
+    let whole = match SECRET.contains(&request.name) {
+        true => None,
+        false => whole(request),
+    };
+    whole.unwrap_or_else(|| {
+        let mut excerpt = Excerpt::default();
+        excerpt.take(request);
+        excerpt.document()
+    })
+}
+
+fn whole(request: &Request<'_>) -> Option<Document> {
+    let mut bytes = request.body.as_bytes().len();
+    if bytes > WHOLE_BYTES_MAX {
+        return None;
+    }
+    let mut command = Document::try_from(request.body).ok()?;
+    for sequence in request.sequences.iter().filter(|it| it.name != "documents") {
+        let mut members = Vec::new();
+        for document in sequence.documents() {
+            bytes += document.len();
+            if bytes > WHOLE_BYTES_MAX {
+                return None;
+            }
+            let document = RawDocument::from_bytes(document).ok()?;
+            members.push(bson::Bson::Document(Document::try_from(document).ok()?));
+        }
+        command.insert(sequence.name, members);
+    }
+    Some(command)
 }
 
 /// The document at the start of `bytes` as far as it can be read, and how long the whole of it is.

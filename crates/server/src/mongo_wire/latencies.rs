@@ -1,5 +1,5 @@
-//! How long commands took, by collection: what `$collStats` shows as `latencyStats`, and
-//! `serverStatus` as `opLatencies`.
+//! How long commands took, by collection: what `$collStats` shows as `latencyStats`, `serverStatus`
+//! as `opLatencies`, and `top` by what the commands did.
 //!
 //! Every member counts for itself, in memory, since its start; a collection that is dropped through
 //! it begins anew. Costs a command two look-ups and a few additions.
@@ -15,6 +15,7 @@ use parking_lot::RwLock;
 use super::commands::{Access, Command};
 use super::document_writer::DocumentWriter;
 use super::request::Request;
+use super::security::needs::{self, Needs};
 
 /// Collections that are counted one by one: their histograms take 5 MB at most. More than that
 /// share no histogram; they are in the sum only.
@@ -26,10 +27,76 @@ const SPLIT: std::ops::Range<u32> = 11..21;
 
 /// What a command did, as MongoDB sorts them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+pub(crate) enum Kind {
     Read,
     Write,
     Command,
+}
+
+/// What `top` tells apart. Reads and writes are those that would lock a collection of MongoDB's to
+/// read or to write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Usage {
+    Query,
+    GetMore,
+    Insert,
+    Update,
+    Remove,
+    ReadCommand,
+    WriteCommand,
+    OtherCommand,
+}
+
+const USAGES: usize = Usage::OtherCommand as usize + 1;
+
+impl Usage {
+    fn of(command: &Command) -> Usage {
+        match (command.name, command.access) {
+            ("find", _) => Usage::Query,
+            ("getMore", _) => Usage::GetMore,
+            ("insert", _) => Usage::Insert,
+            ("update", _) => Usage::Update,
+            ("delete", _) => Usage::Remove,
+            (_, Access::Read) => Usage::ReadCommand,
+            (_, Access::Write) => Usage::WriteCommand,
+            (_, Access::Free) => Usage::OtherCommand,
+        }
+    }
+}
+
+/// The fields of a collection in the reply of `top`, and what is added up in each.
+const TOP_FIELDS: [(&str, &[Usage]); 9] = {
+    use Usage::{GetMore, Insert, OtherCommand, Query, ReadCommand, Remove, Update, WriteCommand};
+    [
+        (
+            "total",
+            &[
+                Query,
+                GetMore,
+                Insert,
+                Update,
+                Remove,
+                ReadCommand,
+                WriteCommand,
+                OtherCommand,
+            ],
+        ),
+        ("readLock", &[Query, GetMore, ReadCommand]),
+        ("writeLock", &[Insert, Update, Remove, WriteCommand]),
+        ("queries", &[Query]),
+        ("getmore", &[GetMore]),
+        ("insert", &[Insert]),
+        ("update", &[Update]),
+        ("remove", &[Remove]),
+        ("commands", &[ReadCommand, WriteCommand, OtherCommand]),
+    ]
+};
+
+/// How many commands there were, and how long they took together.
+#[derive(Debug, Default)]
+struct Total {
+    count: AtomicU64,
+    micros: AtomicU64,
 }
 
 /// Times of one kind.
@@ -46,6 +113,17 @@ pub(crate) struct Histograms {
     writes: Histogram,
     commands: Histogram,
     transactions: Histogram,
+    /// By [`Usage`].
+    usage: [Total; USAGES],
+}
+
+/// Reads and writes, and the time that they took.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Totals {
+    pub reads: u64,
+    pub read_micros: u64,
+    pub writes: u64,
+    pub write_micros: u64,
 }
 
 type Collections = BTreeMap<String, BTreeMap<String, Arc<Histograms>>>;
@@ -58,19 +136,20 @@ pub(crate) struct Latencies {
 }
 
 impl Latencies {
-    /// Counts a command that has ended.
-    pub(crate) fn note(&self, command: &Command, request: &Request<'_>, elapsed: Duration) {
+    /// Counts a command that has ended; returns what it was counted as.
+    pub(crate) fn note(&self, command: &Command, request: &Request<'_>, elapsed: Duration) -> Kind {
         let kind = match command.access {
             _ if command.name == "getMore" => Kind::Read,
             Access::Read if reads_documents(command.name) => Kind::Read,
             Access::Write if writes_documents(command.name) => Kind::Write,
             _ => Kind::Command,
         };
-        self.all.add(kind, elapsed);
+        let usage = Usage::of(command);
+        self.all.add(kind, usage, elapsed);
         let named = match request.name {
             "getMore" => request.string("collection").ok().flatten(),
             _ => match request.target {
-                RawBsonRef::String(name) => Some(name),
+                RawBsonRef::String(name) if is_about_collection(command.name) => Some(name),
                 _ => None,
             },
         };
@@ -79,7 +158,7 @@ impl Latencies {
             Some(collection) if command.name == "drop" => self.forget(request.database, collection),
             Some(collection) => {
                 if let Some(histograms) = self.of_or_new(request.database, collection) {
-                    histograms.add(kind, elapsed);
+                    histograms.add(kind, usage, elapsed);
                 }
             }
             None if command.name == "dropDatabase" => {
@@ -87,6 +166,7 @@ impl Latencies {
             }
             None => {}
         }
+        kind
     }
 
     /// Counts a transaction that has ended after so long.
@@ -103,6 +183,28 @@ impl Latencies {
     pub(crate) fn of(&self, database: &str, collection: &str) -> Option<Arc<Histograms>> {
         let collections = self.collections.read();
         collections.get(database)?.get(collection).cloned()
+    }
+
+    /// What each collection has had so far.
+    pub(crate) fn by_collection(&self) -> BTreeMap<String, Totals> {
+        let collections = self.collections.read();
+        let all = collections.iter().flat_map(|(database, of_database)| {
+            let named = of_database.iter();
+            named.map(move |(name, histograms)| (format!("{database}.{name}"), histograms.totals()))
+        });
+        all.collect()
+    }
+
+    /// Writes what `top` tells of every collection that was used.
+    pub(crate) fn write_top(&self, fields: &mut DocumentWriter) {
+        let collections = self.collections.read().clone();
+        for (database, of_database) in &collections {
+            for (collection, histograms) in of_database {
+                fields.begin_document(&format!("{database}.{collection}"));
+                histograms.write_top(fields);
+                fields.end();
+            }
+        }
     }
 
     fn of_or_new(&self, database: &str, collection: &str) -> Option<Arc<Histograms>> {
@@ -126,6 +228,14 @@ impl Latencies {
     }
 }
 
+/// Whether a command's own value names a collection of its database, and not a user or a part of the
+/// log.
+fn is_about_collection(command: &str) -> bool {
+    matches!(needs::of(command), Some(Needs::Collection(_)))
+        || writes_documents(command)
+        || matches!(command, "aggregate" | "create" | "collMod")
+}
+
 fn reads_documents(command: &str) -> bool {
     matches!(command, "find" | "aggregate" | "count" | "distinct")
 }
@@ -138,13 +248,42 @@ fn writes_documents(command: &str) -> bool {
 }
 
 impl Histograms {
-    fn add(&self, kind: Kind, elapsed: Duration) {
+    fn add(&self, kind: Kind, usage: Usage, elapsed: Duration) {
+        let micros = micros(elapsed);
         match kind {
             Kind::Read => &self.reads,
             Kind::Write => &self.writes,
             Kind::Command => &self.commands,
         }
-        .add(micros(elapsed));
+        .add(micros);
+        let total = &self.usage[usage as usize];
+        total.count.fetch_add(1, Ordering::Relaxed);
+        total.micros.fetch_add(micros, Ordering::Relaxed);
+    }
+
+    fn write_top(&self, fields: &mut DocumentWriter) {
+        for (name, usages) in TOP_FIELDS {
+            let sum = |number: fn(&Total) -> &AtomicU64| {
+                let numbers = usages
+                    .iter()
+                    .map(|usage| number(&self.usage[*usage as usize]).load(Ordering::Relaxed));
+                i64::try_from(numbers.sum::<u64>()).unwrap_or(i64::MAX)
+            };
+            fields.begin_document(name);
+            fields.i64("time", sum(|total| &total.micros));
+            fields.i64("count", sum(|total| &total.count));
+            fields.end();
+        }
+    }
+
+    fn totals(&self) -> Totals {
+        let count = |of: &Histogram| of.classes.iter().map(|it| it.load(Ordering::Relaxed)).sum();
+        Totals {
+            reads: count(&self.reads),
+            read_micros: self.reads.micros.load(Ordering::Relaxed),
+            writes: count(&self.writes),
+            write_micros: self.writes.micros.load(Ordering::Relaxed),
+        }
     }
 
     /// Writes `reads`, `writes`, `commands` and `transactions`.

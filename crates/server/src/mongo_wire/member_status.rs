@@ -43,6 +43,10 @@ pub(crate) struct MemberStatus {
     pub applied_index: u64,
     /// The last entry that it has on disk.
     pub durable_index: u64,
+    /// When the last write was planned that it has applied, milliseconds since 1970; absent where it
+    /// does not know.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub written_ms: Option<i64>,
     /// Bytes of a snapshot that have come, while one is on its way to it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_bytes: Option<u64>,

@@ -6,6 +6,7 @@
 //! means is `document`'s, what is applied is `state_machine`'s. Follows the facts about drivers
 //! collected from their specifications.
 
+pub(crate) mod activity;
 mod backups;
 mod batches;
 mod budget;
@@ -13,6 +14,7 @@ pub(crate) mod change_streams;
 mod cluster_status;
 mod commands;
 mod compression;
+mod concern_defaults;
 mod connection;
 pub(crate) mod containment;
 mod control;
@@ -21,16 +23,21 @@ mod dispatch;
 mod document_writer;
 mod elections;
 mod encryption;
+mod ended_command;
 mod excerpt;
 mod fail_point;
 mod failure;
 mod frame;
+mod fsync_lock;
 mod latencies;
 mod limits;
+mod member_collections;
 mod member_status;
 pub(crate) mod memory_use;
 mod operation;
 mod oplog;
+mod profiler;
+mod queue;
 mod read_point;
 mod request;
 mod security;
@@ -38,6 +45,7 @@ mod server;
 mod slow_log;
 pub(crate) mod space_report;
 mod spill;
+mod system_version;
 mod topology;
 pub(crate) mod transactions;
 pub(crate) mod ttl;
@@ -49,4 +57,5 @@ mod write_path;
 mod tests;
 
 pub(crate) use cluster_status::answer_members;
+pub use commands::{RefusedOption, refused_options};
 pub(crate) use server::{Counters, Server};

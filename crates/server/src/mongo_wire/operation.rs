@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use query::{Owner, PlanSummary};
 use query_language::interruption::Requester;
 
+use super::commands::{self, Access};
 use super::control::Control;
 use super::excerpt::Excerpt;
 use super::request::Request;
@@ -101,6 +102,8 @@ pub(crate) struct CommandReport {
     pub running: Duration,
     pub plan: Option<PlanSummary>,
     pub killed: bool,
+    /// It waits for others to change something.
+    pub waits: bool,
 }
 
 impl Operation {
@@ -175,6 +178,16 @@ impl Operation {
         self.state.lock().control.clone()
     }
 
+    /// How long the command has waited for others to change something, as a tail does.
+    pub(crate) fn waited(&self) -> Duration {
+        let state = self.state.lock();
+        state
+            .control
+            .as_ref()
+            .map(|control| control.waited())
+            .unwrap_or_default()
+    }
+
     /// The same, or one that ends with the command, within what is left of the command's time.
     pub(crate) fn control_within(&self, time_left: Option<Duration>) -> Arc<Control> {
         let mut state = self.state.lock();
@@ -212,6 +225,10 @@ impl Operation {
             running: state.began.elapsed(),
             plan: state.control.as_ref().and_then(|control| control.plan()),
             killed: state.killed,
+            waits: state
+                .control
+                .as_ref()
+                .is_some_and(|control| control.waits()),
         });
         Report {
             connection: self.connection,
@@ -246,6 +263,14 @@ impl Operation {
 /// Session and number of a transaction.
 pub(crate) type TransactionName = (Vec<u8>, i64);
 
+/// How many commands are under way, by what they do with data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct ActiveCommands {
+    pub readers: usize,
+    pub writers: usize,
+    pub others: usize,
+}
+
 /// All connections' places.
 #[derive(Debug, Default)]
 pub(crate) struct Operations {
@@ -275,6 +300,25 @@ impl Operations {
     /// What every connection does, in the order in which they came.
     pub(crate) fn reports(&self) -> Vec<Report> {
         self.all().iter().map(|place| place.report()).collect()
+    }
+
+    /// Commands under way, without those that wait for rows of a change stream.
+    pub(crate) fn active(&self) -> ActiveCommands {
+        let mut active = ActiveCommands::default();
+        for place in self.all() {
+            let state = place.state.lock();
+            let waits = |control: &Arc<Control>| control.waits();
+            if state.id.is_none() || state.control.as_ref().is_some_and(waits) {
+                continue;
+            }
+            let access = commands::find(state.name).map(|command| command.access);
+            *match (state.name, access) {
+                ("getMore", _) | (_, Some(Access::Read)) => &mut active.readers,
+                (_, Some(Access::Write)) => &mut active.writers,
+                _ => &mut active.others,
+            } += 1;
+        }
+        active
     }
 
     /// Whose command has this number; `None` if it is not under way.
@@ -308,6 +352,12 @@ impl Operations {
 pub(crate) fn write_namespace(request: &Request<'_>, namespace: &mut String) {
     let collection = match request.name {
         "getMore" => request.string("collection").ok().flatten(),
+        // That of the explained command.
+        "explain" => {
+            let explained = request.target.as_document();
+            let first = explained.and_then(|explained| explained.iter().next()?.ok());
+            first.and_then(|(_, target)| target.as_str())
+        }
         _ => request.target.as_str(),
     };
     let collection = collection.unwrap_or(match request.name {

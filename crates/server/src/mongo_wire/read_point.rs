@@ -9,12 +9,13 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use node::ReadError;
-use state_machine::{ReadableState, Snapshot, TransactionView};
+use state_machine::{ExtendedSnapshot, ReadableState, Snapshot, TransactionView};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::dispatch::Invocation;
 use super::failure::{Code, Failure};
+use super::member_collections;
 use super::request::ReadLevel;
 use super::server::{Server, index_of, timestamp_of};
 use super::topology::{ELECTION_PATIENCE, Kind, View};
@@ -30,6 +31,8 @@ const RETRY_PERIOD: Duration = Duration::from_millis(10);
 pub(crate) enum ReadView {
     /// What all members have.
     Applied(Snapshot),
+    /// The same, and a collection that is this member's own.
+    Extended(ExtendedSnapshot),
     /// What the transaction sees that the command is a part of.
     Transaction(TransactionView),
 }
@@ -40,6 +43,7 @@ impl Deref for ReadView {
     fn deref(&self) -> &(dyn ReadableState + 'static) {
         match self {
             ReadView::Applied(snapshot) => snapshot,
+            ReadView::Extended(snapshot) => snapshot,
             ReadView::Transaction(view) => view,
         }
     }
@@ -49,7 +53,14 @@ impl Deref for ReadView {
 pub(crate) async fn view(invocation: &Invocation<'_>) -> Result<ReadView, Failure> {
     Ok(match &invocation.transaction {
         Some(transaction) => ReadView::Transaction(transactions::view(transaction).await?),
-        None => ReadView::Applied(snapshot(invocation).await?),
+        None => {
+            let snapshot = snapshot(invocation).await?;
+            match member_collections::extend_for(invocation.server, &invocation.request, &snapshot)?
+            {
+                Some(extended) => ReadView::Extended(extended),
+                None => ReadView::Applied(snapshot),
+            }
+        }
     })
 }
 
@@ -65,9 +76,11 @@ pub(crate) async fn planning_view(invocation: &Invocation<'_>) -> Result<ReadVie
 pub(crate) async fn snapshot(invocation: &Invocation<'_>) -> Result<Snapshot, Failure> {
     let server = invocation.server;
     let options = &invocation.request.options;
-    let secondary_allowed = options
-        .read_preference
-        .is_some_and(|mode| mode != "primary");
+    // What is in `local` is each member's own.
+    let secondary_allowed = invocation.request.database == "local"
+        || options
+            .read_preference
+            .is_some_and(|mode| mode != "primary");
     let view = server.topology.view();
     let primary = view.is_primary();
     if !primary && !secondary_allowed {
@@ -195,6 +208,7 @@ pub(crate) async fn confirm(
         return Ok(index);
     }
     let give_up = deadline.unwrap_or(Instant::now() + NO_LEADER_TIMEOUT);
+    let mut queued = None;
     loop {
         let asked_in = server.topology.view();
         match read_index(server).await {
@@ -219,6 +233,7 @@ pub(crate) async fn confirm(
                 }
             }
         }
+        queued.get_or_insert_with(|| server.queue.reader());
         sleep(RETRY_PERIOD).await;
     }
 }

@@ -126,6 +126,8 @@ pub(crate) struct Options<'a> {
     pub names_read_concern: bool,
     /// The request has a `writeConcern`, whatever it says.
     pub names_write_concern: bool,
+    /// That says something: another than the default counts.
+    pub has_own_write_concern: bool,
     /// `$readPreference.mode`, when there is one.
     pub read_preference: Option<&'a str>,
     pub api_strict: bool,
@@ -167,6 +169,7 @@ impl<'a> Options<'a> {
             "writeConcern" => {
                 self.write_concern = write_concern(value)?;
                 self.names_write_concern = true;
+                self.has_own_write_concern = !values::document(name, value)?.is_empty();
             }
             "$readPreference" => {
                 let mode = values::document(name, value)?.get("mode")?;
@@ -480,7 +483,7 @@ fn first<'a>(fields: &[(&'a str, RawBsonRef<'a>)], name: &str) -> Option<RawBson
 }
 
 /// Whether an option's value is the same as leaving it out.
-fn says_nothing(value: RawBsonRef<'_>) -> bool {
+pub(crate) fn says_nothing(value: RawBsonRef<'_>) -> bool {
     match value {
         RawBsonRef::Null | RawBsonRef::Undefined | RawBsonRef::Boolean(false) => true,
         RawBsonRef::Int32(0) | RawBsonRef::Int64(0) | RawBsonRef::String("") => true,
@@ -500,7 +503,6 @@ const FEATURES: &[(&str, &[&str])] = &[
         "time series collections",
         &["timeseries", "timeseriesBucketsMayHaveMixedSchemaData"],
     ),
-    ("clustered collections", &["clusteredIndex"]),
     ("collections that expire", &["expireAfterSeconds"]),
     (
         "change streams",
@@ -572,7 +574,8 @@ fn read_level(level: &str) -> Result<Option<ReadLevel>, Failure> {
     }
 }
 
-fn write_concern(value: RawBsonRef<'_>) -> Result<WriteConcern, Failure> {
+/// Reads a write concern.
+pub(crate) fn write_concern(value: RawBsonRef<'_>) -> Result<WriteConcern, Failure> {
     let mut concern = WriteConcern::default();
     let given = values::document("writeConcern", value)?;
     for element in values::given(given, &["w", "wtimeout", "wtimeoutMS"]) {

@@ -12,16 +12,21 @@ use parking_lot::Mutex;
 use query_language::resources::MemoryPool;
 use tokio::net::{TcpListener, TcpStream};
 
+use super::activity::Activity;
 use super::backups::Backups;
 use super::budget::Budget;
 use super::change_streams::ChangeFeed;
+use super::concern_defaults::ConcernDefaults;
 use super::connection;
 use super::cursors::Cursors;
 use super::elections::Elections;
 use super::encryption::Refusals;
 use super::fail_point::FailPoints;
+use super::fsync_lock::FsyncLock;
 use super::latencies::Latencies;
 use super::operation::Operations;
+use super::profiler::Profiler;
+use super::queue::Queue;
 use super::security::Logins;
 use super::security::audit::AuditLog;
 use super::slow_log::SlowLog;
@@ -30,6 +35,7 @@ use super::topology::Topology;
 use super::transactions::{self, Transactions};
 use super::ttl::TtlMonitor;
 use super::write_path::Timestamps;
+use crate::program_log::ProgramLog;
 use crate::settings::Settings;
 
 /// One server process's client side.
@@ -56,10 +62,20 @@ pub(crate) struct Server {
     /// Deletes what has expired; see [`super::ttl::run`].
     pub ttl: TtlMonitor,
     pub slow_log: SlowLog,
+    pub profiler: Profiler,
+    /// What holds for commands that name no read concern or write concern.
+    pub concern_defaults: ConcernDefaults,
     pub latencies: Latencies,
-    /// The member's log.
+    /// What goes on, for those who look on.
+    pub activity: Activity,
+    /// What the member says while it runs.
+    pub log: Arc<ProgramLog>,
+    /// The way into it.
     pub notices: Notices,
     pub operations: Operations,
+    /// Those of them that are held up.
+    pub queue: Queue,
+    pub fsync_lock: FsyncLock,
     /// Clients that were refused for want of encryption.
     pub refusals: Refusals,
     pub started: Instant,
@@ -84,6 +100,10 @@ pub(crate) struct Counters {
     pub deletes: AtomicU64,
     pub get_mores: AtomicU64,
     pub commands: AtomicU64,
+    /// Commands that a fault of the program has ended.
+    pub faults: AtomicU64,
+    /// How long writes waited because the engine was behind.
+    pub throttled_micros: AtomicU64,
 }
 
 impl Counters {
@@ -97,8 +117,10 @@ impl Counters {
 }
 
 impl Server {
-    /// What is to be told of operations goes to `notices`.
-    pub(crate) fn new(node: Node, settings: Settings, notices: Notices) -> Arc<Self> {
+    /// What is to be told of operations goes to `log`.
+    pub(crate) fn new(node: Node, settings: Settings, log: Arc<ProgramLog>) -> Arc<Self> {
+        let notices = log.notices();
+        log.started();
         let server = Arc::new(Server {
             topology: Topology::new(settings.advertise.clone()),
             elections: Elections::default(),
@@ -115,10 +137,16 @@ impl Server {
             counters: Counters::default(),
             timestamps: Timestamps::default(),
             ttl: TtlMonitor::new(settings.ttl_period),
-            slow_log: SlowLog::new(settings.slow_ms, notices.clone()),
+            slow_log: SlowLog::new(settings.slow_ms, log.clone()),
+            profiler: Profiler::default(),
+            concern_defaults: ConcernDefaults::new(),
+            log,
             notices,
             latencies: Latencies::default(),
+            activity: Activity::default(),
             operations: Operations::default(),
+            queue: Queue::default(),
+            fsync_lock: FsyncLock::default(),
             refusals: Refusals::default(),
             started: Instant::now(),
             connections: Mutex::new(BTreeMap::new()),

@@ -6,19 +6,20 @@
 //! was left in the command's [`Control`]; what is not known is left out.
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bson::{Bson, Document, doc};
-use node::Notices;
+use bson::{Document, doc};
+use node::{Part, Severity};
 use parking_lot::Mutex;
 
-use super::dispatch::Invocation;
-use super::excerpt::Excerpt;
-use super::failure::Failure;
-use super::operation::{Operations, write_namespace};
+use super::activity::LatestSlow;
+use super::ended_command::{EndedCommand, message_bytes, number};
+use super::operation::Operations;
 use super::server::{timestamp_of, wall_ms};
 use super::transactions::SessionTransaction;
+use crate::program_log::ProgramLog;
 
 /// Lines a second at most: when everything is slow, writing about it must not make it slower.
 const LINES_PER_SECOND_MAX: u32 = 100;
@@ -28,7 +29,8 @@ pub(crate) struct SlowLog {
     slow_ms: AtomicI32,
     /// The bits of a number from 0 to 1: the share of slow operations that is told of.
     sample_rate: AtomicU64,
-    lines: Notices,
+    log: Arc<ProgramLog>,
+    pub latest: LatestSlow,
     written: Mutex<LineLimit>,
 }
 
@@ -58,11 +60,12 @@ impl LineLimit {
 }
 
 impl SlowLog {
-    pub(crate) fn new(slow_ms: i32, lines: Notices) -> Self {
+    pub(crate) fn new(slow_ms: i32, log: Arc<ProgramLog>) -> Self {
         SlowLog {
             slow_ms: AtomicI32::new(slow_ms),
             sample_rate: AtomicU64::new(1.0_f64.to_bits()),
-            lines,
+            log,
+            latest: LatestSlow::default(),
             written: Mutex::default(),
         }
     }
@@ -84,13 +87,20 @@ impl SlowLog {
         self.sample_rate.store(rate.to_bits(), Ordering::Relaxed);
     }
 
-    fn tells_of(&self, elapsed: Duration) -> bool {
+    /// Whether an operation that took so long is slow, and drawn among those.
+    pub(crate) fn is_chosen(&self, elapsed: Duration) -> bool {
         // Compared as they are measured: 100.2 ms are longer than 100 ms.
         let slow = match u64::try_from(self.slow_ms()) {
             Ok(slow_ms) => elapsed > Duration::from_millis(slow_ms),
             Err(_) => true,
         };
         slow && self.is_drawn()
+    }
+
+    fn tells_of(&self, part: Part, is_chosen: impl FnOnce() -> bool) -> bool {
+        let levels = self.log.levels();
+        levels.lets_through(part, Severity::Info)
+            && (levels.lets_through(part, Severity::Debug) || is_chosen())
     }
 
     fn is_drawn(&self) -> bool {
@@ -100,20 +110,10 @@ impl SlowLog {
         rate >= 1.0 || drawn() < rate
     }
 
-    /// Writes a line if the operation was slow. What a transaction's statement took is noted there.
-    pub(crate) fn note(
-        &self,
-        name: &str,
-        invocation: &Invocation<'_>,
-        elapsed: Duration,
-        failure: Option<&Failure>,
-    ) {
-        if let Some(transaction) = &invocation.transaction {
-            let progress = &transaction.progress;
-            progress.note_statement(invocation.session, elapsed);
-        }
-        if self.tells_of(elapsed) {
-            self.write(|| line(name, invocation, elapsed, failure));
+    /// Writes a line of a command if it is chosen, or the log tells of all.
+    pub(crate) fn note(&self, ended: &EndedCommand<'_>, is_chosen: impl FnOnce() -> bool) {
+        if self.tells_of(Part::Command, is_chosen) {
+            self.write(|| line(ended));
         }
     }
 
@@ -125,7 +125,7 @@ impl SlowLog {
         open: Duration,
         operations: &Operations,
     ) {
-        if self.tells_of(open) {
+        if self.tells_of(Part::Transaction, || self.is_chosen(open)) {
             self.write(|| transaction_line(transaction, cause, open, operations));
         }
     }
@@ -138,47 +138,27 @@ impl SlowLog {
         if left_out > 0 {
             line.insert("linesLeftOut", left_out);
         }
-        let line = Bson::Document(line).into_relaxed_extjson().to_string();
-        self.lines.say(&line);
+        self.latest.keep(&line);
+        self.log.write_document(&line);
     }
 }
 
-fn line(
-    name: &str,
-    invocation: &Invocation<'_>,
-    elapsed: Duration,
-    failure: Option<&Failure>,
-) -> Document {
-    let session = invocation.session;
-    let mut excerpt = Excerpt::default();
-    excerpt.take(&invocation.request);
-    let mut namespace = String::new();
-    write_namespace(&invocation.request, &mut namespace);
+fn line(ended: &EndedCommand<'_>) -> Document {
+    let session = ended.invocation.session;
     let mut about = doc! {
         "type": "command",
-        "ns": namespace,
-        "name": name,
-        "command": excerpt.document(),
+        "ns": ended.namespace(),
+        "name": ended.command.name,
+        "command": ended.excerpt(),
     };
     if let Some(app_name) = &*session.app_name.lock() {
         about.insert("appName", app_name.as_str());
     }
-    if let Some(control) = session.operation.control() {
-        if let Some(plan) = control.plan() {
-            let (keys, documents) = control.examined();
-            about.insert("planSummary", plan.to_string());
-            about.insert("keysExamined", count(keys));
-            about.insert("docsExamined", count(documents));
-        }
-        if matches!(name, "find" | "getMore" | "aggregate") {
-            about.insert("nreturned", count(control.returned()));
-        }
-    }
-    if let Some(failure) = failure {
-        about.insert("errCode", failure.code.number());
-    }
+    ended.add_counts(&mut about);
+    ended.add_error(&mut about);
+    about.insert("reslen", number(message_bytes(ended.reply)));
     about.insert("remote", session.peer.to_string());
-    about.insert("durationMillis", whole(elapsed.as_millis()));
+    about.insert("durationMillis", whole(ended.elapsed.as_millis()));
     doc! {
         "t": bson::DateTime::from_millis(wall_ms()),
         "s": "I",
@@ -247,6 +227,7 @@ fn whole(number: u128) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::program_log::{Levels, LogFormat};
 
     #[test]
     fn lines_beyond_a_second_s_share_are_counted_instead_of_written() {
@@ -262,12 +243,15 @@ mod tests {
 
     #[test]
     fn longer_than_the_threshold_is_slow() {
-        let log = SlowLog::new(100, Notices::default());
-        assert!(!log.tells_of(Duration::from_millis(100)));
-        assert!(log.tells_of(Duration::from_micros(100_001)));
+        let log = SlowLog::new(
+            100,
+            ProgramLog::new(LogFormat::Text, Levels::default(), |_, _| {}),
+        );
+        assert!(!log.is_chosen(Duration::from_millis(100)));
+        assert!(log.is_chosen(Duration::from_micros(100_001)));
         log.set_slow_ms(-1);
-        assert!(log.tells_of(Duration::ZERO));
+        assert!(log.is_chosen(Duration::ZERO));
         log.set_sample_rate(0.0);
-        assert!(!log.tells_of(Duration::from_secs(9)));
+        assert!(!log.is_chosen(Duration::from_secs(9)));
     }
 }

@@ -50,6 +50,15 @@ pub(crate) fn files(server: &Server) -> Vec<Gauge> {
         "What sorts and groups that do not fit in memory have on disk.",
         server.spill.used_bytes(),
     ));
+    // The log may be a link to another disk.
+    let log = server.settings.data_dir.join("wal");
+    if let Ok(file_system) = platform::file_system_space(&log) {
+        numbers.push(gauge(
+            "log_disk_free_bytes",
+            "Free space on the file system that holds the log.",
+            file_system.available_bytes,
+        ));
+    }
     // A file system that does not say is not shown as having nothing.
     if let Ok(file_system) = platform::file_system_space(&server.settings.data_dir) {
         numbers.push(gauge(

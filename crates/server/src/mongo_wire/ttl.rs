@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use node::Part;
 use state_machine::{ExpiredBatch, Reply};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -98,7 +99,8 @@ pub(crate) async fn run(server: Arc<Server>) {
 /// A lost lead is no news.
 fn tell(server: &Server, failure: &Failure) {
     if server.topology.view().is_primary() {
-        eprintln!("cstore: deleting expired documents: {}", failure.message);
+        let sentence = format!("expired documents cannot be deleted: {}", failure.message);
+        server.notices.warn(Part::Storage, sentence);
     }
 }
 

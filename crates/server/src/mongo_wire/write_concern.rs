@@ -112,19 +112,28 @@ async fn find_unmet(invocation: &Invocation<'_>) -> Option<WriteConcernError> {
         }
         Acknowledgement::Members(members) => usize::try_from(*members).unwrap_or(usize::MAX),
     };
-    let server = invocation.server;
-    let members = server.node.status().membership.members.len();
+    let members = invocation.server.node.status().membership.members.len();
     if wanted > members {
         return Some(WriteConcernError::new(
             Code::UnsatisfiableWriteConcern,
             "Not enough data-bearing nodes",
         ));
     }
-    let index = server.node.reader().applied_index();
     let deadline = concern
         .timeout_ms
         .map(|ms| Instant::now() + Duration::from_millis(ms));
     let deadline = deadline.into_iter().chain(invocation.deadline).min();
+    missed_by(invocation.server, wanted, deadline).await
+}
+
+/// Waits until so many members have applied what is applied here; the error if they have not by
+/// then.
+pub(crate) async fn missed_by(
+    server: &Arc<Server>,
+    wanted: usize,
+    deadline: Option<Instant>,
+) -> Option<WriteConcernError> {
+    let index = server.node.reader().applied_index();
     while replicated(server, index).await < wanted {
         let now = Instant::now();
         if deadline.is_some_and(|deadline| now >= deadline) {

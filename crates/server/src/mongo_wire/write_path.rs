@@ -12,13 +12,16 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bson::Timestamp;
 use bson::oid::ObjectId;
+use bson::{RawBson, RawDocumentBuf, Timestamp, rawdoc};
 use document::DocumentError;
 use node::ProposeOutcome;
 use query::Interrupt;
 use query::write::{Environment, Step, WriteOutcome, WritePlanner};
-use state_machine::{Command, FormatTooNew, Reply, WriteSet};
+use state_machine::{
+    Command, FormatTooNew, Image, Namespace, Operation, Reply, Statement, StatementResult, Upsert,
+    WriteCommand, WriteSet, WriteTerms,
+};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -27,7 +30,7 @@ use super::dispatch::Invocation;
 use super::failure::{Code, Failure, RETRYABLE};
 use super::read_point;
 use super::request::{Acknowledgement, WriteConcern};
-use super::server::{Server, wall_ms};
+use super::server::{Counters, Server, wall_ms};
 use super::topology::{Topology, View};
 use super::transactions;
 
@@ -45,6 +48,8 @@ const ANNOUNCEMENT_PERIOD: Duration = Duration::from_millis(5);
 /// How long a write waits for a transaction that holds a document, before it asks again whether it
 /// does.
 pub(super) const HOLDER_PATIENCE: Duration = Duration::from_millis(500);
+/// By how much the time in the log may be behind when a collection is changed.
+const TIME_AGE_MAX_MS: i64 = 1_000;
 /// How long a member that says it leads may refuse proposals.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -157,6 +162,48 @@ pub(crate) async fn propose(server: &Server, command: &Command) -> Result<Reply,
     propose_noting(server, command, None).await
 }
 
+/// Writes one document of the server's own, on behalf of a request.
+pub(crate) async fn write_one(
+    invocation: &Invocation<'_>,
+    namespace: Namespace,
+    operation: Operation,
+) -> Result<(), Failure> {
+    let command = Command::Write(WriteCommand {
+        namespace,
+        session: None,
+        ordered: true,
+        now_ms: wall_ms(),
+        terms: WriteTerms::default(),
+        statements: vec![Statement {
+            statement_id: 0,
+            operation,
+        }],
+    });
+    let reply = propose(invocation.server, &command).await?;
+    invocation.write.note_proposed();
+    match reply {
+        Reply::Failed(error) => Err(error.into()),
+        Reply::Write(mut reply) => match reply.results.pop() {
+            Some((_, StatementResult::Failed(error))) => Err(error.into()),
+            _ => Ok(()),
+        },
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// Puts a document in place of the one with this `_id`, if there is one.
+pub(crate) fn replacement(id: &str, document: RawDocumentBuf) -> Operation {
+    Operation::Update {
+        filter: rawdoc! { "_id": id },
+        update: RawBson::Document(document),
+        array_filters: Vec::new(),
+        candidates: Vec::new(),
+        multi: false,
+        upsert: Some(Upsert { generated_id: None }),
+        image: Image::None,
+    }
+}
+
 async fn propose_noting(
     server: &Server,
     command: &Command,
@@ -167,31 +214,21 @@ async fn propose_noting(
     let start = Instant::now();
     loop {
         let encoded = command.encode_for(feature_level).map_err(upgrade_first)?;
-        if invocation.is_some_and(is_out_of_time) {
-            return Err(Failure {
-                nothing_written: true,
-                ..Failure::max_time_expired()
-            });
+        if let Some(failure) = invocation.and_then(ended_before) {
+            return Err(failure);
         }
-        if invocation.is_some_and(|it| it.session.operation.is_killed()) {
-            return Err(Failure {
-                nothing_written: true,
-                ..Failure::interrupted()
-            });
-        }
-        // While the engine has more before it than it should, writers take turns instead of being
-        // turned away.
-        let delay = server
-            .node
-            .write_delay(encoded.len(), std::time::Instant::now());
-        if !delay.is_zero() {
-            sleep(delay).await;
+        take_turn(server, encoded.len()).await;
+        let ended = || invocation.and_then(ended_before);
+        let admitted = server.fsync_lock.admit(server, ended).await?;
+        if changes_catalog(command) {
+            mark_time(server).await;
         }
         let asked_in = server.topology.view();
         let outcome = match invocation {
             Some(invocation) => propose_in_time(invocation, command, encoded).await,
             None => propose_once(server, command, encoded).await,
         };
+        drop(admitted);
         match outcome {
             ProposeOutcome::Applied { reply, .. } => return Ok(reply),
             ProposeOutcome::Stopping => return Err(Failure::shutting_down()),
@@ -206,6 +243,7 @@ async fn propose_noting(
                 }
             }
             ProposeOutcome::HeldBy(holder) => {
+                let _queued = server.queue.writer();
                 let transactions = &server.transactions;
                 transactions.await_end(holder, HOLDER_PATIENCE).await;
             }
@@ -217,10 +255,67 @@ async fn propose_noting(
                 if start.elapsed() >= OVERLOAD_TIMEOUT {
                     return Err(Failure::overloaded());
                 }
+                let _queued = server.queue.writer();
                 sleep(OVERLOAD_PERIOD).await;
             }
         }
     }
+}
+
+/// Whether it changes collections or indexes, for which it does not say when it was planned.
+fn changes_catalog(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::CreateCollection { .. }
+            | Command::ModifyCollection { .. }
+            | Command::DropCollection { .. }
+            | Command::DropDatabase { .. }
+            | Command::RenameCollection { .. }
+            | Command::CreateIndexes { .. }
+            | Command::DropIndexes { .. }
+    )
+}
+
+/// Puts the time into the log if it is older there: whoever watches is told that a collection was
+/// changed when the last command was planned that says its own time.
+async fn mark_time(server: &Server) {
+    let now_ms = wall_ms();
+    let is_recent = |ms: i64| now_ms.saturating_sub(ms) < TIME_AGE_MAX_MS;
+    if server.node.written_ms().is_some_and(is_recent) {
+        return;
+    }
+    let mark = Command::time_mark(now_ms);
+    // Older members do without.
+    if let Ok(encoded) = mark.encode_for(server.node.status().feature_level) {
+        // The change itself is told what is in its way.
+        propose_once(server, &mark, encoded).await;
+    }
+}
+
+/// Why a request is of no use any more of which nothing was proposed.
+fn ended_before(invocation: &Invocation<'_>) -> Option<Failure> {
+    let ended = match is_out_of_time(invocation) {
+        true => Failure::max_time_expired(),
+        false if invocation.session.operation.is_killed() => Failure::interrupted(),
+        false => return None,
+    };
+    Some(Failure {
+        nothing_written: true,
+        ..ended
+    })
+}
+
+/// Waits for a writer's turn: while the engine has more before it than it should, writers take turns
+/// instead of being turned away.
+pub(super) async fn take_turn(server: &Server, bytes: usize) {
+    let delay = server.node.write_delay(bytes, std::time::Instant::now());
+    if delay.is_zero() {
+        return;
+    }
+    let _queued = server.queue.writer();
+    sleep(delay).await;
+    let micros = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
+    Counters::add(&server.counters.throttled_micros, micros);
 }
 
 /// Returns once every member has said what it reads. Whoever founds a cluster does so a moment

@@ -162,7 +162,9 @@ impl World {
         config.feature_level = host.feature_level;
         config.priority = host.priority;
         if self.trace.prints() {
-            config.notices = Notices::new(move |text| println!("           machine {at}: {text}"));
+            config.notices = Notices::new(move |notice| {
+                println!("           machine {at}: {}", notice.sentence)
+            });
         }
         config
     }

@@ -8,7 +8,15 @@ use crate::limits::{DATABASE_NAME_BYTES_MAX, NAMESPACE_BYTES_MAX};
 const ACCESS_COLLECTIONS: [(&str, &str); 2] =
     [("admin", "system.users"), ("admin", "system.roles")];
 
+/// What the members have agreed on for all clients.
+const SETTINGS: (&str, &str) = ("config", "settings");
+
 impl Namespace {
+    /// Whether it holds what holds for all clients.
+    pub fn is_about_settings(&self) -> bool {
+        self.collection == SETTINGS.1 && self.database == SETTINGS.0
+    }
+
     /// Whether it holds users or roles.
     pub fn is_about_access(&self) -> bool {
         let (database, collection) = (self.database.as_str(), self.collection.as_str());

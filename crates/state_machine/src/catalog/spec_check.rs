@@ -25,25 +25,40 @@ pub fn check_index_specs(
     ignores_unknown: bool,
 ) -> Result<Vec<RawDocumentBuf>, CommandError> {
     let checked = specs.iter().map(|spec| {
-        let spec = match ignores_unknown {
-            true => without_unknown(spec)?,
-            false => (*spec).to_owned(),
-        };
+        let spec = only(spec, |name, value| {
+            !says_nothing(name, value) && (!ignores_unknown || is_known_option(name))
+        })?;
         check(&spec)?;
         Ok(spec)
     });
     checked.collect()
 }
 
-fn without_unknown(spec: &RawDocument) -> Result<RawDocumentBuf, CommandError> {
-    let mut known = RawDocumentBuf::new();
+fn only(
+    spec: &RawDocument,
+    is_wanted: impl Fn(&str, RawBsonRef<'_>) -> bool,
+) -> Result<RawDocumentBuf, CommandError> {
+    let mut wanted = RawDocumentBuf::new();
     for element in spec {
         let (name, value) = element.map_err(DocumentError::from)?;
-        if is_known_option(name.as_str()) {
-            known.append(name, value);
+        if is_wanted(name.as_str(), value) {
+            wanted.append(name, value);
         }
     }
-    Ok(known)
+    Ok(wanted)
+}
+
+/// Whether an option that no index here has would change nothing: tuning of MongoDB's engine, what
+/// describes planes, and what is switched off. Mappers and dumps bring them along.
+fn says_nothing(name: &str, value: RawBsonRef<'_>) -> bool {
+    match (name, value) {
+        ("storageEngine", RawBsonRef::Document(engine)) => engine
+            .iter()
+            .all(|option| option.is_ok_and(|(engine, _)| engine == "wiredTiger")),
+        ("bits" | "min" | "max" | "bucketSize", _) => true,
+        ("prepareUnique" | "clustered", RawBsonRef::Boolean(false)) => true,
+        _ => false,
+    }
 }
 
 fn check(spec: &RawDocument) -> Result<(), CommandError> {

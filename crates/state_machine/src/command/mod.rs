@@ -351,6 +351,25 @@ impl Command {
         }
     }
 
+    /// Whether this may change the collection of settings.
+    pub fn is_about_settings(&self) -> bool {
+        match self {
+            Command::Write(write) => write.namespace.is_about_settings(),
+            Command::CreateCollection { namespace, .. } | Command::DropCollection { namespace } => {
+                namespace.is_about_settings()
+            }
+            Command::RenameCollection { from, to, .. } => {
+                from.is_about_settings() || to.is_about_settings()
+            }
+            Command::DropDatabase { database } => database == "config",
+            Command::CommitTransaction(commit) => {
+                let mut changed = commit.collections.iter();
+                changed.any(|known| known.namespace.is_about_settings())
+            }
+            _ => false,
+        }
+    }
+
     /// The oldest version that can hold this.
     fn oldest_version(&self) -> u8 {
         match self {

@@ -5,6 +5,7 @@
 //! command's writes, so a snapshot never sees half a command.
 
 mod estimate;
+mod extended;
 mod hash;
 mod places;
 mod prefetch;
@@ -13,6 +14,7 @@ mod snapshot;
 mod state;
 mod verify;
 
+pub use extended::ExtendedSnapshot;
 pub(crate) use hash::begin_digest;
 pub(crate) use shared::{PublishedState, Shared};
 pub use snapshot::{RetainedVersion, Snapshot};
@@ -22,7 +24,7 @@ pub use verify::IndexVerification;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use storage_engine::{EngineStats, StorageFault};
+use storage_engine::{Engine, EngineStats, StorageFault};
 
 use crate::command::Command;
 
@@ -57,6 +59,11 @@ impl Reader {
         self.shared.access_since.load(Ordering::Acquire)
     }
 
+    /// The last log index that may have changed the collection `config.settings`, in the same sense.
+    pub fn settings_since(&self) -> u64 {
+        self.shared.settings_since.load(Ordering::Acquire)
+    }
+
     /// The state as of the applied index.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::latest(&self.shared)
@@ -89,6 +96,11 @@ impl Reader {
     /// Sizes and counts of the engine under it.
     pub fn engine_stats(&self) -> EngineStats {
         self.shared.engine.stats()
+    }
+
+    /// The engine under it, for what operators do with its files.
+    pub fn engine(&self) -> &Arc<dyn Engine> {
+        &self.shared.engine
     }
 
     /// Sorted runs of recent writes that the engine has not merged yet.

@@ -38,6 +38,8 @@ pub(crate) struct Shared {
     pub(crate) registry: Mutex<Registry>,
     /// The last log index that may have changed who may do what.
     pub(crate) access_since: AtomicU64,
+    /// The last log index that may have changed the settings.
+    pub(crate) settings_since: AtomicU64,
 }
 
 impl Shared {
@@ -48,6 +50,7 @@ impl Shared {
         };
         Shared {
             access_since: AtomicU64::new(published.index),
+            settings_since: AtomicU64::new(published.index),
             engine,
             published: RwLock::new(published),
             registry: Mutex::new(registry),

@@ -53,6 +53,16 @@ impl Source {
         self.batch(&reply, "firstBatch")
     }
 
+    /// How many documents a collection has; none if nobody knows at once, as of a view.
+    pub fn count(&mut self, database: &str, collection: &str) -> Option<u64> {
+        let command = rawdoc! { "collStats": collection };
+        let reply = match &mut self.member {
+            Member::Primary(client) => client.run(database, &command).ok()?,
+            Member::Other(connection) => connection.run(database, with_preference(command)).ok()?,
+        };
+        u64::try_from(integer(&reply, "count")?).ok()
+    }
+
     /// The next documents; none at the end.
     pub fn more(
         &mut self,

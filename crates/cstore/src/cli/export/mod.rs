@@ -12,6 +12,7 @@ mod output;
 #[cfg(test)]
 mod tests;
 
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use bson::raw::cstr;
@@ -19,11 +20,12 @@ use bson::{Document, RawDocumentBuf, doc, rawdoc};
 
 use super::CliError;
 use super::import::Json;
-pub(crate) use arguments::ExportArgs;
+use super::transfer_progress::{TransferProgress, Unit};
 use arguments::Format;
+pub(crate) use arguments::{ExportArgs, ReadPreference};
 use cursor::Source;
 use format::Writer;
-use output::Output;
+pub(crate) use output::Output;
 
 pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, CliError> {
     let database = args.server.database();
@@ -41,8 +43,18 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, CliError> {
             return Err(CliError::Failed(format!("there is no collection {place}")));
         }
     }
+    let is_filtered = find.get("filter").ok().flatten().is_some();
+    let total = match (is_filtered, args.limit) {
+        (_, Some(limit)) => Some(u64::from(limit)),
+        (false, None) => source.count(&database, &args.collection),
+        (true, None) => None,
+    };
     let mut batch = source.find(&database, find)?;
     let mut output = Output::create(args.out.as_deref())?;
+    // Documents and a bar on one terminal would be hard to read.
+    let is_hidden = args.quiet || (output.is_standard() && io::stdout().is_terminal());
+    let progress = TransferProgress::of(Unit::Pieces, total, is_hidden);
+    progress.say("documents");
     let mut writer = Writer::new(args, fields);
     let mut count = 0_u64;
     writer.begin(&mut output).map_err(CliError::Output)?;
@@ -56,8 +68,10 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, CliError> {
                 .map_err(CliError::Output)?;
             count += 1;
         }
+        progress.at_least(count);
         batch = source.more(&database, &args.collection)?;
     }
+    progress.finish();
     writer.end(&mut output).map_err(CliError::Output)?;
     output.finish()?;
     if !args.quiet {
@@ -136,7 +150,7 @@ fn projection(fields: &[String], format: Format) -> Document {
 }
 
 /// An object in Extended JSON.
-fn object(text: &str, flag: &str) -> Result<RawDocumentBuf, CliError> {
+pub(crate) fn object(text: &str, flag: &str) -> Result<RawDocumentBuf, CliError> {
     match serde_json::from_str::<Json>(text) {
         Ok(Json(bson::Bson::Document(document))) => raw(&document, flag),
         Ok(_) => Err(CliError::Failed(format!(

@@ -10,7 +10,7 @@ use tempfile::NamedTempFile;
 use super::super::CliError;
 
 /// Where an export goes.
-pub(super) enum Output {
+pub(crate) enum Output {
     Standard(BufWriter<Stdout>),
     /// A pipe or a device, which has no contents to replace.
     Special(BufWriter<File>),
@@ -43,6 +43,10 @@ impl Output {
             .tempfile_in(directory)
             .map_err(failed)?;
         Ok(Output::File(BufWriter::new(file), target))
+    }
+
+    pub fn is_standard(&self) -> bool {
+        matches!(self, Output::Standard(_))
     }
 
     /// Everything is written: the file gets its name.

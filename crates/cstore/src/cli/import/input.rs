@@ -8,7 +8,7 @@ use std::path::Path;
 use encoding_rs::Encoding;
 
 use super::super::CliError;
-use super::progress::{CountingReader, Progress};
+use super::super::transfer_progress::{CountingReader, TransferProgress};
 use super::text::Text;
 
 /// An open file whose start can be returned to.
@@ -62,7 +62,7 @@ impl Input {
     pub fn text(
         &self,
         encoding: Option<&'static Encoding>,
-        progress: &Progress,
+        progress: &TransferProgress,
     ) -> io::Result<Text<CountingReader<&File>>> {
         let mut file = &self.file;
         file.rewind()?;

@@ -18,8 +18,6 @@ mod inference;
 mod input;
 mod json_source;
 mod position;
-mod progress;
-mod sender;
 mod statements;
 mod text;
 
@@ -32,19 +30,20 @@ use std::collections::BTreeSet;
 use std::io::{self, BufRead};
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bson::{Document, RawDocumentBuf, rawdoc};
 
 use super::CliError;
+use super::senders::{Destination, Senders, Totals};
+use super::transfer_progress::TransferProgress;
 use crate::client::{Client, ClientError};
 pub(crate) use arguments::ImportArgs;
 use arguments::{Format, ParseGrace};
 use csv_source::CsvSource;
 pub(crate) use extended_json::Json;
 use input::Input;
-use progress::Progress;
-use sender::Senders;
 use statements::{Statement, Statements};
 
 /// A batch is sent when it reaches either bound; the server takes up to 100,000 documents and 48
@@ -54,16 +53,6 @@ const NAMESPACE_NOT_FOUND: i32 = 26;
 
 /// Takes one document after the other from a file.
 type Take<'a> = &'a mut dyn FnMut(Document) -> Result<(), SourceError>;
-
-/// What became of an import.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct Totals {
-    /// Documents inserted, found and changed, or deleted.
-    pub written: u64,
-    pub failed: u64,
-    /// The first few refusals, in the server's words.
-    pub failures: Vec<String>,
-}
 
 /// Why reading ended early.
 #[derive(Debug)]
@@ -79,17 +68,17 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
     let access = args.server.cluster()?.access()?;
     let statements = Statements::new(args)?;
     let input = Input::open(args.file())?;
-    let progress = Progress::new(2 * input.length, args.quiet);
-    progress.stage("checking");
+    let progress = TransferProgress::new(Some(2 * input.length), args.quiet);
+    progress.say("checking");
     let checked = File::new(args, &input, &progress).and_then(|mut file| {
         let warnings = file.read(&mut |document| check(&document))?;
         Ok((file, warnings))
     });
     let (mut file, warnings) = named(checked, args.file()).inspect_err(|_| progress.finish())?;
     for warning in warnings {
-        progress.say(&format!("cstore: {}: {warning}", input::name(args.file())));
+        progress.print(&format!("cstore: {}: {warning}", input::name(args.file())));
     }
-    progress.stage("sending");
+    progress.say("sending");
     let started = Instant::now();
     let mut client = Client::new(&access);
     client.primary()?;
@@ -100,10 +89,15 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
         true => 1,
         false => usize::from(args.connections),
     };
-    let place = (&*database, &*collection);
-    let senders = Senders::start(&access, client, connections, place, &statements);
+    let senders = Senders::start(&access, client, connections);
+    let destination = Destination::new(
+        &database,
+        statements.command(&collection),
+        statements.ordered,
+    );
     let mut batcher = Batcher {
         senders: &senders,
+        destination: &destination,
         statements: &statements,
         batch: Vec::new(),
         keys: BTreeSet::new(),
@@ -112,11 +106,12 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
     };
     let sent = file.read(&mut |document| batcher.push(document));
     let flushed = batcher.flush();
-    let totals = senders.finish();
+    let finished = senders.finish();
     progress.finish();
     let seconds = started.elapsed().as_secs_f64();
+    finished?;
     report(
-        &totals?,
+        &destination.totals(),
         statements.done(),
         &format!("{database}.{collection}"),
         seconds,
@@ -131,7 +126,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
 struct File<'a> {
     args: &'a ImportArgs,
     input: &'a Input,
-    progress: &'a Progress,
+    progress: &'a TransferProgress,
     /// For tables; JSON needs nothing remembered.
     table: Option<CsvSource<'a>>,
 }
@@ -140,11 +135,11 @@ impl<'a> File<'a> {
     fn new(
         args: &'a ImportArgs,
         input: &'a Input,
-        progress: &'a Progress,
+        progress: &'a TransferProgress,
     ) -> Result<File<'a>, SourceError> {
         let unreadable = |error: io::Error| SourceError::Input(error.to_string());
         let mut text = input
-            .text(args.encoding, &Progress::hidden())
+            .text(args.encoding, &TransferProgress::hidden())
             .map_err(unreadable)?;
         let start = text.fill_buf().map_err(unreadable)?;
         if args.drop && start.trim_ascii().is_empty() {
@@ -248,6 +243,7 @@ fn named<T>(read: Result<T, SourceError>, file: Option<&Path>) -> Result<T, CliE
 /// Gathers statements into batches.
 struct Batcher<'a> {
     senders: &'a Senders,
+    destination: &'a Arc<Destination>,
     statements: &'a Statements,
     batch: Vec<RawDocumentBuf>,
     /// What the statements of the batch select by.
@@ -284,7 +280,7 @@ impl Batcher<'_> {
         if batch.is_empty() {
             return Ok(());
         }
-        self.senders.send(batch)
+        self.senders.send(self.destination, batch)
     }
 }
 

@@ -5,16 +5,16 @@
 //! be stopped and run again at any moment.
 
 use std::collections::BTreeSet;
-use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bson::doc;
-use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::HumanBytes;
 
 use super::super::CliError;
 use super::super::status::MemberStatus;
+use super::super::transfer_progress::{TransferProgress, Unit};
 use super::{ChangeArgs, Cluster, Conversation};
 
 /// Between two looks at the cluster.
@@ -43,7 +43,7 @@ pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
         peer: args.peer.as_deref().map(str::to_ascii_lowercase),
         known,
         id: None,
-        bar: progress_bar(args.change.json),
+        bar: TransferProgress::of(Unit::Pieces, Some(0), args.change.json),
         next_line: Instant::now(),
     };
     if follower.find(&first).is_none() {
@@ -53,7 +53,7 @@ pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
     loop {
         let cluster = conversation.cluster()?;
         if let Some(member) = follower.look(&conversation, &cluster)? {
-            follower.bar.finish_and_clear();
+            follower.bar.finish();
             let name = cluster.name(member);
             conversation.say(&format!("{name} votes; {}", cluster.strength()))?;
             return conversation.conclude(&doc! {
@@ -63,7 +63,7 @@ pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
             });
         }
         if Instant::now() >= deadline {
-            follower.bar.finish_and_clear();
+            follower.bar.finish();
             return Err(follower.gave_up(&cluster, args.timeout));
         }
         sleep(LOOK_PERIOD);
@@ -76,7 +76,7 @@ struct Follower {
     /// Members when this began: none of them is the one waited for, unless it is named.
     known: BTreeSet<i64>,
     id: Option<i64>,
-    bar: ProgressBar,
+    bar: TransferProgress,
     next_line: Instant,
 }
 
@@ -108,7 +108,7 @@ impl Follower {
                     "{name} joined as a learner: it receives the data and does not vote yet"
                 ),
             };
-            self.bar.suspend(|| conversation.say(&what))?;
+            self.bar.aside(|| conversation.say(&what))?;
         }
         if member.voter {
             return Ok(Some(member.id));
@@ -132,9 +132,22 @@ impl Follower {
             (true, None) => format!("{done} of {all} log entries"),
             (false, _) => "it cannot be reached".to_owned(),
         };
-        self.bar.set_length(u64::try_from(all).unwrap_or(0));
-        self.bar.set_position(u64::try_from(done).unwrap_or(0));
-        self.bar.set_message(text.clone());
+        let number = |value| u64::try_from(value).unwrap_or(0);
+        match member.snapshot_bytes.map(number) {
+            Some(bytes) => {
+                // About as much as the engines of the others hold.
+                let held = cluster.members.iter().map(|it| it.space.engine_bytes).max();
+                let held = number(held.unwrap_or(0));
+                self.bar.count(Unit::Bytes);
+                self.bar.at_of(bytes, held.max(bytes));
+                self.bar.say("snapshot");
+            }
+            None => {
+                self.bar.count(Unit::Pieces);
+                self.bar.at_of(number(done), number(all));
+                self.bar.say("log entries");
+            }
+        }
         let lines = self.bar.is_hidden() && Instant::now() >= self.next_line;
         if lines {
             self.next_line = Instant::now() + LINE_PERIOD;
@@ -178,15 +191,4 @@ fn instruction(cluster: &Cluster, peer: Option<&str>) -> String {
          cstore serve --data-dir DIR {listen} --join {}",
         contacts.join(",")
     )
-}
-
-fn progress_bar(quiet: bool) -> ProgressBar {
-    if quiet || !std::io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template("{bar:32} {percent:>3}%  {msg}  {elapsed}")
-        .expect("a fixed template");
-    let bar = ProgressBar::new(0).with_style(style);
-    bar.set_draw_target(ProgressDrawTarget::stderr());
-    bar
 }

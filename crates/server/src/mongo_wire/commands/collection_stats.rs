@@ -1,12 +1,13 @@
-//! `collStats` and the stage `$collStats`: what is counted as documents come and go. Index sizes
-//! are not counted.
+//! `collStats` and the stage `$collStats`: what is counted as documents come and go. Sizes of
+//! indexes are estimates, the same as `cstore status` shows.
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use state_machine::{CommandError, Namespace, Snapshot};
 
 use super::count::write_count;
-use super::{Access, Command, CommandFuture};
+use super::{Access, Command, CommandFuture, member_collection_stats};
+use crate::mongo_wire::batches::long;
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
@@ -26,6 +27,9 @@ pub(super) static COMMAND: Command = Command {
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
+        if let Some(fields) = member_collection_stats::of_command(invocation)? {
+            return Ok(fields.into());
+        }
         let request = &invocation.request;
         let scale = scale(request.field("scale")?)?;
         let namespace = Namespace::new(request.database, request.collection()?);
@@ -35,7 +39,9 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         let mut fields = DocumentWriter::new();
         fields.string("ns", &namespace.to_string());
-        write_storage(&snapshot, &namespace, scale, &mut fields);
+        long(true, || {
+            write_storage(&snapshot, &namespace, scale, &mut fields)
+        })?;
         Ok(fields.into())
     })
 }
@@ -53,6 +59,9 @@ pub(super) async fn row(
     invocation: &Invocation<'_>,
     options: &RawDocument,
 ) -> Result<RawDocumentBuf, Failure> {
+    if let Some(row) = member_collection_stats::of_stage(invocation, options)? {
+        return Ok(row);
+    }
     let request = &invocation.request;
     let namespace = Namespace::new(request.database, request.collection()?);
     let snapshot = read_point::snapshot(invocation).await?;
@@ -74,7 +83,9 @@ pub(super) async fn row(
             "storageStats" => {
                 let scale = scale(value.get("scale")?)?;
                 fields.begin_document("storageStats");
-                write_storage(&snapshot, &namespace, scale, &mut fields);
+                long(true, || {
+                    write_storage(&snapshot, &namespace, scale, &mut fields)
+                })?;
                 fields.end();
             }
             "count" => {
@@ -124,7 +135,7 @@ fn write_storage(
     namespace: &Namespace,
     scale: u64,
     fields: &mut DocumentWriter,
-) {
+) -> Result<(), Failure> {
     let counts = snapshot.counts(namespace).unwrap_or_default();
     let size = counts.bytes / scale;
     write_count(fields, "size", size);
@@ -134,17 +145,22 @@ fn write_storage(
     }
     write_count(fields, "storageSize", size);
     fields.bool("capped", false);
-    let indexes = snapshot
-        .collection(namespace)
-        .map(|collection| &collection.indexes[..])
-        .unwrap_or_default();
-    write_count(fields, "nindexes", indexes.len() as u64);
+    let (names, sizes) = match snapshot.collection(namespace) {
+        Some(collection) => (
+            &collection.indexes[..],
+            snapshot.estimated_index_sizes(collection)?,
+        ),
+        None => Default::default(),
+    };
+    let index_bytes: u64 = sizes.iter().sum();
+    write_count(fields, "nindexes", sizes.len() as u64);
     fields.begin_document("indexSizes");
-    for index in indexes {
-        write_count(fields, &index.name, 0);
+    for (index, bytes) in names.iter().zip(&sizes) {
+        write_count(fields, &index.name, bytes / scale);
     }
     fields.end();
-    write_count(fields, "totalIndexSize", 0);
-    write_count(fields, "totalSize", size);
+    write_count(fields, "totalIndexSize", index_bytes / scale);
+    write_count(fields, "totalSize", (counts.bytes + index_bytes) / scale);
     write_count(fields, "scaleFactor", scale);
+    Ok(())
 }

@@ -28,8 +28,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             interrupt: write_path::interrupt(invocation),
             ..parse(&invocation.request)?
         };
-        let snapshot = read_point::snapshot(invocation).await?;
-        let count = long(true, || query::count(&snapshot, request))?;
+        let view = read_point::view(invocation).await?;
+        let count = long(true, || query::count(&*view, request))?;
         let mut fields = DocumentWriter::new();
         write_count(&mut fields, "n", count);
         Ok(fields.into())

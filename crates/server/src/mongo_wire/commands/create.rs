@@ -3,17 +3,20 @@
 use bson::RawDocumentBuf;
 use bson::raw::{CStr, RawDocument, cstr};
 use document::Collation;
+use query_language::Context;
+use query_language::filter::Filter;
 use state_machine::{Command as Replicated, Namespace, OWN_OPTIONS, Reply};
 
 use super::collection_options::{self, IMAGES};
+use super::storage_options::{self, CLUSTERED_INDEX};
 use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::{values, write_path};
+use crate::mongo_wire::request::{Fields, Request, says_nothing};
+use crate::mongo_wire::{member_collections, values, write_path};
 
-use super::find::collation;
+use super::foreign_collation::adopted;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -28,18 +31,18 @@ pub(super) static COMMAND: Command = Command {
             "viewOn",
             "pipeline",
             IMAGES,
-            // These two describe capped collections, which are refused by their own name.
+            CLUSTERED_INDEX,
+            "storageEngine",
+            "indexOptionDefaults",
+            // These describe capped collections, which are refused, save for profiles.
+            "capped",
             "size",
             "max",
             OWN_OPTIONS,
         ],
         refused: &[
-            "capped",
             "timeseries",
-            "clusteredIndex",
             "expireAfterSeconds",
-            "storageEngine",
-            "indexOptionDefaults",
             "encryptedFields",
             "temp",
         ],
@@ -52,13 +55,23 @@ pub(super) static COMMAND: Command = Command {
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
+        if member_collections::is_profile(request.collection()?) {
+            let size = request.count("size")?.filter(|size| *size > 0);
+            invocation.server.profiler.create(request.database, size)?;
+            return Ok(DocumentWriter::new().into());
+        }
+        refuse_capped(request)?;
         let snapshot = invocation.server.node.reader().snapshot();
         let mut options = collection_options::read(request, &snapshot, None)?;
-        let collation = collation(request)?.flatten();
+        let collation = match request.document("collation")? {
+            Some(given) if !given.is_empty() => Collation::parse(&adopted(given)?)?,
+            _ => None,
+        };
         check(request, collation.as_ref())?;
         if let Some(collation) = collation {
             options.append(cstr!("collation"), collation.document());
         }
+        storage_options::add(request, &mut options)?;
         if options.get("validator")?.is_some() {
             add_default(&mut options, cstr!("validationLevel"), "strict")?;
             add_default(&mut options, cstr!("validationAction"), "error")?;
@@ -75,8 +88,12 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Refuses options that contradict each other or the collection.
-fn check(request: &Request<'_>, collation: Option<&Collation>) -> Result<(), Failure> {
+fn refuse_capped(request: &Request<'_>) -> Result<(), Failure> {
+    if request.boolean("capped")? {
+        return Err(Failure::not_supported(
+            "option 'capped' of 'create' (capped collections)",
+        ));
+    }
     for option in ["size", "max"] {
         if request.field(option)?.is_some() {
             return Err(Failure::new(
@@ -87,6 +104,11 @@ fn check(request: &Request<'_>, collation: Option<&Collation>) -> Result<(), Fai
             ));
         }
     }
+    Ok(())
+}
+
+/// Refuses options that contradict each other or the collection.
+fn check(request: &Request<'_>, collation: Option<&Collation>) -> Result<(), Failure> {
     if request
         .document("collation")?
         .is_some_and(RawDocument::is_empty)
@@ -115,10 +137,8 @@ fn check_id_index(index: &RawDocument, collation: Option<&Collation>) -> Result<
         match name {
             "key" => key = Some(values::document("idIndex.key", value)?),
             "collation" => {
-                given = Some(Collation::parse(values::document(
-                    "idIndex.collation",
-                    value,
-                )?)?);
+                let collation = values::document("idIndex.collation", value)?;
+                given = Some(Collation::parse(&adopted(collation)?)?);
             }
             "name" | "ns" | "v" => {}
             other => {
@@ -150,6 +170,53 @@ fn check_id_index(index: &RawDocument, collation: Option<&Collation>) -> Result<
         ));
     }
     Ok(())
+}
+
+/// An option of a collection that `create` does not take.
+pub struct RefusedOption {
+    /// Its name.
+    pub option: String,
+    /// What it is, and why not.
+    pub reason: String,
+}
+
+/// What `create` would refuse of a collection's options, whatever collections there are: for those who
+/// want to know before they begin.
+pub fn refused_options(options: &RawDocument) -> Vec<RefusedOption> {
+    let fields = COMMAND
+        .fields
+        .as_ref()
+        .expect("the command states its fields");
+    let is_capped = options.get_bool("capped").unwrap_or(false);
+    let mut refused = Vec::new();
+    for (name, value) in options.iter().flatten() {
+        let name = name.as_str();
+        let reason = match name {
+            // Said of the cap itself.
+            "size" | "max" if is_capped => String::new(),
+            "capped" if is_capped => "it is capped, and would grow without end here".to_owned(),
+            "capped" => continue,
+            "timeseries" => "it is a time series".to_owned(),
+            "validator" => match value.as_document().map(check_validator) {
+                Some(Ok(())) => continue,
+                Some(Err(failure)) => format!("its validator: {}", failure.message),
+                None => "its validator is no document".to_owned(),
+            },
+            name if fields.known.contains(&name) => continue,
+            name if fields.refused.contains(&name) && says_nothing(value) => continue,
+            name => format!("the option {name}"),
+        };
+        refused.push(RefusedOption {
+            option: name.to_owned(),
+            reason,
+        });
+    }
+    refused
+}
+
+fn check_validator(validator: &RawDocument) -> Result<(), Failure> {
+    let filter = Filter::parse_in(validator, &Context::checking().without_random())?;
+    Ok(filter.check_no_text()?)
 }
 
 fn add_default(options: &mut RawDocumentBuf, name: &CStr, value: &str) -> Result<(), Failure> {

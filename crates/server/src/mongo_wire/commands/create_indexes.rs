@@ -5,19 +5,23 @@
 //! that finds its index gone because a duplicate was met there is found out by asking for the index
 //! again.
 
+use bson::RawDocument;
+use bson::raw::RawBsonRef;
 use state_machine::{
     CatalogReply, Command as Replicated, CommandError, IndexBuildProgress, Namespace, Reply,
     check_index_specs,
 };
 
 use super::count::write_count;
+use super::foreign_collation::adopted_index;
 use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
-use crate::mongo_wire::failure::Failure;
+use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::write_path::{propose, propose_for, unexpected};
+use crate::mongo_wire::{values, write_concern};
 
 /// Documents per build step.
 const STEP_DOCUMENTS: u32 = 1_000;
@@ -49,23 +53,92 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 "Must specify at least one index to create",
             ));
         }
+        let specs = specs.into_iter().map(adopted_index);
+        let specs = specs.collect::<Result<Vec<_>, _>>()?;
+        let specs: Vec<&RawDocument> = specs.iter().map(|spec| &**spec).collect();
         let ignores_unknown = request.boolean("ignoreUnknownIndexOptions")?;
         let command = Replicated::CreateIndexes {
             namespace: Namespace::new(request.database, request.collection()?),
             specs: check_index_specs(&specs, ignores_unknown)?,
         };
+        let quorum = CommitQuorum::of(invocation)?;
         let (before, after) = create(invocation, &command).await?;
+        if let Some(quorum) = &quorum {
+            quorum.wait(invocation).await?;
+        }
         let mut fields = DocumentWriter::new();
         write_count(&mut fields, "numIndexesBefore", u64::from(before.indexes));
         write_count(&mut fields, "numIndexesAfter", u64::from(after));
         if before.created_collection {
             fields.bool("createdCollectionAutomatically", true);
         }
+        if let Some(quorum) = quorum {
+            fields.value("commitQuorum", quorum.given);
+        }
         if before.indexes == after {
             fields.string("note", "all indexes already exist");
         }
         Ok(fields.into())
     })
+}
+
+/// `commitQuorum`: how many members have built the indexes when the command returns. A majority has
+/// them in any case.
+struct CommitQuorum<'a> {
+    given: RawBsonRef<'a>,
+    members: usize,
+}
+
+impl<'a> CommitQuorum<'a> {
+    fn of(invocation: &Invocation<'a>) -> Result<Option<CommitQuorum<'a>>, Failure> {
+        let Some(given) = invocation.request.field("commitQuorum")? else {
+            return Ok(None);
+        };
+        let status = invocation.server.node.status();
+        let membership = &status.membership;
+        let members = match given {
+            RawBsonRef::String("majority") => 0,
+            RawBsonRef::String("votingMembers") => membership.voters.len(),
+            RawBsonRef::String(name) => {
+                return Err(Failure::new(
+                    Code::UnknownReplWriteConcern,
+                    format!(
+                        "No write concern mode named '{name}' found in replica set configuration"
+                    ),
+                ));
+            }
+            number => match values::integer("commitQuorum", number)? {
+                members @ 0..=50 => members as usize,
+                _ => {
+                    return Err(Failure::new(
+                        Code::FailedToParse,
+                        "commitQuorum has to be a non-negative number and not greater than 50",
+                    ));
+                }
+            },
+        };
+        if members > membership.members.len() {
+            return Err(Failure::new(
+                Code::UnsatisfiableCommitQuorum,
+                "Not enough data-bearing nodes to satisfy commit quorum",
+            ));
+        }
+        Ok(Some(CommitQuorum { given, members }))
+    }
+
+    async fn wait(&self, invocation: &Invocation<'_>) -> Result<(), Failure> {
+        let (server, deadline) = (invocation.server, invocation.deadline);
+        match write_concern::missed_by(server, self.members, deadline).await {
+            None => Ok(()),
+            Some(missed) => Err(Failure::new(
+                missed.code,
+                format!(
+                    "the indexes are built on a majority, not yet on {} members: {}",
+                    self.members, missed.message
+                ),
+            )),
+        }
+    }
 }
 
 /// Returns once every index is ready.

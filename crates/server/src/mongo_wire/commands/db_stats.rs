@@ -5,8 +5,10 @@ use state_machine::Snapshot;
 use super::collection_stats;
 use super::count::write_count;
 use super::{Access, Command, CommandFuture};
+use crate::mongo_wire::batches::long;
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::request::Fields;
 
@@ -26,13 +28,27 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let scale = collection_stats::scale(request.field("scale")?)?;
         let snapshot = read_point::snapshot(invocation).await?;
         let mut fields = DocumentWriter::new();
-        write(&snapshot, request.database, scale, &mut fields);
+        long(true, || {
+            write(&snapshot, request.database, scale, &mut fields)
+        })?;
+        // A file system that does not say is left out.
+        if let Ok(space) = platform::file_system_space(&invocation.server.settings.data_dir) {
+            let used = space.total_bytes.saturating_sub(space.available_bytes);
+            fields.double("fsUsedSize", used as f64 / scale as f64);
+            fields.double("fsTotalSize", space.total_bytes as f64 / scale as f64);
+        }
         Ok(fields.into())
     })
 }
 
-fn write(snapshot: &Snapshot, database: &str, scale: u64, fields: &mut DocumentWriter) {
-    let (mut collections, mut views, mut indexes, mut objects, mut bytes) = (0, 0, 0, 0, 0);
+fn write(
+    snapshot: &Snapshot,
+    database: &str,
+    scale: u64,
+    fields: &mut DocumentWriter,
+) -> Result<(), Failure> {
+    let (mut collections, mut views, mut objects, mut bytes) = (0, 0, 0, 0);
+    let (mut indexes, mut index_bytes) = (0, 0);
     for collection in snapshot.catalog().collections_of(database) {
         if collection.is_view() {
             views += 1;
@@ -41,11 +57,13 @@ fn write(snapshot: &Snapshot, database: &str, scale: u64, fields: &mut DocumentW
         let counts = snapshot.counts(&collection.namespace).unwrap_or_default();
         collections += 1;
         indexes += collection.indexes.len() as u64;
+        index_bytes += snapshot.estimated_index_bytes(collection)?;
         objects += counts.documents;
         bytes += counts.bytes;
     }
     // Not rounded, unlike those of one collection.
     let size = bytes as f64 / scale as f64;
+    let index_size = index_bytes as f64 / scale as f64;
     fields.string("db", database);
     write_count(fields, "collections", collections);
     write_count(fields, "views", views);
@@ -55,7 +73,8 @@ fn write(snapshot: &Snapshot, database: &str, scale: u64, fields: &mut DocumentW
     fields.double("dataSize", size);
     fields.double("storageSize", size);
     write_count(fields, "indexes", indexes);
-    fields.double("indexSize", 0.0);
-    fields.double("totalSize", size);
+    fields.double("indexSize", index_size);
+    fields.double("totalSize", size + index_size);
     write_count(fields, "scaleFactor", scale);
+    Ok(())
 }

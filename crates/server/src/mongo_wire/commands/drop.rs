@@ -7,7 +7,7 @@ use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::write_path;
+use crate::mongo_wire::{member_collections, write_path};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -24,6 +24,14 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let request = &invocation.request;
         let namespace = Namespace::new(request.database, request.collection()?);
         let name = namespace.to_string();
+        if member_collections::is_profile(&namespace.collection) {
+            let mut fields = DocumentWriter::new();
+            if invocation.server.profiler.drop_profile(request.database)? {
+                fields.i32("nIndexesWas", 0);
+                fields.string("ns", &name);
+            }
+            return Ok(fields.into());
+        }
         let command = Replicated::DropCollection { namespace };
         match write_path::propose_for(invocation, &command).await? {
             Reply::Catalog(CatalogReply::Dropped { indexes }) => {

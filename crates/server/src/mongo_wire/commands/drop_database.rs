@@ -39,6 +39,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         };
         match write_path::propose_for(invocation, &command).await? {
             Reply::Catalog(CatalogReply::DatabaseDropped { collections }) => {
+                invocation.server.profiler.empty_profile(database);
                 let mut fields = DocumentWriter::new();
                 if collections > 0 {
                     fields.string("dropped", database);

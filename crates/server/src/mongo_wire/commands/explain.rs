@@ -15,7 +15,7 @@ use query::{
     ExplainRequest, ExplainedCommand, ExplainedWrite, FindRequest, ReturnedDocument, Verbosity,
     WriteEffect,
 };
-use state_machine::Namespace;
+use state_machine::{Namespace, ReadableState};
 
 use super::{
     Access, Command, CommandFuture, aggregate, bulk_write, count, delete, distinct, find,
@@ -27,7 +27,7 @@ use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::server::{Server, wall_ms};
-use crate::mongo_wire::{read_point, values};
+use crate::mongo_wire::{member_collections, read_point, values};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -74,12 +74,21 @@ async fn answer(
     verbosity: Verbosity,
 ) -> Result<Answer, Failure> {
     let snapshot = read_point::snapshot(invocation).await?;
+    let Namespace {
+        database,
+        collection,
+    } = namespace_of(&explained);
+    let extended = member_collections::extend(invocation.server, database, collection, &snapshot)?;
+    let state: &dyn ReadableState = match &extended {
+        Some(extended) => extended,
+        None => &snapshot,
+    };
     let request = ExplainRequest {
         explained,
         verbosity,
     };
     let started = Instant::now();
-    let mut plan = long(true, || query::explain(&snapshot, request))?;
+    let mut plan = long(true, || query::explain(state, request))?;
     add_time(&mut plan, started.elapsed());
     let mut fields = DocumentWriter::new();
     for (key, value) in &plan {
@@ -92,6 +101,16 @@ async fn answer(
     fields.string("gitVersion", env!("CARGO_PKG_VERSION"));
     fields.end();
     Ok(fields.into())
+}
+
+fn namespace_of(explained: &ExplainedCommand) -> &Namespace {
+    match explained {
+        ExplainedCommand::Find(find) => &find.namespace,
+        ExplainedCommand::Aggregate(aggregate, _) => &aggregate.namespace,
+        ExplainedCommand::Count(count) => &count.namespace,
+        ExplainedCommand::Distinct(distinct) => &distinct.namespace,
+        ExplainedCommand::Write(write) => &write.find.namespace,
+    }
 }
 
 /// How long it took, where the statistics of a run have their place for it.

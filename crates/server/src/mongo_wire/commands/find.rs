@@ -16,6 +16,7 @@ use crate::mongo_wire::oplog;
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::server::{Server, wall_ms};
+use crate::mongo_wire::system_version;
 use crate::mongo_wire::values;
 
 pub(super) static COMMAND: Command = Command {
@@ -57,6 +58,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             return oplog::find(invocation, &request.filter, shape).await;
         }
         oplog::refuse_tailable(&invocation.request)?;
+        if system_version::is_meant(&request.namespace) {
+            let snapshot = read_point::snapshot(invocation).await?;
+            let found = system_version::find(&snapshot, &request.filter)?;
+            return batches::of_documents(invocation, system_version::NAME, found);
+        }
         request.context = spilling(invocation.server, &invocation.request, request.context)?;
         let view = read_point::view(invocation).await?;
         shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);
@@ -103,6 +109,7 @@ pub(super) fn parse(request: &Request<'_>) -> Result<(FindRequest, batches::Shap
         return_key: request.boolean("returnKey")?,
         show_record_id: request.boolean("showRecordId")?,
         is_in_batches: request.field("batchSize")?.is_some(),
+        is_of_write: false,
         context: context(request)?,
         interrupt: Interrupt::never(),
         namespace,

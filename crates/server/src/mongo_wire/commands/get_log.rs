@@ -1,5 +1,4 @@
-//! `getLog`: no log lines are kept in memory; shells ask for start-up warnings and get none, or the
-//! one that matters.
+//! `getLog`: the latest lines of the program's log, which are kept in memory.
 
 use bson::raw::RawBsonRef;
 
@@ -15,18 +14,21 @@ pub(super) static COMMAND: Command = Command {
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
-        let mut fields = DocumentWriter::new();
-        match invocation.request.target {
+        let log = &invocation.server.log;
+        let (lines, total) = match invocation.request.target {
             RawBsonRef::String("*") => {
+                let mut fields = DocumentWriter::new();
                 fields.begin_array("names");
                 fields.push_string("global");
                 fields.push_string("startupWarnings");
                 fields.end();
+                return Ok(fields.into());
             }
-            RawBsonRef::String("global" | "startupWarnings") => {
-                fields.i32("totalLinesWritten", 0);
-                fields.begin_array("log");
-                fields.end();
+            RawBsonRef::String("global") => log.latest(),
+            RawBsonRef::String("startupWarnings") => {
+                let warnings = log.start_warnings();
+                let total = i64::try_from(warnings.len()).unwrap_or(i64::MAX);
+                (warnings, total)
             }
             RawBsonRef::String(other) => {
                 return Err(Failure::bad_value(format!("No log named '{other}'")));
@@ -36,7 +38,17 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                     "Argument to getLog must be of type String",
                 ));
             }
+        };
+        let mut fields = DocumentWriter::new();
+        fields.i32(
+            "totalLinesWritten",
+            i32::try_from(total).unwrap_or(i32::MAX),
+        );
+        fields.begin_array("log");
+        for line in &lines {
+            fields.push_string(line);
         }
+        fields.end();
         Ok(fields.into())
     })
 }

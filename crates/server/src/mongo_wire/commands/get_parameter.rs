@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use bson::raw::RawBsonRef;
 
-use super::{Command, CommandFuture};
+use super::{Command, CommandFuture, log_verbosity};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::security::users::Mechanism;
 use crate::mongo_wire::server::Server;
+use crate::mongo_wire::system_version;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
@@ -18,6 +19,7 @@ pub(super) static COMMAND: Command = Command {
 
 /// What can be asked for.
 const NAMES: &[&str] = &[
+    "authSchemaVersion",
     "enableTestCommands",
     "featureCompatibilityVersion",
     "authenticationMechanisms",
@@ -26,6 +28,8 @@ const NAMES: &[&str] = &[
     "localLogicalSessionTimeoutMinutes",
     "ttlMonitorEnabled",
     "ttlMonitorSleepSecs",
+    log_verbosity::LEVEL,
+    log_verbosity::VERBOSITY,
 ];
 
 /// A period as parameters show it.
@@ -56,6 +60,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 
 fn write(server: &Server, name: &str, fields: &mut DocumentWriter) {
     match name {
+        "authSchemaVersion" => fields.i32(name, system_version::SCHEMA),
         "enableTestCommands" => fields.bool(name, server.settings.enable_test_commands),
         "featureCompatibilityVersion" => {
             fields.begin_document(name);
@@ -68,6 +73,8 @@ fn write(server: &Server, name: &str, fields: &mut DocumentWriter) {
             mechanisms.for_each(|mechanism| fields.push_string(mechanism.name()));
             fields.end();
         }
+        log_verbosity::LEVEL => fields.i32(name, server.log.levels().all().verbosity()),
+        log_verbosity::VERBOSITY => log_verbosity::write(name, server.log.levels(), fields),
         "requireApiVersion" => fields.bool(name, false),
         "ttlMonitorEnabled" => fields.bool(name, server.ttl.pace().enabled),
         "ttlMonitorSleepSecs" => fields.i32(name, seconds(server.ttl.pace().period)),

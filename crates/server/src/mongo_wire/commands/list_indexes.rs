@@ -1,12 +1,14 @@
 //! `listIndexes`.
 
-use state_machine::{CommandError, Namespace};
+use bson::RawDocumentBuf;
+use bson::raw::cstr;
+use state_machine::{CollectionEntry, CommandError, IndexEntry, Namespace};
 
-use super::{Access, Command, CommandFuture};
+use super::{Access, Command, CommandFuture, storage_options};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::{batches, read_point};
+use crate::mongo_wire::{batches, member_collections, read_point, system_version};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -24,6 +26,12 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let name = request.collection()?;
         let namespace = Namespace::new(request.database, name);
         let snapshot = read_point::snapshot(invocation).await?;
+        if member_collections::size(invocation.server, request.database, name).is_some() {
+            return batches::of_documents(invocation, name, Vec::new());
+        }
+        if system_version::is_meant(&namespace) && system_version::exists(&snapshot) {
+            return batches::of_documents(invocation, name, vec![system_version::id_index()]);
+        }
         let Some(collection) = snapshot.collection(&namespace) else {
             return Err(Failure::new(
                 Failure::from(CommandError::NamespaceNotFound {
@@ -38,8 +46,22 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         let specs = collection
             .ready_indexes()
-            .map(|index| index.spec.clone())
+            .map(|index| match storage_options::clustered_index(collection) {
+                Some(clustered) if index.is_id() => clustered,
+                _ => shown(collection, index),
+            })
             .collect();
         batches::of_documents(invocation, name, specs)
     })
+}
+
+/// An index as it is listed. That of `_id` has the collation of its collection, as MongoDB shows it.
+pub(super) fn shown(collection: &CollectionEntry, index: &IndexEntry) -> RawDocumentBuf {
+    let mut spec = index.spec.clone();
+    if spec.get_str("name").is_ok_and(|name| name == "_id_")
+        && let Ok(collation) = collection.options.get_document("collation")
+    {
+        spec.append(cstr!("collation"), collation);
+    }
+    spec
 }

@@ -5,23 +5,29 @@
 //! answers.
 
 mod aggregate;
+mod apply_ops;
 mod build_info;
 mod bulk_write;
 mod coll_mod;
 mod collection_options;
 mod collection_stats;
+mod compact;
 mod configure_fail_point;
+mod conn_pool_stats;
 mod connection_status;
 mod count;
 mod create;
 mod create_indexes;
+mod cstore_activity;
 mod cstore_backup;
 mod cstore_hash;
 mod cstore_member;
 mod cstore_status;
 mod current_op;
+mod data_size;
 mod db_hash;
 mod db_stats;
+mod default_rw_concern;
 mod delete;
 mod distinct;
 mod drop;
@@ -30,7 +36,10 @@ mod drop_indexes;
 mod explain;
 mod find;
 mod find_and_modify;
+mod foreign_collation;
+mod fsync;
 mod get_cmd_line_opts;
+mod get_diagnostic_data;
 mod get_log;
 mod get_more;
 mod get_parameter;
@@ -44,6 +53,9 @@ mod list_collections;
 mod list_commands;
 mod list_databases;
 mod list_indexes;
+mod log_verbosity;
+mod member_collection_stats;
+mod merge_authz_collections;
 mod ping;
 mod plan_cache;
 mod profile;
@@ -57,6 +69,8 @@ mod sasl;
 mod server_status;
 mod sessions;
 mod set_parameter;
+mod storage_options;
+mod top;
 mod transaction;
 mod unsupported;
 mod update;
@@ -64,7 +78,9 @@ mod users;
 mod validate;
 mod whats_my_uri;
 
+pub use create::{RefusedOption, refused_options};
 pub(crate) use find::context;
+pub(crate) use repl_set_get_config::config as replica_set_config;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -177,14 +193,18 @@ pub(super) static COMMANDS: &[&Command] = &[
     &sessions::KILL_ALL,
     &sessions::KILL_ALL_BY_PATTERN,
     &kill_cursors::COMMAND,
+    &apply_ops::COMMAND,
     &build_info::COMMAND,
     &bulk_write::COMMAND,
     &coll_mod::COMMAND,
     &collection_stats::COMMAND,
+    &compact::COMMAND,
     &configure_fail_point::COMMAND,
+    &conn_pool_stats::COMMAND,
     &connection_status::COMMAND,
     &create::COMMAND,
     &create_indexes::COMMAND,
+    &cstore_activity::COMMAND,
     &cstore_backup::BEGIN,
     &cstore_backup::NEXT,
     &cstore_backup::END,
@@ -194,17 +214,24 @@ pub(super) static COMMANDS: &[&Command] = &[
     &cstore_member::TRANSFER,
     &cstore_status::COMMAND,
     &current_op::COMMAND,
+    &data_size::COMMAND,
     &db_hash::COMMAND,
     &db_stats::COMMAND,
+    &default_rw_concern::GET,
+    &default_rw_concern::SET,
     &drop::COMMAND,
     &drop_database::COMMAND,
     &drop_indexes::COMMAND,
     &explain::COMMAND,
+    &fsync::COMMAND,
+    &fsync::UNLOCK,
     &get_cmd_line_opts::COMMAND,
+    &get_diagnostic_data::COMMAND,
     &get_log::COMMAND,
     &get_parameter::COMMAND,
     &host_info::COMMAND,
     &kill_op::COMMAND,
+    &merge_authz_collections::COMMAND,
     &list_collections::COMMAND,
     &list_commands::COMMAND,
     &list_databases::COMMAND,
@@ -221,6 +248,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &repl_set_step_down::COMMAND,
     &server_status::COMMAND,
     &set_parameter::COMMAND,
+    &top::COMMAND,
     &validate::COMMAND,
     &whats_my_uri::COMMAND,
     &transaction::COMMIT,

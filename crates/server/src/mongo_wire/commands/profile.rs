@@ -1,56 +1,100 @@
-//! `profile`: sets what the log of slow operations tells of. There is no profiler: the levels that
-//! write to a collection are refused.
+//! `profile`: which operations of a database are kept in its `system.profile`, and which of all are
+//! logged as slow. Holds for the member that is asked, until it stops.
+
+use std::sync::Arc;
 
 use bson::raw::RawBsonRef;
+use query_language::filter::Filter;
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::request::Fields;
+use crate::mongo_wire::profiler::{Level, OperationFilter, Rules};
+use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::values;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
-        known: &["slowms", "sampleRate"],
-        refused: &["filter"],
+        known: &["slowms", "sampleRate", "filter"],
+        refused: &[],
     }),
-    ..Command::new("profile", "which operations are logged as slow", run)
+    ..Command::new(
+        "profile",
+        "which operations are profiled, and which are logged as slow",
+        run,
+    )
 };
+
+const FILTER_NOTE: &str = "When a filter expression is set, slowms and sampleRate are not used for profiling and slow-query log \
+                           lines.";
+
+/// What `filter` asks for.
+enum FilterChange {
+    None,
+    Unset,
+    Set(OperationFilter),
+}
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
-        match values::integer("profile", request.target)? {
-            -1 | 0 => {}
-            level @ 1..=2 => {
-                return Err(Failure::not_supported(format!("profiling level {level}")));
-            }
-            level => {
-                return Err(Failure::bad_value(format!(
-                    "profiling level {level} must be one of -1, 0, 1 and 2"
-                )));
-            }
-        }
+        let server = invocation.server;
+        let level = Level::of(values::integer("profile", request.target)?);
         let slow_ms = request.field("slowms")?;
         let slow_ms = slow_ms.map(|value| slow_ms_of(values::integer("slowms", value)?));
         let slow_ms = slow_ms.transpose()?;
         let rate = request.field("sampleRate")?;
         let rate = rate.map(rate_of);
         let rate = rate.transpose()?;
-        let slow_log = &invocation.server.slow_log;
+        let change = filter_change(request)?;
+
+        let before = server.profiler.rules(request.database);
+        let mut after = before.clone();
+        after.level = level.unwrap_or(before.level);
+        match change {
+            FilterChange::None => {}
+            FilterChange::Unset => after.filter = None,
+            FilterChange::Set(filter) => after.filter = Some(Arc::new(filter)),
+        }
         let mut fields = DocumentWriter::new();
-        fields.i32("was", 0);
-        fields.i32("slowms", slow_log.slow_ms());
-        fields.double("sampleRate", slow_log.sample_rate());
+        fields.i32("was", before.level.number());
+        fields.i32("slowms", server.slow_log.slow_ms());
+        fields.double("sampleRate", server.slow_log.sample_rate());
+        if let Some(filter) = &before.filter {
+            fields.document("filter", &filter.given);
+        }
+        if before.filter.is_some() || after.filter.is_some() {
+            fields.string("note", FILTER_NOTE);
+        }
+        set(invocation, after)?;
         if let Some(slow_ms) = slow_ms {
-            slow_log.set_slow_ms(slow_ms);
+            server.slow_log.set_slow_ms(slow_ms);
         }
         if let Some(rate) = rate {
-            slow_log.set_sample_rate(rate);
+            server.slow_log.set_sample_rate(rate);
         }
         Ok(fields.into())
     })
+}
+
+fn set(invocation: &Invocation<'_>, rules: Rules) -> Result<(), Failure> {
+    let profiler = &invocation.server.profiler;
+    profiler.set_rules(invocation.request.database, rules)
+}
+
+fn filter_change(request: &Request<'_>) -> Result<FilterChange, Failure> {
+    match request.field("filter")? {
+        None => Ok(FilterChange::None),
+        Some(RawBsonRef::String("unset")) => Ok(FilterChange::Unset),
+        Some(RawBsonRef::Document(given)) => Ok(FilterChange::Set(OperationFilter {
+            parsed: Filter::parse(given)?,
+            given: given.to_owned(),
+        })),
+        Some(_) => Err(Failure::bad_value(
+            "'filter' of 'profile': Expected an object, or the string 'unset'.",
+        )),
+    }
 }
 
 fn slow_ms_of(value: i64) -> Result<i32, Failure> {

@@ -1,5 +1,6 @@
 //! `replSetGetStatus`: the members and how far each is, in the shape that shells show.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Command, CommandFuture};
@@ -8,7 +9,7 @@ use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::elections::ElectionTimes;
 use crate::mongo_wire::member_status::MemberStatus;
-use crate::mongo_wire::server::{timestamp_of, wall_ms};
+use crate::mongo_wire::server::{Server, timestamp_of, wall_ms};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
@@ -50,53 +51,78 @@ fn write_election(fields: &mut DocumentWriter, won: &ElectionTimes, timeout_ms: 
     fields.end();
 }
 
+/// Whom a member has its entries from: nobody but the leader sends any.
+fn write_source(fields: &mut DocumentWriter, report: &MemberStatus, leader: Option<&MemberStatus>) {
+    let source = leader.filter(|leader| leader.id != report.id && report.reachable);
+    let id = source.map_or(-1, |source| i32::try_from(source.id).unwrap_or(i32::MAX));
+    let host = source.map_or("", |source| &source.listen);
+    fields.string("syncSourceHost", host);
+    fields.i32("syncSourceId", id);
+}
+
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
-        let server = invocation.server;
-        let reports = cluster_status::collect(server).await;
-        let status = server.node.status();
-        let term = i64::try_from(status.term.0).unwrap_or(i64::MAX);
         let mut fields = DocumentWriter::new();
-        fields.string("set", &server.settings.replica_set);
-        fields.date("date", wall_ms());
-        // Of the others it is not known.
-        let recovering = |report: &MemberStatus| report.id == status.id.0 && !status.caught_up;
-        let state = |report: &MemberStatus| state(report, recovering(report));
-        let mine = reports.iter().find(|report| report.id == status.id.0);
-        fields.i32("myState", mine.map_or(0, |report| state(report).0));
-        fields.i64("term", term);
-        fields.i64(
-            "heartbeatIntervalMillis",
-            server.settings.heartbeat_ms as i64,
-        );
-        fields.i32(
-            "majorityVoteCount",
-            (status.membership.voters.len() / 2 + 1) as i32,
-        );
-        fields.i32("votingMembersCount", status.membership.voters.len() as i32);
-        if let Some(won) = server.elections.last() {
-            write_election(&mut fields, &won, server.settings.election_timeout_ms);
-        }
-        fields.begin_array("members");
-        for report in &reports {
-            let (state, name) = state(report);
-            fields.push_begin_document();
-            fields.i32("_id", i32::try_from(report.id).unwrap_or(i32::MAX));
-            fields.string("name", &report.listen);
-            fields.double("health", f64::from(u8::from(report.reachable)));
-            fields.i32("state", state);
-            fields.string("stateStr", name);
-            fields.i64("uptime", i64::try_from(report.uptime_s).unwrap_or(i64::MAX));
-            fields.begin_document("optime");
-            fields.timestamp("ts", timestamp_of(report.applied_index));
-            fields.i64("t", term);
-            fields.end();
-            if report.id == status.id.0 {
-                fields.bool("self", true);
-            }
-            fields.end();
-        }
-        fields.end();
+        write(invocation.server, &mut fields).await;
         Ok(fields.into())
     })
+}
+
+/// Asks the others.
+pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
+    let reports = cluster_status::collect(server).await;
+    let status = server.node.status();
+    let term = i64::try_from(status.term.0).unwrap_or(i64::MAX);
+    fields.string("set", &server.settings.replica_set);
+    fields.date("date", wall_ms());
+    // Of the others it is not known.
+    let recovering = |report: &MemberStatus| report.id == status.id.0 && !status.caught_up;
+    let state = |report: &MemberStatus| state(report, recovering(report));
+    let mine = reports.iter().find(|report| report.id == status.id.0);
+    fields.i32("myState", mine.map_or(0, |report| state(report).0));
+    fields.i64("term", term);
+    fields.i64(
+        "heartbeatIntervalMillis",
+        server.settings.heartbeat_ms as i64,
+    );
+    fields.i32(
+        "majorityVoteCount",
+        (status.membership.voters.len() / 2 + 1) as i32,
+    );
+    fields.i32("votingMembersCount", status.membership.voters.len() as i32);
+    if let Some(won) = server.elections.last() {
+        write_election(fields, &won, server.settings.election_timeout_ms);
+    }
+    let leader = reports.iter().find(|report| state(report).0 == 1);
+    let version = server.topology.view().set_version;
+    fields.begin_array("members");
+    for report in &reports {
+        let (state, name) = state(report);
+        fields.push_begin_document();
+        fields.i32("_id", i32::try_from(report.id).unwrap_or(i32::MAX));
+        fields.string("name", &report.listen);
+        fields.double("health", f64::from(u8::from(report.reachable)));
+        fields.i32("state", state);
+        fields.string("stateStr", name);
+        fields.i64("uptime", i64::try_from(report.uptime_s).unwrap_or(i64::MAX));
+        fields.begin_document("optime");
+        fields.timestamp("ts", timestamp_of(report.applied_index));
+        fields.i64("t", term);
+        fields.end();
+        if report.reachable {
+            // A primary that nobody has written to yet lacks nothing.
+            let unknown = if state == 1 { wall_ms() } else { 0 };
+            let date = report.written_ms.unwrap_or(unknown);
+            fields.date("optimeDate", date);
+            fields.date("lastAppliedWallTime", date);
+        }
+        write_source(fields, report, leader);
+        fields.i32("configVersion", version);
+        fields.i64("configTerm", term);
+        if report.id == status.id.0 {
+            fields.bool("self", true);
+        }
+        fields.end();
+    }
+    fields.end();
 }

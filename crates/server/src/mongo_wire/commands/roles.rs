@@ -153,15 +153,21 @@ fn check(snapshot: &Snapshot, name: &RoleName, record: &RoleRecord) -> Result<()
 
 async fn put(change: &Change<'_>, name: &RoleName, record: &RoleRecord) -> Result<Answer, Failure> {
     check(&change.snapshot, name, record)?;
+    change
+        .put(ROLES, &name.id(), document(name, record)?)
+        .await?;
+    Ok(DocumentWriter::new().into())
+}
+
+/// The document that is kept of a role.
+pub(super) fn document(name: &RoleName, record: &RoleRecord) -> Result<RawDocumentBuf, Failure> {
     let mut fields = DocumentWriter::new();
     fields.string("_id", &name.id());
     fields.string("role", &name.role);
     fields.string("db", &name.database);
     write_privileges(&mut fields, "privileges", &record.privileges);
     write_names(&mut fields, "roles", &record.roles);
-    let document = RawDocumentBuf::from_bytes(fields.finish())?;
-    change.put(ROLES, &name.id(), document).await?;
-    Ok(DocumentWriter::new().into())
+    Ok(RawDocumentBuf::from_bytes(fields.finish())?)
 }
 
 /// Writes a list of privileges.

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::get_parameter::seconds;
-use super::{Command, CommandFuture};
+use super::log_verbosity::Changes;
+use super::{Command, CommandFuture, log_verbosity};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
@@ -18,7 +19,13 @@ pub(super) static COMMAND: Command = Command {
 const TTL_PERIOD: &str = "ttlMonitorSleepSecs";
 const TTL_ENABLED: &str = "ttlMonitorEnabled";
 const TRANSACTION_LIFETIME: &str = "transactionLifetimeLimitSeconds";
-const PARAMETERS: [&str; 3] = [TTL_PERIOD, TTL_ENABLED, TRANSACTION_LIFETIME];
+const PARAMETERS: [&str; 5] = [
+    TTL_PERIOD,
+    TTL_ENABLED,
+    TRANSACTION_LIFETIME,
+    log_verbosity::LEVEL,
+    log_verbosity::VERBOSITY,
+];
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
@@ -38,6 +45,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let enabled = request.field(TTL_ENABLED)?;
         let enabled = enabled.map(|value| values::boolean(TTL_ENABLED, value));
         let enabled = enabled.transpose()?;
+        let level = request.field(log_verbosity::LEVEL)?;
+        let level = level.map(Changes::of_level).transpose()?;
+        let verbosity = request.field(log_verbosity::VERBOSITY)?;
+        let verbosity = verbosity.map(Changes::of_verbosity).transpose()?;
+        let levels = invocation.server.log.levels();
         let mut fields = DocumentWriter::new();
         if period.is_some() {
             fields.i32("was", seconds(before.period));
@@ -45,8 +57,15 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             fields.bool("was", before.enabled);
         } else if lifetime.is_some() {
             fields.i32("was", seconds(transactions.lifetime()));
+        } else if level.is_some() {
+            fields.i32("was", levels.all().verbosity());
+        } else if verbosity.is_some() {
+            log_verbosity::write("was", levels, &mut fields);
         } else {
             return Err(Failure::new(Code::InvalidOptions, "no option found to set"));
+        }
+        for changes in level.iter().chain(&verbosity) {
+            changes.apply(levels);
         }
         monitor.set_pace(|pace| {
             pace.period = period.unwrap_or(pace.period);

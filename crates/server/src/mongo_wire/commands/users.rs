@@ -127,14 +127,9 @@ fn create<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             return Err(Failure::new(Code::Location(51003), text));
         }
         check_roles(&change, &roles)?;
-        let mut id = [0; 16];
-        OsEntropy.fill(&mut id);
-        // A random UUID says so (RFC 9562, 5.4).
-        id[6] = id[6] & 0x0f | 0x40;
-        id[8] = id[8] & 0x3f | 0x80;
         let user = User {
             name,
-            id,
+            id: users::new_id(),
             credentials,
             roles,
             custom_data: request.document("customData")?.map(ToOwned::to_owned),

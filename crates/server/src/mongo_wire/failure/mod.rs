@@ -3,7 +3,7 @@
 
 mod codes;
 
-use bson::RawDocumentBuf;
+use bson::{RawDocument, RawDocumentBuf};
 use document::{DocumentError, ErrorKind};
 use query::{InterruptReason, QueryError};
 use state_machine::CommandError;
@@ -35,6 +35,8 @@ pub(crate) struct Failure {
     pub duplicate: Option<Box<Duplicate>>,
     /// What a refused document does not satisfy.
     pub info: Option<Box<RawDocumentBuf>>,
+    /// Fields of the reply besides: how far the command came.
+    pub report: Option<Box<RawDocumentBuf>>,
 }
 
 /// What a duplicate-key error tells of the index.
@@ -54,6 +56,7 @@ impl Failure {
             injected: None,
             duplicate: None,
             info: None,
+            report: None,
         }
     }
 
@@ -138,8 +141,34 @@ impl Failure {
 
     /// Writes `code`, `codeName`, `errmsg` and details. Labels and `ok` are the dispatcher's.
     pub(crate) fn write_to(&self, writer: &mut DocumentWriter) {
+        let report = self.report.iter().flat_map(|report| report.iter());
+        for (name, value) in report.flatten() {
+            writer.value(name.as_str(), value);
+        }
         writer.string("errmsg", &self.message);
         self.write_code(writer);
+    }
+
+    /// The failure that an element of `writeErrors` tells of.
+    pub(crate) fn of_write_error(error: &RawDocument) -> Result<Self, Failure> {
+        let mut failure = Failure::new(
+            Code::from_number(error.get_i32("code")?),
+            error.get_str("errmsg")?,
+        );
+        if let (Ok(pattern), Ok(value)) = (
+            error.get_document("keyPattern"),
+            error.get_document("keyValue"),
+        ) {
+            failure.duplicate = Some(Box::new(Duplicate {
+                key_pattern: pattern.to_owned(),
+                key_value: value.to_owned(),
+            }));
+        }
+        failure.info = error
+            .get_document("errInfo")
+            .ok()
+            .map(|info| Box::new(info.to_owned()));
+        Ok(failure)
     }
 
     /// Writes `code` and `codeName` and a duplicate's details.

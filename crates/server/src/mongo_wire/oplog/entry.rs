@@ -22,16 +22,18 @@ pub(super) fn of(fed: &FedEntry) -> Result<RawDocumentBuf, Failure> {
         entry.end();
         entry.i64("txnNumber", session.txn_number);
     }
-    match changed.changes.as_slice() {
-        [change] => write_operation(&mut entry, change)?,
-        changes => {
+    let operations: Vec<Operation<'_>> =
+        changed.changes.iter().flat_map(Operation::all_of).collect();
+    match operations.as_slice() {
+        [operation] => operation.write(&mut entry)?,
+        operations => {
             entry.string("op", "c");
             entry.string("ns", "admin.$cmd");
             entry.begin_document("o");
             entry.begin_array("applyOps");
-            for change in changes {
+            for operation in operations {
                 entry.push_begin_document();
-                write_operation(&mut entry, change)?;
+                operation.write(&mut entry)?;
                 entry.end();
             }
             entry.end();
@@ -45,7 +47,54 @@ pub(super) fn of(fed: &FedEntry) -> Result<RawDocumentBuf, Failure> {
     Ok(RawDocumentBuf::from_bytes(entry.finish())?)
 }
 
-fn write_operation(entry: &mut DocumentWriter, change: &Change) -> Result<(), Failure> {
+/// The entry that stands before all changes that are kept: a log that nobody has written to yet is not
+/// empty either.
+pub(super) fn beginning(since: u64) -> Result<RawDocumentBuf, Failure> {
+    let mut entry = DocumentWriter::new();
+    entry.string("op", "n");
+    entry.string("ns", "");
+    entry.begin_document("o");
+    entry.string("msg", "earlier changes are not kept");
+    entry.end();
+    entry.timestamp("ts", timestamp_of(since));
+    entry.i64("t", 1);
+    entry.i64("v", 2);
+    Ok(RawDocumentBuf::from_bytes(entry.finish())?)
+}
+
+/// A change, or what of it concerns one index: MongoDB tells of each by itself.
+struct Operation<'a> {
+    change: &'a Change,
+    index: Option<&'a RawDocument>,
+}
+
+impl<'a> Operation<'a> {
+    fn all_of(change: &'a Change) -> Vec<Operation<'a>> {
+        match &change.kind {
+            ChangeKind::CreateIndexes { indexes } | ChangeKind::DropIndexes { indexes } => indexes
+                .iter()
+                .map(|index| Operation {
+                    change,
+                    index: Some(index),
+                })
+                .collect(),
+            _ => vec![Operation {
+                change,
+                index: None,
+            }],
+        }
+    }
+
+    fn write(&self, entry: &mut DocumentWriter) -> Result<(), Failure> {
+        write_operation(entry, self.change, self.index)
+    }
+}
+
+fn write_operation(
+    entry: &mut DocumentWriter,
+    change: &Change,
+    index: Option<&RawDocument>,
+) -> Result<(), Failure> {
     let namespace = change.namespace.to_string();
     let mut begin = |operation: &str, namespace: &str| {
         entry.string("op", operation);
@@ -77,7 +126,7 @@ fn write_operation(entry: &mut DocumentWriter, change: &Change) -> Result<(), Fa
         }
         _ => {
             begin("c", &format!("{}.$cmd", change.namespace.database));
-            write_command(entry, change)?;
+            write_command(entry, change, index)?;
         }
     }
     Ok(())
@@ -95,7 +144,11 @@ fn write_id(entry: &mut DocumentWriter, field: &str, id: RawBsonRef<'_>) {
 }
 
 /// What would do the same to the catalog.
-fn write_command(entry: &mut DocumentWriter, change: &Change) -> Result<(), Failure> {
+fn write_command(
+    entry: &mut DocumentWriter,
+    change: &Change,
+    index: Option<&RawDocument>,
+) -> Result<(), Failure> {
     let collection = &change.namespace.collection;
     entry.begin_document("o");
     match &change.kind {
@@ -117,13 +170,15 @@ fn write_command(entry: &mut DocumentWriter, change: &Change) -> Result<(), Fail
                 None => entry.bool("dropTarget", false),
             }
         }
-        ChangeKind::CreateIndexes { indexes } => {
+        ChangeKind::CreateIndexes { .. } => {
             entry.string("createIndexes", collection);
-            write_indexes(entry, indexes);
+            index.map_or(Ok(()), |index| write_fields(entry, index))?;
         }
-        ChangeKind::DropIndexes { indexes } => {
+        ChangeKind::DropIndexes { .. } => {
             entry.string("dropIndexes", collection);
-            write_indexes(entry, indexes);
+            if let Some(name) = index.map(|index| index.get_str("name")) {
+                entry.string("index", name?);
+            }
         }
         ChangeKind::Insert { .. }
         | ChangeKind::Update { .. }
@@ -140,10 +195,4 @@ fn write_fields(entry: &mut DocumentWriter, fields: &RawDocument) -> Result<(), 
         entry.value(name.as_str(), value);
     }
     Ok(())
-}
-
-fn write_indexes(entry: &mut DocumentWriter, indexes: &[RawDocumentBuf]) {
-    entry.begin_array("indexes");
-    indexes.iter().for_each(|index| entry.push_document(index));
-    entry.end();
 }

@@ -7,6 +7,7 @@
 
 mod difference;
 mod entry;
+mod replay;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -29,19 +30,31 @@ use super::read_point;
 use super::request::Request;
 use super::server::{Server, index_of};
 use super::values;
+pub(crate) use replay::update_of;
 
 /// Entries looked back for at first, when a client wants the last ones.
 const LOOK_BACK_ENTRIES: u64 = 64;
 
+/// Its name in `local`.
+pub(crate) const COLLECTION: &str = "oplog.rs";
+
 /// Whether a command is about it.
 pub(crate) fn is_meant(request: &Request<'_>) -> bool {
-    request.database == "local" && request.target == RawBsonRef::String("oplog.rs")
+    let collection = request.target.as_str();
+    collection.is_some_and(|collection| is_name(request.database, collection))
+}
+
+/// Whether this is its name.
+pub(crate) fn is_name(database: &str, collection: &str) -> bool {
+    collection == COLLECTION && database == "local"
 }
 
 /// Entries, from one on.
 struct OplogStream {
     server: Weak<Server>,
     pipeline: Pipeline,
+    /// Since when changes are kept, if that time was asked for.
+    beginning: Option<u64>,
     /// Everything up to this index was read.
     read_up_to: u64,
     /// Where it ends; `None` for a tailable cursor.
@@ -74,23 +87,26 @@ pub(crate) async fn find(
     let since = server.node.change_history().since;
     let end = snapshot.as_of();
     server.changes.join(&server.node);
+    let first_time = first_time(filter)?.unwrap_or(0);
     let mut stream = OplogStream {
         server: Arc::downgrade(server),
         pipeline: pipeline(invocation, filter)?,
-        read_up_to: first_time(filter)?.unwrap_or(0).max(since),
+        beginning: (first_time < since.max(1)).then_some(since.max(1)),
+        read_up_to: first_time.max(since),
         end: (!is_tailable).then_some(end),
         ready: VecDeque::new(),
         awaits: request.boolean("awaitData")?,
         applied: server.changes.subscribe(),
     };
     shape.may_be_long = true;
-    let namespace = Namespace::new("local", "oplog.rs");
+    let namespace = Namespace::new("local", COLLECTION);
     if is_backward {
         let wanted = shape.limit.map_or(usize::MAX, |limit| limit as usize);
         let found = batches::long(true, || stream.last(wanted))?;
         let rows = found.into_iter().map(|entry| Ok(Row::from(entry)));
         return batches::first(invocation, shape, namespace, |_| Ok(Box::new(rows)));
     }
+    stream.begin()?;
     let source = Source::Tail(Box::new(stream));
     batches::first_of(invocation, shape, namespace, |_| Ok(source))
 }
@@ -153,6 +169,17 @@ fn pipeline(invocation: &Invocation<'_>, filter: &RawDocument) -> Result<Pipelin
 }
 
 impl OplogStream {
+    /// Puts in front what stands before all changes.
+    fn begin(&mut self) -> Result<(), Failure> {
+        if let Some(since) = self.beginning.take() {
+            let entry = entry::beginning(since)?;
+            for passed in self.pipeline.run(Box::new(std::iter::once(Ok(entry)))) {
+                self.ready.push_front(passed?);
+            }
+        }
+        Ok(())
+    }
+
     /// Reads what came next; false if there is nothing new.
     fn read(&mut self) -> Result<bool, Failure> {
         if self.end.is_some_and(|end| self.read_up_to >= end) {
@@ -187,6 +214,9 @@ impl OplogStream {
             self.read_up_to = end.saturating_sub(back).max(first);
             let is_all = self.read_up_to == first;
             while self.read()? {}
+            if is_all {
+                self.begin()?;
+            }
             if is_all || self.ready.len() >= wanted {
                 return Ok(self.ready.drain(..).rev().take(wanted).collect());
             }
@@ -232,7 +262,7 @@ impl Drop for OplogStream {
 
 /// What a write to it is answered.
 pub(crate) fn refuse_writing(namespace: &Namespace) -> Result<(), Failure> {
-    match namespace.database == "local" && namespace.collection == "oplog.rs" {
+    match is_name(&namespace.database, &namespace.collection) {
         true => Err(Failure::new(
             Code::InvalidNamespace,
             "cannot write to local.oplog.rs: it shows what the log says",

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use bson::{Bson, Document, doc};
-use node::Notices;
+use node::{Notice, Notices, Part, Severity};
 
 use crate::mongo_wire::connection::Session;
 use crate::mongo_wire::server::wall_ms;
@@ -58,8 +58,12 @@ impl AuditLog {
         AuditLog { file, notices }
     }
 
-    /// Writes a line.
+    /// Writes a line; the member's log has it too while its level for access is `debug`.
     pub(crate) fn note(&self, session: &Session, event: &Event) {
+        let outcome = event.failure.as_deref().unwrap_or("done");
+        let sentence = format!("{} by {}: {outcome}", event.kind, session.peer);
+        let notice = Notice::new(Severity::Debug, Part::Access, sentence);
+        self.notices.tell(&notice);
         let Some(file) = &self.file else {
             return;
         };
@@ -78,8 +82,10 @@ impl AuditLog {
         let line = format!("{}\n", Bson::Document(line).into_relaxed_extjson());
         // One call, so that lines never mix.
         if let Err(error) = (&**file).write_all(line.as_bytes()) {
-            self.notices
-                .say(&format!("cannot write to the audit log: {error}"));
+            self.notices.warn(
+                Part::Access,
+                format!("cannot write to the audit log: {error}"),
+            );
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::actions::Actions;
 use super::privileges::{Grants, Privilege, Resource};
+use crate::mongo_wire::system_version;
 
 const READ: Actions = Actions::of(&[
     "changeStream",
@@ -233,7 +234,7 @@ fn of_admin(role: &str) -> Option<Grants> {
         }
         "dbAdminAnyDatabase" => {
             add(any(), DB_ADMIN);
-            add(Resource::Cluster, list);
+            add(Resource::Cluster, list.and(Actions::of(&["applyOps"])));
         }
         "userAdminAnyDatabase" => {
             add(any(), USER_ADMIN);
@@ -267,12 +268,15 @@ fn of_admin(role: &str) -> Option<Grants> {
             for database in ["", "config", "local"] {
                 add(Resource::database(database), BACKUP_OF_DATABASES);
             }
-            for name in [super::USERS, super::ROLES] {
+            for name in [super::USERS, super::ROLES, system_version::NAME] {
                 add(Resource::collection("admin", name), BACKUP_OF_DATABASES);
             }
         }
         "restore" => {
-            add(Resource::Cluster, Actions::of(&["getParameter"]));
+            add(
+                Resource::Cluster,
+                Actions::of(&["getParameter", "applyOps"]),
+            );
             add(any(), RESTORE_OF_DATABASES);
         }
         "root" => {

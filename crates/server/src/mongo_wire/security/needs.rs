@@ -36,15 +36,20 @@ macro_rules! actions {
 
 /// By the commands' names.
 pub(crate) static NEEDS: &[(&str, Needs)] = &[
+    ("_mergeAuthzCollections", Of(merge_authz_collections)),
     ("abortTransaction", Login),
     ("aggregate", Of(pipelines::needs)),
+    // And the rights to what each of the operations does.
+    ("applyOps", Cluster(actions!("applyOps"))),
     ("authenticate", Nothing),
     ("buildInfo", Nothing),
     ("bulkWrite", Of(bulk_write)),
     ("collMod", Of(coll_mod)),
     ("collStats", Collection(actions!("collStats"))),
     ("commitTransaction", Login),
+    ("compact", Collection(actions!("compact"))),
     ("configureFailPoint", Cluster(actions!("setParameter"))),
+    ("connPoolStats", Cluster(actions!("connPoolStats"))),
     ("connectionStatus", Nothing),
     ("count", Collection(actions!("find"))),
     ("create", Of(create)),
@@ -55,6 +60,10 @@ pub(crate) static NEEDS: &[(&str, Needs)] = &[
         Collection(actions!("createSearchIndexes")),
     ),
     ("createUser", Of(create_user)),
+    (
+        "cstoreActivity",
+        Cluster(actions!("replSetGetStatus", "inprog", "top")),
+    ),
     ("cstoreBackup", Of(backup)),
     ("cstoreBackupEnd", Of(backup)),
     ("cstoreBackupNext", Of(backup)),
@@ -68,6 +77,7 @@ pub(crate) static NEEDS: &[(&str, Needs)] = &[
     ),
     // Everybody sees what he runs himself.
     ("currentOp", Login),
+    ("dataSize", Of(data_size)),
     ("dbHash", Database(actions!("dbHash"))),
     ("dbStats", Database(actions!("dbStats"))),
     ("delete", Of(delete)),
@@ -84,7 +94,17 @@ pub(crate) static NEEDS: &[(&str, Needs)] = &[
     ("explain", Of(explain)),
     ("find", Collection(actions!("find"))),
     ("findAndModify", Of(find_and_modify)),
+    ("fsync", Cluster(actions!("fsync"))),
+    ("fsyncUnlock", Cluster(actions!("unlock"))),
     ("getCmdLineOpts", Cluster(actions!("getCmdLineOpts"))),
+    (
+        "getDefaultRWConcern",
+        Cluster(actions!("getDefaultRWConcern")),
+    ),
+    (
+        "getDiagnosticData",
+        Cluster(actions!("serverStatus", "replSetGetStatus")),
+    ),
     ("getLog", Cluster(actions!("getLog"))),
     ("getMore", Login),
     ("getParameter", Cluster(actions!("getParameter"))),
@@ -139,8 +159,13 @@ pub(crate) static NEEDS: &[(&str, Needs)] = &[
     ("saslContinue", Nothing),
     ("saslStart", Nothing),
     ("serverStatus", Cluster(actions!("serverStatus"))),
+    (
+        "setDefaultRWConcern",
+        Cluster(actions!("setDefaultRWConcern")),
+    ),
     ("setParameter", Cluster(actions!("setParameter"))),
     ("startSession", Login),
+    ("top", Cluster(actions!("top"))),
     ("update", Of(update)),
     ("updateRole", Of(change_role)),
     (
@@ -311,6 +336,29 @@ fn rename_collection(request: &Request<'_>) -> Result<Vec<Need>, Failure> {
             actions: on_target,
         },
     ])
+}
+
+/// The rights to make users and roles anywhere, and to remove those that are not in the dump.
+fn merge_authz_collections(request: &Request<'_>) -> Result<Vec<Need>, Failure> {
+    let mut actions = actions!("createUser", "createRole", "grantRole");
+    if request.boolean("drop")? {
+        actions = actions.and(actions!("dropUser", "dropRole", "revokeRole"));
+    }
+    let database = request.string("db")?.unwrap_or_default();
+    Ok(vec![Need {
+        target: Target::Database(database.to_owned()),
+        actions,
+    }])
+}
+
+/// It names its collection with the database.
+fn data_size(request: &Request<'_>) -> Result<Vec<Need>, Failure> {
+    let named = request.target.as_str().unwrap_or_default();
+    let (database, collection) = named.split_once('.').unwrap_or((request.database, named));
+    Ok(vec![Need {
+        target: Target::collection(database, collection),
+        actions: actions!("find"),
+    }])
 }
 
 fn list_collections(request: &Request<'_>) -> Result<Vec<Need>, Failure> {

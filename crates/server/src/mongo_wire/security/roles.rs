@@ -122,7 +122,7 @@ pub(super) fn stored(
 }
 
 /// All documents of one of these collections.
-pub(super) fn all_stored(
+pub(crate) fn all_stored(
     snapshot: &Snapshot,
     collection: &str,
 ) -> Result<Vec<RawDocumentBuf>, Failure> {
@@ -140,19 +140,21 @@ pub(super) fn all_stored(
 /// A role that somebody has made.
 pub(crate) fn record(snapshot: &Snapshot, name: &RoleName) -> Result<Option<RoleRecord>, Failure> {
     stored(snapshot, ROLES, &name.id())?
-        .map(|document| parse(&document, &name.database))
+        .map(|document| RoleRecord::parse(&document, &name.database))
         .transpose()
 }
 
-fn parse(document: &RawDocument, database: &str) -> Result<RoleRecord, Failure> {
-    let mut record = RoleRecord::default();
-    if let Some(privileges) = document.get("privileges")? {
-        record.privileges = Privilege::parse_all(privileges)?;
+impl RoleRecord {
+    pub(crate) fn parse(document: &RawDocument, database: &str) -> Result<RoleRecord, Failure> {
+        let mut record = RoleRecord::default();
+        if let Some(privileges) = document.get("privileges")? {
+            record.privileges = Privilege::parse_all(privileges)?;
+        }
+        if let Some(roles) = document.get("roles")? {
+            record.roles = RoleName::parse_all(roles, database)?;
+        }
+        Ok(record)
     }
-    if let Some(roles) = document.get("roles")? {
-        record.roles = RoleName::parse_all(roles, database)?;
-    }
-    Ok(record)
 }
 
 /// The roles that somebody has made in a database, or in all.

@@ -1,17 +1,13 @@
 //! Changes of users and roles: read, changed and written by one at a time on the primary, as one
 //! document each.
 
-use bson::{RawBson, RawDocumentBuf, rawdoc};
-use state_machine::{
-    Command, Image, Namespace, Operation, Reply, Snapshot, Statement, StatementResult, Upsert,
-    WriteCommand, WriteTerms,
-};
+use bson::{RawDocumentBuf, rawdoc};
+use state_machine::{Image, Namespace, Operation, Snapshot};
 use tokio::sync::MutexGuard;
 
 use super::DATABASE;
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::server::wall_ms;
 use crate::mongo_wire::{read_point, write_path};
 
 /// The right to change them, and how they are: nobody else changes anything until it is dropped.
@@ -38,19 +34,8 @@ impl<'a> Change<'a> {
         id: &str,
         document: RawDocumentBuf,
     ) -> Result<(), Failure> {
-        self.write(
-            collection,
-            Operation::Update {
-                filter: rawdoc! { "_id": id },
-                update: RawBson::Document(document),
-                array_filters: Vec::new(),
-                candidates: Vec::new(),
-                multi: false,
-                upsert: Some(Upsert { generated_id: None }),
-                image: Image::None,
-            },
-        )
-        .await
+        self.write(collection, write_path::replacement(id, document))
+            .await
     }
 
     pub(crate) async fn remove(&self, collection: &str, id: &str) -> Result<(), Failure> {
@@ -67,26 +52,7 @@ impl<'a> Change<'a> {
     }
 
     async fn write(&self, collection: &str, operation: Operation) -> Result<(), Failure> {
-        let command = Command::Write(WriteCommand {
-            namespace: Namespace::new(DATABASE, collection),
-            session: None,
-            ordered: true,
-            now_ms: wall_ms(),
-            terms: WriteTerms::default(),
-            statements: vec![Statement {
-                statement_id: 0,
-                operation,
-            }],
-        });
-        let reply = write_path::propose(self.invocation.server, &command).await?;
-        self.invocation.write.note_proposed();
-        match reply {
-            Reply::Failed(error) => Err(error.into()),
-            Reply::Write(mut reply) => match reply.results.pop() {
-                Some((_, StatementResult::Failed(error))) => Err(error.into()),
-                _ => Ok(()),
-            },
-            other => Err(write_path::unexpected(&other)),
-        }
+        let namespace = Namespace::new(DATABASE, collection);
+        write_path::write_one(self.invocation, namespace, operation).await
     }
 }

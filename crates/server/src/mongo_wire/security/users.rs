@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawDocument};
+use platform::{Entropy, OsEntropy};
 use state_machine::Snapshot;
 
 use super::USERS;
@@ -82,8 +83,18 @@ pub(crate) fn is_any(snapshot: &Snapshot) -> Result<bool, Failure> {
     Ok(!all_stored(snapshot, USERS)?.is_empty())
 }
 
+/// An id for a new user.
+pub(crate) fn new_id() -> [u8; 16] {
+    let mut id = [0; 16];
+    OsEntropy.fill(&mut id);
+    // A random UUID says so (RFC 9562, 5.4).
+    id[6] = id[6] & 0x0f | 0x40;
+    id[8] = id[8] & 0x3f | 0x80;
+    id
+}
+
 impl User {
-    fn parse(document: &RawDocument) -> Result<User, Failure> {
+    pub(crate) fn parse(document: &RawDocument) -> Result<User, Failure> {
         let database = document.get_str("db")?;
         let mut credentials = Vec::new();
         if let Ok(given) = document.get_document("credentials") {

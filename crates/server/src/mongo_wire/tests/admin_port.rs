@@ -17,7 +17,7 @@ async fn get(address: &str, path: &str) -> String {
 }
 
 /// The same with further lines in the request's head.
-async fn get_with(address: &str, path: &str, head: &str) -> String {
+pub(super) async fn get_with(address: &str, path: &str, head: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("it listens");
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{head}\r\n");
     let sent = stream.write_all(request.as_bytes()).await;

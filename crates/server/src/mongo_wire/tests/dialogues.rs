@@ -25,7 +25,20 @@ const VOLATILE: &[&str] = &[
     "collectionUUID",
     "dropTarget",
     "userId",
+    "localUpdateWallClockTime",
+    "updateWallClockTime",
+    "updateOpTime",
+    "fsUsedSize",
+    "fsTotalSize",
+    "numFiles",
+    "bytesFreed",
+    "estimatedBytesFreed",
 ];
+
+/// How long a command took; not a condition on it.
+fn is_time(key: &str, value: &Bson) -> bool {
+    key == "millis" && value.as_i32().is_some()
+}
 
 fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src/mongo_wire/tests/dialogues")
@@ -36,7 +49,7 @@ fn strip(value: Bson) -> Bson {
         Bson::Document(document) => Bson::Document(
             document
                 .into_iter()
-                .filter(|(key, _)| !VOLATILE.contains(&key.as_str()))
+                .filter(|(key, value)| !VOLATILE.contains(&key.as_str()) && !is_time(key, value))
                 .map(|(key, value)| (key, strip(value)))
                 .collect(),
         ),

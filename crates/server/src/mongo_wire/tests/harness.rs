@@ -9,7 +9,7 @@ use bson::spec::BinarySubtype;
 use bson::{Binary, Document, doc};
 use hmac::digest::KeyInit;
 use hmac::{Hmac, Mac};
-use node::{Addresses, MemoryBudget, Node, NodeConfig, Notices, Platform};
+use node::{Addresses, MemoryBudget, Node, NodeConfig, Platform};
 use parking_lot::Mutex;
 use platform::{OsClock, OsDisk, OsEntropy};
 use sha2::{Digest, Sha256};
@@ -19,6 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::mongo_wire::Server;
 use crate::mongo_wire::frame::{self, HEADER_BYTES, Header};
+use crate::program_log::{Levels, LogFormat, ProgramLog};
 use crate::settings::Settings;
 
 pub(super) struct TestServer {
@@ -101,8 +102,10 @@ impl TestServer {
         let node = node.await.expect("no panic").expect("the node starts");
         let slow_lines = Arc::new(Mutex::new(Vec::new()));
         let lines = slow_lines.clone();
-        let notices = Notices::new(move |line| lines.lock().push(line.to_owned()));
-        let server = Server::new(node, settings, notices);
+        let log = ProgramLog::new(LogFormat::Text, Levels::default(), move |_, line| {
+            lines.lock().push(line.to_owned());
+        });
+        let server = Server::new(node, settings, log);
         tokio::spawn(server.clone().accept(listener));
         let mut views = server.topology.subscribe();
         let ready = views.wait_for(|view| view.is_primary());

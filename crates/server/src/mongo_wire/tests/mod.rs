@@ -1,6 +1,7 @@
 //! A real one-node server behind a real socket: dialogues, and bytes that are not the protocol.
 
 mod absent_arguments;
+mod activity;
 mod admin_port;
 mod any_values;
 mod authorization;
@@ -18,6 +19,7 @@ mod logins;
 mod monitoring;
 mod operations;
 mod slow_operations;
+mod upkeep;
 mod writes;
 mod wrong_uses;
 

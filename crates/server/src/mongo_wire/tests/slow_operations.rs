@@ -73,7 +73,7 @@ async fn a_slow_read_is_told_with_its_plan_and_what_it_looked_at() {
     let cases = [
         (
             doc! {"find": "c", "filter": {"_id": 3}},
-            ("IDHACK", 1, 1, Some(1)),
+            ("EXPRESS_IXSCAN { _id: 1 }", 1, 1, Some(1)),
         ),
         (
             doc! {"find": "c", "filter": {"b": 3}},
@@ -81,9 +81,12 @@ async fn a_slow_read_is_told_with_its_plan_and_what_it_looked_at() {
         ),
         (
             doc! {"count": "c", "query": {"a": 3}},
-            ("COUNT_SCAN { a: 1 }", 10, 0, None),
+            ("COUNT_SCAN { a: 1 }", 10, 0, Some(1)),
         ),
-        (doc! {"count": "c"}, ("RECORD_STORE_FAST_COUNT", 0, 0, None)),
+        (
+            doc! {"count": "c"},
+            ("RECORD_STORE_FAST_COUNT", 0, 0, Some(1)),
+        ),
         (
             doc! {"aggregate": "c", "pipeline": [{"$match": {"a": 3}}, {"$group": {"_id": "$a"}}], "cursor": {}},
             ("IXSCAN { a: 1 }", 10, 10, Some(1)),
@@ -115,6 +118,31 @@ async fn each_batch_of_a_cursor_is_told_for_itself() {
     let line = server.slow_line();
     assert_eq!(counts(&line), ("COLLSCAN", 0, 20, Some(20)));
     assert_eq!(told(&line).get_str("ns").ok(), Some("test.c"));
+    server.stop().await;
+}
+
+/// The profiler shows later batches with the command that opened their cursor.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_profiled_batch_names_the_command_that_opened_its_cursor() {
+    let (server, mut client) = talkative().await;
+    run(&mut client, doc! {"profile": 1}).await;
+    let filter = doc! {"a": {"$lt": 7}};
+    let opened = doc! {"find": "c", "filter": filter.clone(), "batchSize": 30};
+    let reply = run(&mut client, opened).await;
+    let cursor = reply.get_document("cursor").expect("a cursor");
+    let id = cursor.get_i64("id").expect("open");
+    run(&mut client, doc! {"getMore": id, "collection": "c"}).await;
+    let profiled = doc! {"find": "system.profile", "filter": {"op": "getmore"}};
+    let reply = run(&mut client, profiled).await;
+    let found = reply.get_document("cursor").expect("a cursor");
+    let found = found.get_array("firstBatch").expect("a batch");
+    assert_eq!(found.len(), 1, "{found:?}");
+    let found = found[0].as_document().expect("a document");
+    let origin = found.get_document("originatingCommand").expect("known");
+    assert_eq!(origin.get_document("filter").ok(), Some(&filter));
+    assert_eq!(found.get_i64("cursorid").ok(), Some(id));
+    assert_eq!(found.get_i32("nreturned").ok(), Some(40));
+    assert_eq!(found.get_bool("cursorExhausted").ok(), Some(true));
     server.stop().await;
 }
 
@@ -205,5 +233,37 @@ async fn a_transaction_that_was_open_for_long_is_told_when_it_ends() {
     assert!(number("durationMillis") >= 60, "{told}");
     assert!(number("timeActiveMicros") >= 60_000, "{told}");
     assert!(number("timeInactiveMicros") >= 0, "{told}");
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn levels_tell_of_connections_and_of_every_command_and_get_log_has_them() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    let verbose = doc! { "verbosity": 1 };
+    let set = doc! { "setParameter": 1, "logComponentVerbosity": {"command": &verbose, "network": &verbose}, "$db": "admin" };
+    client.command(&set).await;
+    server.slow_lines.lock().clear();
+    let mut other = server.connect().await;
+    other.command(&doc! { "ping": 1, "$db": "admin" }).await;
+    let lines = server.slow_lines.lock().join("\n");
+    assert!(
+        lines.contains("D1 NETWORK  a client has connected"),
+        "{lines}"
+    );
+    assert!(lines.contains("\"name\":\"ping\""), "{lines}");
+    let log = client
+        .command(&doc! { "getLog": "global", "$db": "admin" })
+        .await;
+    let kept = log.get_array("log").expect("lines");
+    let kept: Vec<&str> = kept.iter().filter_map(bson::Bson::as_str).collect();
+    assert!(
+        kept.iter().any(|line| line.contains("\"name\":\"ping\"")),
+        "{kept:?}"
+    );
+    assert!(
+        kept.iter()
+            .all(|line| serde_json::from_str::<serde_json::Value>(line).is_ok())
+    );
     server.stop().await;
 }

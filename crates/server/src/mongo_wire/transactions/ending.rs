@@ -21,7 +21,8 @@ use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::server::{Counters, Server, wall_ms};
 use crate::mongo_wire::write_path::{
-    HOLDER_PATIENCE, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, settle, unexpected, upgrade_first,
+    HOLDER_PATIENCE, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, settle, take_turn, unexpected,
+    upgrade_first,
 };
 
 /// `commitTransaction`: returns once the transaction is committed, and everybody can read it.
@@ -193,13 +194,14 @@ async fn write(
     let mut reads = Reads::of(&work.transaction);
     let start = Instant::now();
     loop {
-        let delay = server.node.write_delay(encoded.len(), Instant::now());
-        if !delay.is_zero() {
-            sleep(delay).await;
-        }
+        take_turn(server, encoded.len()).await;
         let asked_in = server.topology.view();
         let condition = reads.as_ref().map(Reads::condition);
-        match propose(server, transaction, encoded.clone(), condition).await {
+        // Once asked for, a commit is not given up.
+        let admitted = server.fsync_lock.admit(server, || None).await?;
+        let outcome = propose(server, transaction, encoded.clone(), condition).await;
+        drop(admitted);
+        match outcome {
             ProposeOutcome::Applied { reply, .. } => return applied(&reply),
             ProposeOutcome::Stopping => return Err(Failure::shutting_down()),
             ProposeOutcome::NotLeader { .. } => {

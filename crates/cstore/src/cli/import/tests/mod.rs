@@ -39,7 +39,7 @@ fn import(name: &str, bytes: &[u8], flags: &[&str]) -> Outcome {
     let args = args(&all);
     let read = || {
         let input = Input::open(args.file()).map_err(SourceError::Sending)?;
-        let hidden = Progress::hidden();
+        let hidden = TransferProgress::hidden();
         let mut file = File::new(&args, &input, &hidden)?;
         let warnings = file.read(&mut |document| check(&document))?;
         let mut documents = Vec::new();
@@ -197,7 +197,7 @@ fn refused_documents_are_counted_and_shown() {
         failed: 1,
         failures: vec!["E11000 duplicate".to_owned()],
     };
-    assert_eq!(sender::judge(&reply), expected);
+    assert_eq!(super::super::senders::judge(&reply), expected);
 }
 
 #[test]

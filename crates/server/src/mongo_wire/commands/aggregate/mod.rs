@@ -19,7 +19,7 @@ use crate::mongo_wire::cursors::Rows;
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::{read_point, values, write_path};
+use crate::mongo_wire::{member_collections, read_point, values, write_path};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -77,8 +77,14 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             aggregate.pipeline = writing::without_last(&aggregate.pipeline)?;
             aggregate.interrupt = write_path::interrupt(invocation);
             let namespace = aggregate.namespace.clone();
-            let rows =
-                |snapshot: &Snapshot| Ok(Box::new(query::aggregate(snapshot, aggregate)?) as Rows);
+            let rows = |snapshot: &Snapshot| {
+                let extended =
+                    member_collections::extend_for(invocation.server, request, snapshot)?;
+                Ok(match extended {
+                    Some(extended) => Box::new(query::aggregate(&extended, aggregate)?) as Rows,
+                    None => Box::new(query::aggregate(snapshot, aggregate)?) as Rows,
+                })
+            };
             return writing::run(invocation, target, namespace, rows).await;
         }
         let view = read_point::view(invocation).await?;

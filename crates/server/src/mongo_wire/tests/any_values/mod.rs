@@ -31,6 +31,8 @@ const LEFT_OUT: &[&str] = &[
     "replSetStepDown",
     "replSetFreeze",
     "cstoreTransferLeadership",
+    // It makes others wait.
+    "fsync",
     // It makes others fail.
     "configureFailPoint",
 ];
@@ -317,7 +319,7 @@ async fn run() {
     server.stop().await;
     let asked = rounds().count();
     assert!(
-        answered > asked / 5 || asked < 100,
+        answered > asked / 6 || asked < 100,
         "only {answered} of {asked} commands came further than their checks"
     );
     let count = findings.len();

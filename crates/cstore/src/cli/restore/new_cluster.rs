@@ -1,53 +1,21 @@
-//! `cstore restore`: the first member of a new cluster from a backup; with an archive, as it was at
+//! `cstore restore --data-dir`: the first member of a new cluster from a backup; with an archive, as it was at
 //! an index or a time.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::ExitCode;
 
 use indicatif::HumanCount;
 use node::{BackupSummary, RestoreStep, RestoreSummary, Until, hex};
 use platform::{Clock, OsClock, OsDisk, OsEntropy};
 
-use super::CliError;
-use super::backup::{describe, open, time};
-use super::transfer_progress::TransferProgress;
+use super::super::backup::{describe, open, time};
+use super::super::transfer_progress::TransferProgress;
+use super::super::{CliError, print};
+use super::RestoreArgs;
+use super::source::{self, Content};
 
-/// The flags of `restore`.
-#[derive(clap::Args, Debug)]
-#[command(
-    long_about = "Makes the first member of a new cluster from a backup. The data directory must be empty; start it with cstore \
-serve afterwards, and let others join it as usual. The cluster has a new id: members of the old one are refused by it.\n\n\
-With --archive-dir the entries that members of the old cluster archived after the backup (cstore serve --archive-dir) are \
-replayed: all of them, or up to --to-index, or up to --to-time. If entries are missing on the way, nothing is restored, and \
-they are named."
-)]
-pub(crate) struct RestoreArgs {
-    /// The backup; - for standard input
-    #[arg(long, value_name = "FILE")]
-    from: PathBuf,
-    /// The new member's directory; made if missing
-    #[arg(long, value_name = "DIR")]
-    data_dir: PathBuf,
-    /// What the old cluster's members were given as --archive-dir
-    #[arg(long, value_name = "DIR")]
-    archive_dir: Option<PathBuf>,
-    /// The last log entry to replay
-    #[arg(
-        long,
-        value_name = "N",
-        requires = "archive_dir",
-        conflicts_with = "to_time"
-    )]
-    to_index: Option<u64>,
-    /// Replay what was written up to this time, such as 2026-05-01T12:30:00Z
-    #[arg(long, value_name = "RFC3339", requires = "archive_dir", value_parser = parse_time)]
-    to_time: Option<i64>,
-    /// No progress bar
-    #[arg(long, short)]
-    quiet: bool,
-}
-
-fn parse_time(text: &str) -> Result<i64, String> {
+/// A time as `--to-time` takes it.
+pub(super) fn parse_time(text: &str) -> Result<i64, String> {
     bson::DateTime::parse_rfc3339_str(text)
         .map(bson::DateTime::timestamp_millis)
         .map_err(|_| {
@@ -56,15 +24,17 @@ fn parse_time(text: &str) -> Result<i64, String> {
         })
 }
 
-pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
-    let (backup, length) = open(&args.from)?;
+pub(super) fn run(args: &RestoreArgs, data_dir: &Path) -> Result<ExitCode, CliError> {
+    refuse_dump(args.from())?;
+    let (backup, length) = open(args.from())?;
     let head = backup.head().clone();
-    let until = match (args.to_index, args.to_time) {
+    let until = match (args.new_cluster.to_index, args.new_cluster.to_time) {
         (Some(index), _) => Until::Index(index),
         (None, Some(time)) => Until::Time(time),
         (None, None) => Until::End,
     };
     let archive = args
+        .new_cluster
         .archive_dir
         .as_ref()
         .map(|directory| (directory.as_path(), until));
@@ -78,25 +48,36 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
     };
     let now_ms = OsClock::new().wall_ms();
     let restored = node::restore(
-        &OsDisk,
-        &OsEntropy,
-        &args.data_dir,
-        backup,
-        archive,
-        now_ms,
-        watch,
+        &OsDisk, &OsEntropy, data_dir, backup, archive, now_ms, watch,
     );
     progress.finish();
     let restored = restored?;
     let mut text = format!("{}\n", describe(&head, &restored.summary));
-    text.push_str(&conclusion(args, &restored));
-    super::print(&text)?;
+    text.push_str(&conclusion(args, data_dir, &restored));
+    print(&text)?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn conclusion(args: &RestoreArgs, restored: &RestoreSummary) -> String {
+/// Says what to do with a dump, which makes no cluster.
+fn refuse_dump(path: &Path) -> Result<(), CliError> {
+    let is_dump = match path.is_file() {
+        true => matches!(source::kind(path)?, Content::Archive | Content::Documents),
+        false => path.is_dir(),
+    };
+    match is_dump {
+        false => Ok(()),
+        true => Err(CliError::File {
+            path: path.display().to_string(),
+            reason:
+                "it is no backup; a dump is restored into a running cluster, without --data-dir"
+                    .to_owned(),
+        }),
+    }
+}
+
+fn conclusion(args: &RestoreArgs, data_dir: &Path, restored: &RestoreSummary) -> String {
     let mut text = String::new();
-    if args.archive_dir.is_some() {
+    if args.new_cluster.archive_dir.is_some() {
         let made = match restored.last_ms {
             Some(last) => format!(", the last of them made {} or before", time(last)),
             None => String::new(),
@@ -121,8 +102,8 @@ fn conclusion(args: &RestoreArgs, restored: &RestoreSummary) -> String {
         "restored as of entry {}: cluster {}, in {}; start it with cstore serve --data-dir {}\n",
         restored.index,
         hex(&restored.cluster_id),
-        args.data_dir.display(),
-        args.data_dir.display()
+        data_dir.display(),
+        data_dir.display()
     ));
     text
 }

@@ -1,5 +1,5 @@
-//! Threads that send batches, each on its own connection; a bounded queue between them and the
-//! reader.
+//! Threads that send batches of writes, each on its own connection; a bounded queue between them and
+//! whoever reads the documents.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -8,32 +8,73 @@ use std::thread::JoinHandle;
 use bson::{RawDocument, RawDocumentBuf};
 use parking_lot::Mutex;
 
-use super::super::CliError;
-use super::Totals;
-use super::statements::Statements;
+use super::CliError;
 use crate::client::{Access, Client, integer};
 
 /// Batches that wait per connection; the reader waits when they are full.
 const WAITING_PER_CONNECTION: usize = 2;
 const FAILURES_KEPT: usize = 5;
 
-/// The sending side of an import.
+/// What became of documents that were sent.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub(super) struct Totals {
+    /// Documents inserted, found and changed, or deleted.
+    pub written: u64,
+    pub failed: u64,
+    /// The first few refusals, in the server's words.
+    pub failures: Vec<String>,
+}
+
+/// Where batches go.
+pub(super) struct Destination {
+    database: String,
+    /// Without its statements.
+    command: RawDocumentBuf,
+    /// What the command calls them.
+    sequence: &'static str,
+    /// The first refusal ends everything.
+    stops: bool,
+    totals: Mutex<Totals>,
+}
+
+impl Destination {
+    pub fn new(
+        database: &str,
+        (command, sequence): (RawDocumentBuf, &'static str),
+        stops: bool,
+    ) -> Arc<Destination> {
+        Arc::new(Destination {
+            database: database.to_owned(),
+            command,
+            sequence,
+            stops,
+            totals: Mutex::default(),
+        })
+    }
+
+    /// What has become of the batches so far.
+    pub fn totals(&self) -> Totals {
+        self.totals.lock().clone()
+    }
+}
+
+/// Writes that go out in one command.
+struct Batch {
+    to: Arc<Destination>,
+    statements: Vec<RawDocumentBuf>,
+}
+
+/// The sending side.
 pub(super) struct Senders {
-    queue: Option<SyncSender<Vec<RawDocumentBuf>>>,
-    threads: Vec<JoinHandle<Result<Totals, CliError>>>,
+    queue: Option<SyncSender<Batch>>,
+    threads: Vec<JoinHandle<Result<(), CliError>>>,
     /// Why a thread has given up; the queue then closes once all have.
     failure: Arc<Mutex<Option<CliError>>>,
 }
 
 impl Senders {
     /// Starts `count` threads, the first with a client that has found the primary.
-    pub fn start(
-        access: &Access,
-        first: Client,
-        count: usize,
-        (database, collection): (&str, &str),
-        statements: &Statements,
-    ) -> Senders {
+    pub fn start(access: &Access, first: Client, count: usize) -> Senders {
         let (queue, waiting) = sync_channel(WAITING_PER_CONNECTION * count);
         let waiting = Arc::new(Mutex::new(waiting));
         let failure = Arc::new(Mutex::new(None));
@@ -41,11 +82,8 @@ impl Senders {
         let threads = clients
             .map(|client| {
                 let (waiting, failure) = (Arc::clone(&waiting), Arc::clone(&failure));
-                let (database, collection) = (database.to_owned(), collection.to_owned());
-                let statements = statements.clone();
                 std::thread::spawn(move || {
-                    let totals = send_all(client, &waiting, &database, &collection, &statements);
-                    totals.map_err(|error| {
+                    send_all(client, &waiting).map_err(|error| {
                         let text = error.to_string();
                         failure.lock().get_or_insert(error);
                         CliError::Failed(text)
@@ -61,51 +99,49 @@ impl Senders {
     }
 
     /// Queues a batch; waits while the queue is full.
-    pub fn send(&self, batch: Vec<RawDocumentBuf>) -> Result<(), CliError> {
+    pub fn send(
+        &self,
+        to: &Arc<Destination>,
+        statements: Vec<RawDocumentBuf>,
+    ) -> Result<(), CliError> {
         let queue = self.queue.as_ref().expect("open until finish");
         if let Some(error) = self.failure.lock().take() {
             return Err(error);
         }
+        let to = Arc::clone(to);
         queue
-            .send(batch)
+            .send(Batch { to, statements })
             .map_err(|_| CliError::Failed("all connections have given up".to_owned()))
     }
 
     /// Waits until everything queued is in.
-    pub fn finish(mut self) -> Result<Totals, CliError> {
+    pub fn finish(mut self) -> Result<(), CliError> {
         self.queue = None;
-        let mut all = Totals::default();
-        let mut failed = None;
+        let mut outcome = Ok(());
         for thread in self.threads.drain(..) {
-            match thread.join() {
-                Ok(Ok(totals)) => all.add(totals),
-                Ok(Err(error)) => failed = Some(error),
-                Err(_) => failed = Some(CliError::Failed("a sending thread broke".to_owned())),
+            let broke = |_| Err(CliError::Failed("a sending thread broke".to_owned()));
+            let done = thread.join().unwrap_or_else(broke);
+            if done.is_err() {
+                outcome = done;
             }
         }
-        match failed {
-            None => Ok(all),
-            Some(error) => Err(error),
-        }
+        outcome
     }
 }
 
-fn send_all(
-    mut client: Client,
-    waiting: &Mutex<Receiver<Vec<RawDocumentBuf>>>,
-    database: &str,
-    collection: &str,
-    statements: &Statements,
-) -> Result<Totals, CliError> {
-    let mut totals = Totals::default();
-    let (command, sequence) = statements.command(collection);
+fn send_all(mut client: Client, waiting: &Mutex<Receiver<Batch>>) -> Result<(), CliError> {
     loop {
         let next = waiting.lock().recv();
-        let Ok(batch) = next else { return Ok(totals) };
-        let reply = client.write(database, &command, Some((sequence, &batch)))?;
-        totals.add(judge(&reply));
-        if statements.ordered && totals.failed > 0 {
-            return Ok(totals);
+        let Ok(Batch { to, statements }) = next else {
+            return Ok(());
+        };
+        let sequence = Some((to.sequence, statements.as_slice()));
+        let reply = client.write(&to.database, &to.command, sequence)?;
+        let totals = judge(&reply);
+        let ends = to.stops && totals.failed > 0;
+        to.totals.lock().add(totals);
+        if ends {
+            return Ok(());
         }
     }
 }

@@ -1,0 +1,65 @@
+//! `cstore init`: begins a cluster whose nodes are all started alike, with `--join`.
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Args, Command, FromArgMatches};
+use node::hex;
+
+use super::CliError;
+use crate::serve::{self, ServeFlags};
+
+/// The options of `serve` that say where the data is; the others are taken, so that both can be given
+/// the same, and change nothing.
+const SHOWN: [&str; 2] = ["data_dir", "config"];
+
+/// What `serve` takes.
+#[derive(Debug, Clone)]
+pub(crate) struct InitFlags(ServeFlags);
+
+impl FromArgMatches for InitFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        ServeFlags::from_arg_matches(matches).map(InitFlags)
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0.update_from_arg_matches(matches)
+    }
+}
+
+impl Args for InitFlags {
+    fn augment_args(command: Command) -> Command {
+        shown(ServeFlags::augment_args(command))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        shown(ServeFlags::augment_args_for_update(command))
+    }
+}
+
+fn shown(command: Command) -> Command {
+    command
+        .mut_args(|argument| {
+            let hidden = !SHOWN.contains(&argument.get_id().as_str());
+            argument.hide(hidden)
+        })
+        .long_about(
+            "Makes an empty data directory the first member of a new cluster, without running it. Then every node can be started \
+             alike, with the addresses of all of them as --join: the first one leads, the others are taken in, and one that comes \
+             back with an empty disk is taken in again. Do this once, on one machine.\n\n\
+             A directory that belongs to a member already is left as it is. All options of cstore serve are accepted.",
+        )
+}
+
+pub(crate) fn run(flags: InitFlags) -> Result<ExitCode, CliError> {
+    let (directory, founding) = serve::found(flags.0).map_err(CliError::Failed)?;
+    let (directory, cluster) = (directory.display(), hex(&founding.cluster_id));
+    super::print(&match founding.is_new {
+        true => format!(
+            "{directory} is the first member of the new cluster {cluster}; start it with cstore serve\n"
+        ),
+        false => format!(
+            "{directory} belongs to a member of the cluster {cluster} already; nothing was changed\n"
+        ),
+    })?;
+    Ok(ExitCode::SUCCESS)
+}

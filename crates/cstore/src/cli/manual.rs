@@ -1,0 +1,129 @@
+//! `cstore completions` and `cstore man`: what packages install beside the program, made from the
+//! definitions that `--help` is made of.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Command, CommandFactory};
+use clap_complete::Shell;
+
+use super::{CliError, CommandLine};
+
+/// The flags of `completions`.
+#[derive(clap::Args, Debug)]
+#[command(
+    long_about = "Prints what completes this command line in a shell. Packages install it. By hand, for bash:\n\n  \
+cstore completions bash > ~/.local/share/bash-completion/completions/cstore"
+)]
+pub(crate) struct CompletionsArgs {
+    /// Which shell
+    shell: Shell,
+}
+
+/// The flags of `man`.
+#[derive(clap::Args, Debug)]
+#[command(
+    long_about = "Writes a manual page for the program and each subcommand. Packages install them. To read one: man DIR/cstore.1"
+)]
+pub(crate) struct ManArgs {
+    /// Directory for the pages; made if missing
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+}
+
+pub(crate) fn print_completions(args: &CompletionsArgs) -> Result<ExitCode, CliError> {
+    super::print(&completions(args.shell))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn completions(shell: Shell) -> String {
+    let mut script = Vec::new();
+    let mut command = CommandLine::command();
+    clap_complete::generate(shell, &mut command, "cstore", &mut script);
+    String::from_utf8(script).expect("help is text")
+}
+
+pub(crate) fn write_pages(args: &ManArgs) -> Result<ExitCode, CliError> {
+    for (name, page) in pages() {
+        let path = args.out.join(name);
+        std::fs::create_dir_all(&args.out)
+            .and_then(|()| std::fs::write(&path, page))
+            .map_err(|error| CliError::File {
+                path: path.display().to_string(),
+                reason: error.to_string(),
+            })?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Names and texts of all pages.
+fn pages() -> Vec<(String, Vec<u8>)> {
+    let mut command = CommandLine::command().disable_help_subcommand(true);
+    command.build();
+    let mut pages = Vec::new();
+    add_pages(&command, &mut pages);
+    pages
+}
+
+fn add_pages(command: &Command, pages: &mut Vec<(String, Vec<u8>)>) {
+    // Pages of subcommands do not inherit it.
+    let page = clap_mangen::Man::new(command.clone().version(env!("CARGO_PKG_VERSION")))
+        .source(concat!("cstore ", env!("CARGO_PKG_VERSION")))
+        .manual("Collection Store");
+    let mut text = Vec::new();
+    page.render(&mut text)
+        .expect("writing to memory does not fail");
+    pages.push((page.get_filename(), text));
+    for subcommand in command.get_subcommands().filter(|it| !it.is_hide_set()) {
+        add_pages(subcommand, pages);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_subcommand_has_a_page_that_shows_its_flags() {
+        let pages: std::collections::BTreeMap<_, _> = pages().into_iter().collect();
+        for (name, words) in [
+            (
+                "cstore.1",
+                &["cstore\\-serve(1)", "MongoDB\\-compatible"][..],
+            ),
+            ("cstore-serve.1", &["\\-\\-data\\-dir", "cstore serve"]),
+            ("cstore-member-add.1", &["cstore member add", "\\-\\-uri"]),
+        ] {
+            let page = String::from_utf8_lossy(&pages[name]);
+            for word in words {
+                assert!(page.contains(word), "{name} lacks {word}: {page}");
+            }
+        }
+    }
+
+    /// Packages are built on one machine and read on others.
+    #[test]
+    fn nothing_of_this_machine_stands_in_them() {
+        let threads = std::thread::available_parallelism().map_or(1, usize::from);
+        for (name, page) in pages() {
+            let page = String::from_utf8(page).expect("text");
+            let lines = page.lines().filter(|line| line.contains("worker"));
+            for line in lines {
+                assert!(
+                    !line.contains(&format!("default: {threads}]")),
+                    "{name}: {line}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn shells_complete_subcommands_and_flags() {
+        for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
+            let script = completions(shell);
+            for word in ["transfer-leader", "data-dir"] {
+                assert!(script.contains(word), "{shell} lacks {word}");
+            }
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! A dump into a running cluster.
+//!
+//! What can be known beforehand is found out before anything is changed: whether all of the dump can
+//! be read, and whether the server has everything that its collections need. Then collections are made
+//! with their indexes, which they keep while they are filled; documents go out in batches over a few
+//! connections, those of several collections side by side. Documents that the server refuses are
+//! counted, and the others go in.
+
+use std::io::Write;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use bson::raw::cstr;
+use bson::{Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
+use indicatif::HumanCount;
+
+use super::super::senders::{Destination, Senders};
+use super::super::transfer_progress::TransferProgress;
+use super::super::{CliError, print};
+use super::RestoreArgs;
+use super::plan::{Plan, Target};
+use super::source::Source;
+use super::{access, oplog};
+use crate::client::{Access, Client, ClientError};
+
+/// A batch is sent when it reaches either bound.
+const BATCH_BYTES_MAX: usize = 4 << 20;
+const BATCH_DOCUMENTS_MAX: usize = 5_000;
+const NAMESPACE_EXISTS: i32 = 48;
+const FAILURES_SHOWN: usize = 5;
+
+pub(super) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
+    let started = Instant::now();
+    let dump = &args.dump;
+    let into = (dump.db.as_deref(), dump.collection.as_deref());
+    let mut source = Source::open(args.from(), into)?;
+    let plan = Plan::new(&source.entries, dump)?;
+    if plan.targets.is_empty() && (plan.oplog.is_none() || !dump.oplog_replay) {
+        return Err(CliError::File {
+            path: args.from().display().to_string(),
+            reason: "nothing in it was asked for".to_owned(),
+        });
+    }
+    if dump.oplog_replay && plan.oplog.is_none() {
+        return Err(CliError::File {
+            path: args.from().display().to_string(),
+            reason: "it has no oplog; mongodump --oplog adds one, and what cstore dump writes is as of one moment without it"
+                .to_owned(),
+        });
+    }
+    let total = match source.is_stream() {
+        true => None,
+        false => Some(2 * source.bytes),
+    };
+    let progress = TransferProgress::new(total, args.quiet);
+    let restored = restore(args, &mut source, &plan, &progress);
+    progress.finish();
+    for what in &plan.left_out {
+        eprintln!("cstore: left out: {what}");
+    }
+    if plan.oplog.is_some() && !dump.oplog_replay {
+        eprintln!(
+            "cstore: left out: the oplog, what was written during the dump; --oplog-replay applies it"
+        );
+    }
+    restored?.report(dump.dry_run, started.elapsed().as_secs_f64())
+}
+
+/// What has been done.
+#[derive(Default)]
+struct Restored {
+    collections: usize,
+    documents: u64,
+    entries: u64,
+    refused: u64,
+    failures: Vec<String>,
+}
+
+impl Restored {
+    fn report(&self, is_dry_run: bool, seconds: f64) -> Result<ExitCode, CliError> {
+        let (collections, documents) = (self.collections, HumanCount(self.documents));
+        let mut text = match is_dry_run {
+            true => format!(
+                "{collections} collections, {documents} documents could be restored; nothing was changed"
+            ),
+            false => {
+                let rate = self.documents as f64 / seconds.max(1e-9);
+                format!(
+                    "{collections} collections, {documents} documents restored in {seconds:.1} s ({rate:.0}/s)"
+                )
+            }
+        };
+        if self.entries > 0 {
+            text.push_str(&format!(
+                ", {} entries of the oplog applied",
+                HumanCount(self.entries)
+            ));
+        }
+        print(&format!("{text}\n"))?;
+        match self.refused {
+            0 => Ok(ExitCode::SUCCESS),
+            refused => Err(CliError::Failed(format!(
+                "{refused} documents were refused; the first:\n  {}",
+                self.failures.join("\n  ")
+            ))),
+        }
+    }
+}
+
+fn restore(
+    args: &RestoreArgs,
+    source: &mut Source,
+    plan: &Plan,
+    progress: &TransferProgress,
+) -> Result<Restored, CliError> {
+    let dump = &args.dump;
+    let oplog = plan.oplog.filter(|_| dump.oplog_replay);
+    let places: Vec<Option<usize>> = (0..source.entries.len())
+        .map(|place| plan.targets.iter().position(|target| target.place == place))
+        .collect();
+    let is_wanted = |place: usize| places[place].is_some() || oplog == Some(place);
+    let mut restored = Restored {
+        collections: plan.targets.len(),
+        ..Restored::default()
+    };
+    if !source.is_stream() {
+        progress.say("checking");
+        source.read(&is_wanted, progress, &mut |place, document| {
+            restored.documents += u64::from(document.is_some() && oplog != Some(place));
+            Ok(())
+        })?;
+    }
+    if dump.dry_run {
+        return Ok(restored);
+    }
+    let access = args.connection.cluster()?.access()?;
+    let mut client = Client::new(&access);
+    client.primary()?;
+    progress.say("making collections");
+    if plan.targets.iter().any(Target::is_about_access) {
+        access::remove(&mut client)?;
+    }
+    make_collections(&access, plan, args)?;
+    progress.say("restoring");
+    let connections = match dump.maintain_insertion_order || dump.stop_on_error {
+        true => 1,
+        false => usize::from(dump.connections),
+    };
+    let destinations: Vec<_> = plan
+        .targets
+        .iter()
+        .map(|target| destination(target, args))
+        .collect();
+    let senders = Senders::start(&access, Client::new(&access), connections);
+    let mut batches = Batches::new(&senders, &destinations);
+    let mut entries = tempfile::tempfile().map_err(CliError::Output)?;
+    let sent = source.read(&is_wanted, progress, &mut |place, document| match (
+        places[place],
+        document,
+    ) {
+        (Some(target), Some(document)) => batches.push(target, document),
+        (Some(target), None) => batches.flush(target),
+        (None, Some(entry)) => entries
+            .write_all(entry.as_bytes())
+            .map_err(CliError::Output),
+        (None, None) => Ok(()),
+    });
+    senders.finish()?;
+    sent?;
+    restored.documents = 0;
+    let mut filled = Vec::new();
+    for (target, destination) in plan.targets.iter().zip(&destinations) {
+        let totals = destination.totals();
+        if totals.written > 0 {
+            filled.push(target);
+        }
+        restored.documents += totals.written;
+        restored.refused += totals.failed;
+        let room = FAILURES_SHOWN.saturating_sub(restored.failures.len());
+        let failures = totals.failures.into_iter().take(room);
+        restored
+            .failures
+            .extend(failures.map(|why| format!("{}: {why}", target.name())));
+    }
+    let of_database = match dump.restore_db_users_and_roles {
+        true => dump.db.as_deref().unwrap_or_default(),
+        false => "",
+    };
+    access::take_over(&mut client, &filled, of_database, dump.drop)?;
+    if oplog.is_some() {
+        progress.say("applying the oplog");
+        restored.entries = oplog::replay(&mut client, entries)?;
+    }
+    Ok(restored)
+}
+
+/// Makes all collections and views with their indexes, several at a time.
+fn make_collections(access: &Access, plan: &Plan, args: &RestoreArgs) -> Result<(), CliError> {
+    // Views may be about each other, and about collections: the server checks that none is about itself.
+    let (views, collections): (Vec<_>, Vec<_>) = plan.targets.iter().partition(|it| it.is_view);
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let mut client = Client::new(access);
+        while let Some(target) = collections.get(next.fetch_add(1, Ordering::Relaxed)) {
+            make(&mut client, target, args)?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let jobs = usize::from(args.dump.connections).min(collections.len());
+        let threads: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
+        threads.into_iter().try_for_each(|thread| {
+            let broke = |_| Err(CliError::Failed("a thread broke".to_owned()));
+            thread.join().unwrap_or_else(broke)
+        })
+    })?;
+    let mut client = Client::new(access);
+    views
+        .into_iter()
+        .try_for_each(|view| make(&mut client, view, args))
+}
+
+fn make(client: &mut Client, target: &Target, args: &RestoreArgs) -> Result<(), CliError> {
+    let failed = |error: ClientError| CliError::Failed(format!("{}: {error}", target.name()));
+    if args.dump.drop && !target.is_about_access() {
+        let command = rawdoc! { "drop": &*target.collection };
+        client.run(&target.database, &command).map_err(failed)?;
+    }
+    let mut create = doc! { "create": &target.collection };
+    create.extend(target.options.clone());
+    match client.run(&target.database, &raw(&create)?) {
+        Ok(_) => {}
+        // It is filled up. A view has nothing to be filled with.
+        Err(ClientError::Command {
+            code: NAMESPACE_EXISTS,
+            ..
+        }) if !target.is_view => {}
+        Err(error) => return Err(failed(error)),
+    }
+    if target.indexes.is_empty() {
+        return Ok(());
+    }
+    let mut indexes = RawArrayBuf::new();
+    for index in &target.indexes {
+        indexes.push(raw(index)?);
+    }
+    let command = rawdoc! { "createIndexes": &*target.collection, "indexes": indexes };
+    client.run(&target.database, &command).map_err(failed)?;
+    Ok(())
+}
+
+fn raw(document: &Document) -> Result<RawDocumentBuf, CliError> {
+    RawDocumentBuf::try_from(document)
+        .map_err(|error| CliError::Failed(format!("options or indexes: {error}")))
+}
+
+fn destination(target: &Target, args: &RestoreArgs) -> Arc<Destination> {
+    let dump = &args.dump;
+    let mut command = rawdoc! {
+        "insert": &*target.collection,
+        "ordered": dump.stop_on_error || dump.maintain_insertion_order,
+        // As it was stored.
+        "bypassEmptyTsReplacement": true,
+    };
+    if dump.bypass_document_validation {
+        command.append(cstr!("bypassDocumentValidation"), true);
+    }
+    Destination::new(&target.database, (command, "documents"), dump.stop_on_error)
+}
+
+/// Documents on their way, by their collection.
+struct Batches<'a> {
+    senders: &'a Senders,
+    destinations: &'a [Arc<Destination>],
+    waiting: Vec<(Vec<RawDocumentBuf>, usize)>,
+}
+
+impl<'a> Batches<'a> {
+    fn new(senders: &'a Senders, destinations: &'a [Arc<Destination>]) -> Self {
+        Batches {
+            senders,
+            destinations,
+            waiting: destinations.iter().map(|_| Default::default()).collect(),
+        }
+    }
+
+    fn push(&mut self, target: usize, document: RawDocumentBuf) -> Result<(), CliError> {
+        let (documents, bytes) = &mut self.waiting[target];
+        *bytes += document.as_bytes().len();
+        documents.push(document);
+        match documents.len() >= BATCH_DOCUMENTS_MAX || *bytes >= BATCH_BYTES_MAX {
+            true => self.flush(target),
+            false => Ok(()),
+        }
+    }
+
+    fn flush(&mut self, target: usize) -> Result<(), CliError> {
+        let (documents, _) = std::mem::take(&mut self.waiting[target]);
+        match documents.is_empty() {
+            true => Ok(()),
+            false => self.senders.send(&self.destinations[target], documents),
+        }
+    }
+}

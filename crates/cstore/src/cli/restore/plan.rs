@@ -1,0 +1,197 @@
+//! What becomes of each part of a dump: decided before anything is changed.
+
+use bson::{Document, RawDocumentBuf};
+use state_machine::Namespace;
+use state_machine::catalog::{check_index_specs, validate_namespace};
+
+use super::super::CliError;
+use super::super::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION};
+use super::arguments::DumpArgs;
+use super::source::Entry;
+
+const ADMIN: &str = "admin";
+/// Where users and roles are put before the server takes them over, by mongorestore's names.
+pub(super) const NEW_USERS: &str = "tempusers";
+pub(super) const NEW_ROLES: &str = "temproles";
+
+/// A collection or view to be made and filled.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Target {
+    /// The place of its entry in the dump.
+    pub place: usize,
+    pub database: String,
+    pub collection: String,
+    pub options: Document,
+    pub indexes: Vec<Document>,
+    pub is_view: bool,
+}
+
+impl Target {
+    pub fn name(&self) -> String {
+        format!("{}.{}", self.database, self.collection)
+    }
+
+    /// Whether these are users or roles on their way.
+    pub fn is_about_access(&self) -> bool {
+        self.database == ADMIN && [NEW_USERS, NEW_ROLES].contains(&&*self.collection)
+    }
+}
+
+/// Everything that is to be done.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub targets: Vec<Target>,
+    pub oplog: Option<usize>,
+    /// What is left out, and why.
+    pub left_out: Vec<String>,
+}
+
+impl Plan {
+    /// Decides on every entry; whatever the server could not take is an error, all of it at once.
+    pub fn new(entries: &[Entry], args: &DumpArgs) -> Result<Plan, CliError> {
+        let (selection, renaming) = (args.selection(), args.renaming()?);
+        let mut plan = Plan::default();
+        let mut problems = Vec::new();
+        for (place, entry) in entries.iter().enumerate() {
+            if entry.is_oplog() {
+                plan.oplog = Some(place);
+                continue;
+            }
+            let name = entry.name();
+            let is_meant = |given: &Option<String>, found: &str| {
+                given.as_ref().is_none_or(|given| given == found)
+            };
+            if !is_meant(&args.db, &entry.database) || !selection.has(&name) {
+                continue;
+            }
+            if let Some(target) = access_target(entry, place, args) {
+                plan.targets.extend(target);
+                continue;
+            }
+            if !is_meant(&args.collection, &entry.collection) {
+                continue;
+            }
+            if let Some(reason) = not_restored(entry) {
+                plan.left_out.push(format!("{name}: {reason}"));
+                continue;
+            }
+            let renamed = renaming.of(&name).unwrap_or_else(|| name.clone());
+            let Some((database, collection)) = renamed.split_once('.') else {
+                return Err(CliError::Failed(format!(
+                    "{name} would be called {renamed}, which names no database"
+                )));
+            };
+            let mut target = Target {
+                place,
+                database: database.to_owned(),
+                collection: collection.to_owned(),
+                options: Document::new(),
+                indexes: Vec::new(),
+                is_view: entry.is_view(),
+            };
+            if let Err(fault) = validate_namespace(&Namespace::new(database, collection)) {
+                problems.push(fault.to_string());
+                continue;
+            }
+            let unsupported = describe(&mut target, entry.metadata.as_ref(), args)?;
+            let unsupported = unsupported
+                .into_iter()
+                .map(|what| format!("{name}: {what}"));
+            match args.skip_unsupported {
+                true => plan.left_out.extend(unsupported),
+                false => problems.extend(unsupported),
+            }
+            plan.targets.push(target);
+        }
+        match problems.is_empty() {
+            true => Ok(plan),
+            false => Err(CliError::Failed(format!(
+                "the dump has what this server has not; nothing was changed. --skip-unsupported restores the rest, --ns-exclude \
+                 leaves out whole collections:\n  {}",
+                problems.join("\n  ")
+            ))),
+        }
+    }
+}
+
+/// Users and roles: as an ordinary collection at first. `None` for other entries.
+fn access_target(entry: &Entry, place: usize, args: &DumpArgs) -> Option<Option<Target>> {
+    let name = match entry.collection.strip_prefix(OF_DATABASE) {
+        Some(name) => name,
+        None if entry.database == ADMIN => &entry.collection,
+        None => return None,
+    };
+    let is_of_database = entry.collection.starts_with(OF_DATABASE);
+    let collection = match name {
+        USERS => NEW_USERS,
+        ROLES => NEW_ROLES,
+        // How they are kept: as in every dump of today.
+        VERSION => return Some(None),
+        _ => return None,
+    };
+    let is_wanted = args.collection.is_none() && is_of_database == args.restore_db_users_and_roles;
+    Some(is_wanted.then(|| Target {
+        place,
+        database: ADMIN.to_owned(),
+        collection: collection.to_owned(),
+        options: Document::new(),
+        indexes: Vec::new(),
+        is_view: false,
+    }))
+}
+
+/// Why an entry stays where it is.
+fn not_restored(entry: &Entry) -> Option<&'static str> {
+    match (entry.database.as_str(), entry.collection.as_str()) {
+        ("config" | "local", _) => Some("it belongs to the cluster that was dumped"),
+        (_, "system.js") => Some("this server runs no JavaScript"),
+        (_, name) if name.starts_with("system.buckets.") => {
+            Some("a time series, which this server does not have")
+        }
+        (_, name) if name.starts_with("system.") => {
+            Some("it belongs to the server that was dumped")
+        }
+        _ => None,
+    }
+}
+
+/// Fills in options and indexes; returns what this server does not have of them.
+fn describe(
+    target: &mut Target,
+    metadata: Option<&Metadata>,
+    args: &DumpArgs,
+) -> Result<Vec<String>, CliError> {
+    let Some(metadata) = metadata else {
+        return Ok(Vec::new());
+    };
+    let mut unsupported = Vec::new();
+    let raw = |document: &Document| {
+        RawDocumentBuf::try_from(document).map_err(|error| {
+            CliError::Failed(format!("the metadata of {}: {error}", target.collection))
+        })
+    };
+    if !args.no_options_restore || metadata.is_view() {
+        target.options = metadata.options.clone();
+        for refused in server::refused_options(&raw(&metadata.options)?) {
+            target.options.remove(&refused.option);
+            unsupported.extend(Some(refused.reason).filter(|reason| !reason.is_empty()));
+        }
+    }
+    if args.no_index_restore {
+        return Ok(unsupported);
+    }
+    for index in &metadata.indexes {
+        let mut index = index.clone();
+        // Old dumps have the collection's name in them.
+        index.remove("ns");
+        let name = index.get_str("name").unwrap_or_default().to_owned();
+        if name == "_id_" {
+            continue;
+        }
+        match check_index_specs(&[&raw(&index)?], false) {
+            Ok(_) => target.indexes.push(index),
+            Err(error) => unsupported.push(format!("the index {name}: {error}")),
+        }
+    }
+    Ok(unsupported)
+}

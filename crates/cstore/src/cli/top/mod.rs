@@ -1,0 +1,169 @@
+//! `cstore top`: what goes on in a cluster, in a terminal, refreshed every second: the dashboard for
+//! people who have a shell. Into a pipe, or with `--once`, it writes one page and ends.
+//!
+//! Any member answers for all (`cstoreActivity`); when the one that was asked is lost, another is.
+
+mod activity;
+mod layout;
+mod page;
+mod screen;
+
+use std::io::IsTerminal;
+use std::process::ExitCode;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use bson::{Bson, Document, rawdoc};
+
+use self::activity::Activity;
+use self::layout::Size;
+use super::{CliError, ClusterArgs, status};
+use crate::client::{Access, Client, ClientError, Connection};
+
+/// How long a member has to answer; it asks the others meanwhile.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Seconds of the past that are shown.
+const SECONDS_SHOWN: i64 = 120;
+/// A page that goes into a file or a pipe is as wide as its names need.
+const PIPE: Size = Size {
+    width: 200,
+    height: usize::MAX,
+};
+
+/// The flags of `top`.
+#[derive(clap::Args, Debug)]
+pub(crate) struct TopArgs {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    /// Seconds between two looks
+    #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = interval)]
+    interval: Duration,
+    /// Write one page and end, as into a pipe
+    #[arg(long)]
+    once: bool,
+    /// Print what is known as one JSON document and end
+    #[arg(long)]
+    json: bool,
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    const LEAST: f64 = 0.1;
+    const MOST: f64 = 3_600.0;
+    match text.parse() {
+        Ok(seconds) if (LEAST..=MOST).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
+        _ => Err(format!("seconds from {LEAST} to {MOST} are expected")),
+    }
+}
+
+pub(crate) fn run(args: &TopArgs) -> Result<ExitCode, CliError> {
+    let mut source = Source::new(args.cluster.access()?);
+    // What is wrong from the start is said as any other command says it.
+    let first = source.look()?;
+    if args.json {
+        let json = Bson::Document(first).into_relaxed_extjson();
+        super::print(&format!("{json}\n"))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let first = Activity::read(&first)?;
+    if args.once || !std::io::stdout().is_terminal() {
+        super::print(&layout::plain(&page::lines(&first, PIPE)))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let looks = look_on(source, args.interval);
+    screen::show(first, &looks)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Looks again and again, on a thread of its own, until nobody listens.
+fn look_on(mut source: Source, interval: Duration) -> mpsc::Receiver<Result<Activity, CliError>> {
+    let (sender, looks) = mpsc::sync_channel(1);
+    std::thread::spawn(move || {
+        loop {
+            std::thread::sleep(interval);
+            let look = source.look().and_then(|found| Activity::read(&found));
+            if sender.send(look).is_err() {
+                return;
+            }
+        }
+    });
+    looks
+}
+
+/// Any member that answers.
+struct Source {
+    access: Access,
+    connection: Option<Connection>,
+    /// The second, by the members' clocks, from which on the course is asked for.
+    since: i64,
+}
+
+impl Source {
+    fn new(access: Access) -> Self {
+        Source {
+            access,
+            connection: None,
+            since: 0,
+        }
+    }
+
+    /// What goes on; asks another member if this one has gone.
+    fn look(&mut self) -> Result<Document, CliError> {
+        if let Some(connection) = &mut self.connection {
+            match ask(connection, self.since) {
+                Ok(found) => {
+                    self.since = since(&found);
+                    return Ok(found);
+                }
+                Err(CliError::Client(error)) if !error.is_refusal() => self.connection = None,
+                Err(error) => return Err(error),
+            }
+        }
+        let client = Client::new(&self.access).with_reply_timeout(ANSWER_TIMEOUT);
+        let connection = self.connection.insert(client.any_member()?);
+        let found = ask(connection, self.since)?;
+        self.since = since(&found);
+        self.remember(&found);
+        Ok(found)
+    }
+
+    /// The members of a cluster that is known by one of them: should that one be lost.
+    fn remember(&mut self, found: &Document) {
+        for member in status::members(found).unwrap_or_default() {
+            if !member.listen.is_empty() && !self.access.hosts.contains(&member.listen) {
+                self.access.hosts.push(member.listen);
+            }
+        }
+    }
+}
+
+fn since(found: &Document) -> i64 {
+    status::integer(found, "now_ms").unwrap_or(0) / 1_000 - SECONDS_SHOWN
+}
+
+fn ask(connection: &mut Connection, since: i64) -> Result<Document, CliError> {
+    let command = rawdoc! { "cstoreActivity": 1, "since": since };
+    const UNKNOWN_COMMAND: i32 = 59;
+    match connection.run("admin", command) {
+        Err(ClientError::Command {
+            address,
+            code: UNKNOWN_COMMAND,
+            ..
+        }) => Err(CliError::Failed(format!(
+            "{address} is of a version without this; cstore status shows its members"
+        ))),
+        reply => status::document(connection.address(), &reply?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn intervals_are_seconds_within_reason() {
+        assert_eq!(interval("0.5"), Ok(Duration::from_millis(500)));
+        for wrong in ["0", "-1", "nan", "1e9", "x", ""] {
+            assert!(interval(wrong).is_err(), "{wrong}");
+        }
+    }
+}

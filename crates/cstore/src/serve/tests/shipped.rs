@@ -1,0 +1,62 @@
+//! What stands under `deploy/` and starts a node says only what this version understands.
+
+use super::super::options::ServeOptions;
+use super::*;
+
+fn shipped(path: &str) -> String {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy");
+    std::fs::read_to_string(root.join(path)).expect(path)
+}
+
+/// The settings that a configuration file mentions without giving them.
+fn mentioned(text: &str) -> impl Iterator<Item = &str> {
+    let lines = text.lines().filter_map(|line| line.strip_prefix('#'));
+    lines.filter(|line| line.starts_with(|first: char| first.is_ascii_lowercase()))
+}
+
+#[test]
+fn the_configuration_file_works_as_it_is_and_with_all_that_it_mentions() {
+    let text = shipped("service/cstore.toml");
+    let settings = started_with(&[], &text).expect("nothing has to be changed");
+    assert!(
+        settings.contains(r#"data_dir: "/var/lib/cstore/data""#),
+        "{settings}"
+    );
+    let mentioned: Vec<&str> = mentioned(&text).collect();
+    assert!(mentioned.len() > 10, "{mentioned:?}");
+    let everything = format!("{text}\n{}", mentioned.join("\n"));
+    let options: ServeOptions = toml::from_str(&everything).expect("each is known");
+    assert!(options.auth && options.join.len() == 3, "{options:?}");
+}
+
+/// Whoever removes the `#` of a number, and changes nothing else, changes nothing.
+#[test]
+fn numbers_that_the_configuration_file_mentions_are_the_defaults() {
+    let text = shipped("service/cstore.toml");
+    let numbers =
+        mentioned(&text).filter(|line| line.ends_with(|last: char| last.is_ascii_digit()));
+    let numbers = numbers.collect::<Vec<_>>().join("\n");
+    assert!(numbers.contains("memory_mib"), "{numbers}");
+    let options: ServeOptions = toml::from_str(&numbers).expect("each is known");
+    let defaults = ServeOptions::default();
+    assert_eq!(format!("{options:?}"), format!("{defaults:?}"));
+}
+
+#[test]
+fn flags_in_the_container_and_in_kubernetes_are_understood() {
+    let image = shipped("container/Containerfile").replace("\\\n", "");
+    let line = image.lines().find_map(|line| line.strip_prefix("CMD "));
+    let words: Vec<String> = serde_json::from_str(line.expect("a command")).expect("a list");
+    assert_eq!(words[0], "serve");
+    let flags: Vec<&str> = words[1..].iter().map(String::as_str).collect();
+    started_with(&flags, "").expect("nothing has to be changed");
+
+    let members = shipped("kubernetes/2-members.yaml");
+    let items = members
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- "));
+    let flags = items.filter(|item| item.starts_with("--"));
+    let flags = CommandLine::try_parse_from(std::iter::once("serve").chain(flags));
+    let options = flags.expect("each is known").flags.options();
+    assert_eq!(options.expect("no file").join.len(), 3);
+}

@@ -1,0 +1,181 @@
+//! `cstore dump`, and `cstore restore` into a running cluster: everything comes back as it was, and what
+//! is damaged or foreign changes nothing.
+
+use std::path::Path;
+use std::process::Command;
+
+use bson::{Document, RawDocumentBuf, doc};
+use end_to_end::{Cluster, cstore};
+use futures_util::TryStreamExt;
+use mongodb::{Client, Database};
+use sha2::{Digest, Sha256};
+
+/// Collections with options, indexes and some documents.
+async fn fill(database: &Database) {
+    let people = database.collection::<Document>("people");
+    let all: Vec<Document> = (0..3_000)
+        .map(|id| doc! { "_id": id, "n": f64::from(id) / 2.0, "text": "ä".repeat(200), "$own.name": id })
+        .collect();
+    people.insert_many(&all).await.expect("inserted");
+    for command in [
+        doc! { "createIndexes": "people", "indexes": [{ "key": { "n": 1, "_id": -1 }, "name": "by_n", "unique": true }] },
+        doc! { "create": "with/blank and slash", "validator": { "n": { "$gte": 0_i64 } } },
+        doc! { "create": "many", "viewOn": "people", "pipeline": [{ "$match": { "n": { "$gt": 5 } } }] },
+        doc! { "create": "counted", "cstore": { "autoIncrement": { "field": "no" } } },
+        doc! { "insert": "counted", "documents": [{ "a": 1 }, { "a": 2 }] },
+    ] {
+        database.run_command(command).await.expect("done");
+    }
+}
+
+/// How many documents a collection has, and the hash of all of them in the order of their ids.
+async fn contents(database: &Database, name: &str) -> (i64, String) {
+    let collection = database.collection::<RawDocumentBuf>(name);
+    let mut found = collection
+        .find(doc! {})
+        .sort(doc! { "_id": 1 })
+        .await
+        .expect("read");
+    let (mut count, mut hash) = (0, Sha256::new());
+    while let Some(document) = found.try_next().await.expect("read on") {
+        count += 1;
+        hash.update(document.as_bytes());
+    }
+    let hash = hash.finalize();
+    (
+        count,
+        hash.iter().map(|byte| format!("{byte:02x}")).collect(),
+    )
+}
+
+/// Every collection: what is in it, its options, and the names of its indexes.
+async fn state(client: &Client, name: &str) -> Vec<Document> {
+    let database = client.database(name);
+    let listed = database.list_collections().await.expect("listed");
+    let listed: Vec<_> = listed.try_collect().await.expect("listed on");
+    let mut found = Vec::new();
+    for row in listed {
+        let options = bson::serialize_to_document(&row.options).expect("a document");
+        let (count, hash) = contents(&database, &row.name).await;
+        let mut description =
+            doc! { "name": &row.name, "options": options, "count": count, "hash": hash };
+        if row.info.uuid.is_some() {
+            let collection = database.collection::<Document>(&row.name);
+            let indexes = collection.list_index_names().await.expect("listed");
+            description.insert("indexes", indexes);
+        }
+        found.push(description);
+    }
+    found.sort_by_key(|row| row.get_str("name").map(str::to_owned).ok());
+    found
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("UTF-8")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dumps_come_back_as_they_were_and_damaged_ones_change_nothing() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    fill(&client.database("shop")).await;
+    let expected = state(&client, "shop").await;
+    let scratch = tempfile::tempdir().expect("a directory");
+    let folder = scratch.path().join("folder");
+    let archive = scratch.path().join("archive");
+    let into_archive = format!("--archive={}", text(&archive));
+    let said = cluster
+        .cstore(&["dump", "--db", "shop", "--out", text(&folder)])
+        .await;
+    assert!(said.contains("3,002 documents"), "{said}");
+    cluster
+        .cstore(&["dump", "--db", "shop", "--gzip", &into_archive])
+        .await;
+    let refusal = cluster
+        .cstore_refuses(&["dump", "--db", "shop", "--out", text(&folder)])
+        .await;
+    assert!(refusal.contains("is there already"), "{refusal}");
+
+    let move_it = ["--nsFrom", "shop.*", "--nsTo", "copy.*", "--drop"];
+    for from in [&folder, &archive] {
+        client.database("copy").drop().await.expect("dropped");
+        let restore = [&["restore", "--from", text(from)], &move_it[..]].concat();
+        let said = cluster
+            .cstore(&[&restore[..], &["--dryRun"]].concat())
+            .await;
+        assert!(said.contains("nothing was changed"), "{said}");
+        let names = client.list_database_names().await.expect("listed");
+        assert!(!names.contains(&"copy".to_owned()), "{names:?}");
+        cluster.cstore(&restore).await;
+        assert_eq!(state(&client, "copy").await, expected, "{}", from.display());
+    }
+
+    // Cut off, or something else: refused by its cause, and all stays as it was.
+    let whole = std::fs::read(folder.join("shop/people.bson")).expect("it is there");
+    let file = |name: &str, bytes: &[u8]| {
+        let path = scratch.path().join(name);
+        std::fs::write(&path, bytes).expect("writable");
+        path
+    };
+    let packed = std::fs::read(&archive).expect("it is there");
+    for (path, cause) in [
+        (file("cut.bson", &whole[..whole.len() - 9]), "cut off"),
+        (file("cut", &packed[..packed.len() - 9]), "cut off"),
+        (file("people.json", b"{\"a\": 1}\n"), "cstore import"),
+        (file("table", b"a,b\n1,2\n"), "no dump"),
+        (scratch.path().join("missing"), "No such file"),
+    ] {
+        let restore = ["restore", "--from", text(&path), "--db", "shop", "--drop"];
+        let refusal = cluster.cstore_refuses(&restore).await;
+        assert!(
+            refusal.contains(cause) && refusal.contains(text(&path)),
+            "{refusal}"
+        );
+        assert_eq!(state(&client, "shop").await, expected, "{cause}");
+    }
+
+    // What this server does not have is named before anything is written, or left out by name.
+    let capped = r#"{"options":{"capped":true,"size":{"$numberInt":"4096"}},"indexes":[{"v":2,"key":{"at":"2dsphere"},"name":"at_2dsphere"}],"collectionName":"log"}"#;
+    std::fs::write(folder.join("shop/log.metadata.json"), capped).expect("writable");
+    std::fs::write(folder.join("shop/log.bson"), b"").expect("writable");
+    let restore = [
+        "restore",
+        text(&folder),
+        "--nsFrom=shop.*",
+        "--nsTo=other.*",
+    ];
+    let refusal = cluster.cstore_refuses(&restore).await;
+    assert!(
+        refusal.contains("shop.log: it is capped") && refusal.contains("at_2dsphere"),
+        "{refusal}"
+    );
+    let names = client.list_database_names().await.expect("listed");
+    assert!(!names.contains(&"other".to_owned()), "{names:?}");
+    cluster
+        .cstore(&[&restore[..], &["--skip-unsupported"]].concat())
+        .await;
+    let log = client.database("other").collection::<Document>("log");
+    assert_eq!(log.count_documents(doc! {}).await.expect("counted"), 0);
+
+    // A dump makes no cluster, and a backup does not go into one.
+    let directory = scratch.path().join("new");
+    let new = [
+        "restore",
+        "--from",
+        text(&folder),
+        "--data-dir",
+        text(&directory),
+    ];
+    let refused = Command::new(cstore()).args(new).output().expect("it runs");
+    let refusal = String::from_utf8_lossy(&refused.stderr);
+    assert!(
+        !refused.status.success() && refusal.contains("running cluster"),
+        "{refusal}"
+    );
+    let backup = scratch.path().join("backup");
+    cluster.cstore(&["backup", "--out", text(&backup)]).await;
+    let refusal = cluster
+        .cstore_refuses(&["restore", "--from", text(&backup)])
+        .await;
+    assert!(refusal.contains("--data-dir"), "{refusal}");
+}

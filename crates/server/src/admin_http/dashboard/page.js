@@ -1,0 +1,181 @@
+// Asks the member every second what goes on in the cluster, and shows it; says so when it does not answer.
+import { chart } from './chart.js';
+import * as sections from './sections.js';
+import { element, milliseconds, moment, power, rate } from './text.js';
+
+const PERIOD = 1000;
+const PATIENCE = 4000;
+const SECONDS_KEPT = 900;
+const TOKEN = 'cstore admin token';
+
+const at = (id) => document.getElementById(id);
+const course = new Map();
+let minutes = window.innerWidth < 600 ? 2 : 5;
+/** The latest answer, and when it came. */
+let latest = null;
+let answered = null;
+let timer = null;
+/** How often was asked: only the last question goes on. */
+let turns = 0;
+
+const charts = {
+  operations: chart(at('operations'), 'Operations', { scale: 'linear', write: (value) => (value === null ? '–' : rate(value)), unit: 'a second' }),
+  writes: chart(at('writes'), 'Writes take', { scale: 'logarithmic', write: milliseconds, label: power }),
+  reads: chart(at('reads'), 'Reads take', { scale: 'logarithmic', write: milliseconds, label: power }),
+};
+
+/** Takes in the seconds of an answer. */
+function remember({ first, ...columns }) {
+  for (const [name, values] of Object.entries(columns)) {
+    if (!course.has(name)) course.set(name, new Map());
+    const known = course.get(name);
+    values.forEach((value, place) => known.set(first + place, value));
+    for (const second of known.keys()) {
+      if (second > first + values.length - SECONDS_KEPT) break;
+      known.delete(second);
+    }
+  }
+}
+
+function lastSecond() {
+  return Math.max(0, ...(course.get('reads')?.keys() ?? []));
+}
+
+function drawCharts() {
+  const to = lastSecond();
+  const from = to - minutes * 60;
+  const line = (column, name, kind, how) => {
+    const values = course.get(column) ?? new Map();
+    return { name, kind, how, values };
+  };
+  const marks = latest.events
+    .filter((event) => event.part === 'election')
+    .map((event) => ({ second: event.at_ms / 1000, text: event.sentence }));
+  charts.operations({ from, to, marks, series: [line('writes', 'writes', 'write'), line('reads', 'reads', 'read')] });
+  for (const [place, kind] of [['writes', 'write'], ['reads', 'read']]) {
+    charts[place]({ from, to, marks, series: [
+      line(`${kind}_p99`, '99%', `${kind} third`, 'greatest'),
+      line(`${kind}_p95`, '95%', `${kind} second`, 'greatest'),
+      line(`${kind}_p50`, 'median', `${kind} first`),
+    ] });
+  }
+  for (const button of document.querySelectorAll('[data-minutes]')) {
+    button.setAttribute('aria-pressed', String(Number(button.dataset.minutes) === minutes));
+  }
+}
+
+/** How the cluster is, in one line. */
+function showState({ members, leader, term, joint }) {
+  const lost = members.filter((member) => !member.reachable);
+  const texts = [leader === null ? 'nobody leads: writes wait' : `member ${leader} leads, term ${term}`];
+  if (lost.length > 0) texts.push(`lost: member ${lost.map((member) => member.id).join(', ')}`);
+  if (members.some((member) => member.disk_full)) texts.push('a disk is full');
+  if (joint) texts.push('the members are being changed');
+  const state = at('state');
+  state.textContent = texts.join(' · ');
+  state.className = `state ${leader === null ? 'bad' : texts.length > 1 ? 'worried' : 'well'}`;
+}
+
+function show(answer) {
+  latest = answer;
+  remember(answer.course);
+  at('lost').hidden = true;
+  at('login').hidden = true;
+  at('main').hidden = false;
+  at('main').classList.remove('old');
+  at('cluster').textContent = answer.replica_set;
+  document.title = `${answer.replica_set} · Collection Store`;
+  const own = answer.members.find((member) => member.id === answer.member);
+  at('seen').textContent = `as member ${answer.member}${own ? ` (${own.listen}, version ${own.version})` : ''} sees it at ${moment(answer.now_ms, answer.now_ms)}`;
+  at('threshold').textContent = answer.slow_ms < 0 ? 'all are told' : `longer than ${answer.slow_ms} ms`;
+  showState(answer);
+  drawCharts();
+  // Who marks a text wants to copy it: it stays until that is done.
+  if (!window.getSelection()?.isCollapsed) return;
+  for (const name of ['members', 'collections', 'events', 'slow', 'running', 'transactions']) {
+    at(name).replaceChildren(sections[name](answer));
+  }
+}
+
+/** The member does not answer: what is known is old, and others may know more. */
+function showLost(reason) {
+  const own = latest?.members.find((member) => member.id === latest.member);
+  const place = at('lost');
+  const since = answered ? ` since ${moment(answered, Date.now())}` : '';
+  const who = own ? `Member ${own.id} (${own.listen})` : 'This member';
+  place.replaceChildren(element('strong', {}, `${who} has not answered${since}.`), ` ${reason}. Trying again every second.`);
+  if (latest) place.append(' What you see below is from then.');
+  const others = (latest?.members ?? []).filter((member) => member.id !== latest.member && member.reachable);
+  const links = others.map((member) => [member, sections.link(member)]).filter(([, link]) => link !== null);
+  if (links.length > 0) {
+    place.append(element('span', { class: 'others' }, 'Dashboards of the others: ', ...links.flatMap(([member, link]) => [`member ${member.id} at `, link, ' '])));
+  }
+  place.hidden = false;
+  at('main').classList.add('old');
+  at('state').textContent = 'lost contact';
+  at('state').className = 'state bad';
+}
+
+function askForToken(refused) {
+  at('refused').textContent = refused ? 'That is not its token.' : '';
+  at('lost').hidden = true;
+  at('main').hidden = true;
+  at('login').hidden = false;
+  at('state').textContent = 'asks for a token';
+  at('state').className = 'state';
+  at('token').focus();
+}
+
+/** The member's answer; nothing if it asks for a token. Fails with what to tell of it. */
+async function ask() {
+  const token = sessionStorage.getItem(TOKEN);
+  const headers = token ? { Authorization: `Bearer ${token}` } : {};
+  // The last seconds once more: a member's part of them may have come late.
+  const since = Math.max(0, lastSecond() - 3);
+  const asking = fetch(`dashboard/activity?since=${since}`, { headers, signal: AbortSignal.timeout(PATIENCE) });
+  const response = await asking.catch((error) => {
+    throw new Error(error.name === 'TimeoutError' ? `It is silent for longer than ${PATIENCE / 1000} s` : 'It cannot be reached');
+  });
+  if (response.status === 401) {
+    sessionStorage.removeItem(TOKEN);
+    askForToken(token !== null);
+    return null;
+  }
+  if (!response.ok) throw new Error(`It says: ${(await response.text()).trim()}`);
+  return response.json();
+}
+
+async function run() {
+  clearTimeout(timer);
+  turns += 1;
+  const turn = turns;
+  const began = Date.now();
+  const answer = await ask().catch((error) => {
+    showLost(error.message);
+    return undefined;
+  });
+  if (turn !== turns) return;
+  // Nobody looks at a hidden page: it asks for nothing. Nor does one that waits for a token.
+  if (answer !== null && !document.hidden) timer = setTimeout(run, Math.max(100, PERIOD - (Date.now() - began)));
+  if (answer) {
+    answered = Date.now();
+    show(answer);
+  }
+}
+
+document.addEventListener('visibilitychange', () => {
+  if (!document.hidden && at('login').hidden) run();
+});
+for (const button of document.querySelectorAll('[data-minutes]')) {
+  button.addEventListener('click', () => {
+    minutes = Number(button.dataset.minutes);
+    if (latest) drawCharts();
+  });
+}
+at('login').addEventListener('submit', (event) => {
+  event.preventDefault();
+  sessionStorage.setItem(TOKEN, at('token').value.trim());
+  at('token').value = '';
+  run();
+});
+run();

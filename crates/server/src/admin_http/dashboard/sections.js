@@ -1,0 +1,140 @@
+// The tables and lists below the charts, each made anew from the latest answer.
+import { bytes, count, duration, element, milliseconds, moment, rate } from './text.js';
+
+/** Rows with heads. A cell is a text or a node; a column `[head, cell, kind]` may be a number or long. */
+function table(columns, rows, classes = () => undefined) {
+  const head = element('tr', {}, ...columns.map(([name, , kind]) => element('th', { class: kind, scope: 'col' }, name)));
+  const body = rows.map((row) =>
+    element('tr', { class: classes(row) }, ...columns.map(([name, cell, kind]) => element('td', { class: kind, 'data-name': name }, cell(row)))));
+  return element('table', {}, element('thead', {}, head), element('tbody', {}, ...body));
+}
+
+const nothing = (text) => element('p', { class: 'quiet' }, text);
+
+/** How much of something is taken. */
+function share(taken, whole, text) {
+  const part = whole > 0 ? taken / whole : 0;
+  return element('span', { class: 'share', title: `${bytes(taken)} of ${bytes(whole)}` }, bar(part, part > 0.9 ? 'much' : ''), text);
+}
+
+/** A bar that is filled to a part between 0 and 1. */
+function bar(part, kind = '') {
+  const filled = element('span', {});
+  filled.style.width = `${100 * Math.min(1, part)}%`;
+  return element('span', { class: `bar ${kind}`, 'aria-hidden': 'true' }, filled);
+}
+
+/** A link to a member's own dashboard; nothing if its address tells nothing to others. */
+export function link(member, text = member.admin_listen) {
+  const address = member.admin_listen;
+  if (!address || /^(0\.0\.0\.0|\[::\]):/.test(address)) return null;
+  return element('a', { href: `http://${address}/`, title: `the dashboard of member ${member.id}` }, text);
+}
+
+function role(member, leader) {
+  if (!member.reachable) return 'lost';
+  if (member.id === leader) return 'leads';
+  if (member.snapshot_bytes !== undefined) return `fetches everything, ${bytes(member.snapshot_bytes)} so far`;
+  if (member.leaving) return 'leaves';
+  return member.role === 'learner' ? 'catches up' : member.role;
+}
+
+function troubles(member) {
+  const what = [];
+  if (member.error) what.push(member.error);
+  if (member.disk_full) what.push(`its disk is full (${member.disk_full})`);
+  if (member.archive_error) what.push(`archive: ${member.archive_error}`);
+  return what.map((text) => element('span', { class: 'trouble' }, text));
+}
+
+export function members({ members: all, leader, member: answering }) {
+  const known = (cell) => (member) => (member.reachable ? cell(member) : '–');
+  const name = (member) => {
+    const address = member.id === answering ? null : link(member, member.listen);
+    return element('span', {}, element('b', {}, String(member.id)), ' ', address ?? member.listen, ...troubles(member));
+  };
+  const columns = [
+    ['member', name, 'long'],
+    ['', (member) => element('span', { class: 'role' }, role(member, leader)), 'role-cell'],
+    ['lag', known((member) => (member.lag_entries > 0 ? `${count(member.lag_entries)} ${member.lag_entries === 1 ? 'entry' : 'entries'}` : 'none')), 'number'],
+    ['writes/s', known((member) => rate(member.writes)), 'number'],
+    ['reads/s', known((member) => rate(member.reads)), 'number'],
+    ['clients', known((member) => count(member.connections)), 'number'],
+    ['watchers', known((member) => count(member.change_streams)), 'number'],
+    ['memory', known((member) => share(member.memory?.resident ?? 0, member.memory?.budget ?? 0, bytes(member.memory?.resident ?? 0)))],
+    ['disk', known((member) => {
+      const { disk_bytes: whole, disk_free_bytes: free } = member.space ?? {};
+      return whole === undefined ? '–' : share(whole - free, whole, `${bytes(free)} free`);
+    })],
+    ['up for', known((member) => duration(member.uptime_s)), 'number'],
+  ];
+  return table(columns, all, (member) => (member.reachable ? (member.id === leader ? 'leader' : '') : 'gone'));
+}
+
+export function collections({ collections: busiest }) {
+  if (busiest.length === 0) return nothing('Nobody has read or written in the last seconds.');
+  const time = (one) => one.read_ms + one.write_ms;
+  const most = time(busiest[0]);
+  const mean = (total, operations) => (operations > 0 ? milliseconds(total / operations) : '–');
+  return table([
+    ['collection', (one) => element('span', { title: `${milliseconds(time(one))} of work in a second` }, one.namespace, bar(time(one) / most)), 'long'],
+    ['writes/s', (one) => rate(one.writes), 'number'],
+    ['each', (one) => mean(one.write_ms, one.writes), 'number'],
+    ['reads/s', (one) => rate(one.reads), 'number'],
+    ['each', (one) => mean(one.read_ms, one.reads), 'number'],
+  ], busiest.slice(0, 10));
+}
+
+export function events({ events: all, members: { length }, now_ms: now }) {
+  if (all.length === 0) return nothing('Nothing has happened since the members started.');
+  return element('ol', { class: 'events' }, ...all.slice(0, 60).map((event) => {
+    // What several tell is about the cluster; what one tells may be about itself.
+    const by = event.members.length === 1 && length > 1 ? element('small', {}, ` member ${event.members[0]}`) : null;
+    return element('li', { class: `${event.part} ${event.severity}` },
+      element('time', { datetime: new Date(event.at_ms).toISOString() }, moment(event.at_ms, now)),
+      element('span', {}, event.sentence, by));
+  }));
+}
+
+export function slow({ slow: all, now_ms: now }) {
+  if (all.length === 0) return nothing('None so far.');
+  const known = (number) => (number === undefined || number === null ? '' : count(number));
+  // Whole milliseconds, as the log has them.
+  const took = (time) => (time < 1 ? '< 1 ms' : time < 1000 ? `${time} ms` : milliseconds(time));
+  return table([
+    ['last at', (one) => moment(one.at_ms, now)],
+    ['took', (one) => element('b', {}, took(one.took_ms)), 'number'],
+    ['times', (one) => count(one.times), 'number'],
+    ['longest', (one) => took(one.longest_ms), 'number'],
+    ['command', (one) => (one.error_code ? `${one.command}, error ${one.error_code}` : one.command)],
+    ['collection', (one) => one.namespace, 'long'],
+    ['plan', (one) => one.plan ?? '', 'long plan'],
+    ['keys', (one) => known(one.keys_examined), 'number'],
+    ['documents', (one) => known(one.documents_examined), 'number'],
+    ['returned', (one) => known(one.returned), 'number'],
+    ['member', (one) => String(one.member), 'number'],
+  ], all.slice(0, window.innerWidth < 700 ? 8 : 20));
+}
+
+export function running({ running: all }) {
+  if (all.length === 0) return nothing('No command has been running for longer than 0.1 s.');
+  return table([
+    ['for', (one) => milliseconds(one.running_ms), 'number'],
+    ['command', (one) => one.command],
+    ['collection', (one) => one.namespace, 'long'],
+    ['plan', (one) => one.plan ?? '', 'long plan'],
+    ['client', (one) => one.client],
+    ['member', (one) => String(one.member), 'number'],
+  ], all);
+}
+
+export function transactions({ transactions: all }) {
+  if (all.length === 0) return nothing('None.');
+  return table([
+    ['open for', (one) => milliseconds(one.open_ms), 'number'],
+    ['', (one) => (one.active ? 'works' : 'waits for its client')],
+    ['documents written', (one) => count(one.documents), 'number'],
+    ['client', (one) => [one.app_name, one.client].filter(Boolean).join(', ') || '–', 'long'],
+    ['member', (one) => String(one.member), 'number'],
+  ], all);
+}

@@ -1,0 +1,240 @@
+//! What each member did in each of the last seconds, as one member remembers it: also of members that
+//! are gone meanwhile, for their last minutes are what one wants to see.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use super::timings::{Counts, Timings};
+
+/// Seconds that are kept: a quarter of an hour, in less than half a megabyte for each member.
+pub(super) const SECONDS_MAX: i64 = 900;
+/// Members that are remembered: as many as may vote, and some that were replaced.
+pub(super) const MEMBERS_MAX: usize = 16;
+/// A member's clock may be set back by so much without its history beginning anew.
+const SETBACK_MAX: i64 = 5;
+
+/// One second of one member.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Sample {
+    /// The second in which it ended, since 1970.
+    pub second: i64,
+    pub reads: Timings,
+    pub writes: Timings,
+    /// Commands that neither read nor wrote documents.
+    pub commands: u64,
+}
+
+/// The last seconds of one member.
+#[derive(Debug, Default)]
+struct Seconds(VecDeque<Sample>);
+
+/// The last seconds of all members.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    members: BTreeMap<u64, Seconds>,
+}
+
+/// What all members did together, second after second from `first` on; times in milliseconds, `null`
+/// where nothing was done.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub(super) struct Course {
+    pub first: i64,
+    pub reads: Vec<i64>,
+    pub writes: Vec<i64>,
+    pub commands: Vec<i64>,
+    pub read_p50: Vec<Option<f64>>,
+    pub read_p95: Vec<Option<f64>>,
+    pub read_p99: Vec<Option<f64>>,
+    pub write_p50: Vec<Option<f64>>,
+    pub write_p95: Vec<Option<f64>>,
+    pub write_p99: Vec<Option<f64>>,
+}
+
+/// Operations of a member in one second.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(super) struct Rates {
+    pub reads: f64,
+    pub writes: f64,
+}
+
+impl History {
+    /// Takes in what a member did in a second later than those that are known of it.
+    pub(super) fn note(&mut self, member: u64, sample: Sample) {
+        if !self.members.contains_key(&member) && self.members.len() == MEMBERS_MAX {
+            let oldest = self
+                .members
+                .iter()
+                .min_by_key(|(_, seconds)| seconds.last());
+            if let Some(id) = oldest.map(|(id, _)| *id) {
+                self.members.remove(&id);
+            }
+        }
+        self.members.entry(member).or_default().note(sample);
+    }
+
+    /// The latest second that is known of a member; 0 if none is.
+    pub(super) fn last(&self, member: u64) -> i64 {
+        self.members.get(&member).map_or(0, Seconds::last)
+    }
+
+    /// What a member did after that second.
+    pub(super) fn after(&self, member: u64, second: i64) -> Vec<Sample> {
+        let seconds = self.members.get(&member).into_iter();
+        let samples = seconds.flat_map(|seconds| &seconds.0);
+        let samples = samples.filter(|sample| sample.second > second);
+        samples.cloned().collect()
+    }
+
+    /// What a member did a second, on an average of the five up to `until`.
+    pub(super) fn rates(&self, member: u64, until: i64) -> Rates {
+        const SECONDS: i64 = 5;
+        let mut rates = Rates::default();
+        for sample in self.after(member, until - SECONDS) {
+            if sample.second <= until {
+                rates.reads += sample.reads.total() as f64 / SECONDS as f64;
+                rates.writes += sample.writes.total() as f64 / SECONDS as f64;
+            }
+        }
+        rates
+    }
+
+    /// What all did together in the seconds after `since`, up to `until`.
+    pub(super) fn course(&self, since: i64, until: i64) -> Course {
+        let earliest = self
+            .members
+            .values()
+            .filter_map(|seconds| seconds.0.front());
+        let earliest = earliest
+            .map(|sample| sample.second)
+            .min()
+            .unwrap_or(until + 1);
+        let first = earliest.max(since + 1).max(until + 1 - SECONDS_MAX);
+        let mut course = Course {
+            first,
+            ..Course::default()
+        };
+        let mut seconds: BTreeMap<i64, Vec<&Sample>> = BTreeMap::new();
+        for sample in self.members.values().flat_map(|seconds| &seconds.0) {
+            if (first..=until).contains(&sample.second) {
+                seconds.entry(sample.second).or_default().push(sample);
+            }
+        }
+        for second in first..=until {
+            course.add(seconds.get(&second).map_or(&[], Vec::as_slice));
+        }
+        course
+    }
+}
+
+impl Seconds {
+    fn last(&self) -> i64 {
+        self.0.back().map_or(0, |sample| sample.second)
+    }
+
+    fn note(&mut self, sample: Sample) {
+        if sample.second <= self.last() {
+            if self.last() - sample.second <= SETBACK_MAX {
+                return;
+            }
+            self.0.clear();
+        }
+        let oldest = sample.second - SECONDS_MAX;
+        while self.0.front().is_some_and(|first| first.second <= oldest) {
+            self.0.pop_front();
+        }
+        self.0.push_back(sample);
+    }
+}
+
+impl Course {
+    /// Adds a second in which members did this.
+    fn add(&mut self, samples: &[&Sample]) {
+        let (mut reads, mut writes) = (Counts::default(), Counts::default());
+        for sample in samples {
+            reads.add(&sample.reads);
+            writes.add(&sample.writes);
+        }
+        let commands = samples.iter().map(|sample| sample.commands).sum();
+        self.reads.push(signed(reads.total()));
+        self.writes.push(signed(writes.total()));
+        self.commands.push(signed(commands));
+        for (share, of_reads, of_writes) in [
+            (0.5, &mut self.read_p50, &mut self.write_p50),
+            (0.95, &mut self.read_p95, &mut self.write_p95),
+            (0.99, &mut self.read_p99, &mut self.write_p99),
+        ] {
+            of_reads.push(reads.percentile(share).map(to_micros));
+            of_writes.push(writes.percentile(share).map(to_micros));
+        }
+    }
+}
+
+/// Milliseconds to three places: more would only be longer.
+fn to_micros(milliseconds: f64) -> f64 {
+    (milliseconds * 1_000.0).round() / 1_000.0
+}
+
+fn signed(count: u64) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::super::timings::Counters;
+    use super::*;
+
+    /// A second with so many reads, of a millisecond each.
+    fn sample(second: i64, reads: usize) -> Sample {
+        let counters = Counters::default();
+        for _ in 0..reads {
+            counters.add(Duration::from_millis(1));
+        }
+        Sample {
+            second,
+            reads: counters.read().since(&Counts::default()),
+            commands: 1,
+            ..Sample::default()
+        }
+    }
+
+    #[test]
+    fn seconds_of_all_members_come_together_and_gaps_stay() {
+        let mut history = History::default();
+        history.note(1, sample(100, 2));
+        history.note(1, sample(101, 3));
+        history.note(2, sample(101, 4));
+        history.note(1, sample(103, 1));
+        let course = history.course(0, 103);
+        assert_eq!((course.first, &*course.reads), (100, &[2, 7, 0, 1][..]));
+        assert_eq!(course.commands, [1, 2, 0, 1]);
+        assert_eq!(course.read_p99[2], None);
+        assert!((course.read_p50[1].expect("some were read") - 1.0).abs() < 0.125);
+        let later = history.course(101, 102);
+        assert_eq!((later.first, &*later.reads), (102, &[0][..]));
+        assert_eq!(history.course(103, 103).reads, Vec::<i64>::new());
+        assert_eq!(history.rates(1, 103).reads, 6.0 / 5.0);
+    }
+
+    #[test]
+    fn what_is_old_is_forgotten_and_what_is_known_is_not_taken_twice() {
+        let mut history = History::default();
+        for second in 1..=SECONDS_MAX + 10 {
+            history.note(7, sample(second, 1));
+        }
+        history.note(7, sample(SECONDS_MAX + 10, 1));
+        assert_eq!(history.after(7, 0).len() as i64, SECONDS_MAX);
+        assert_eq!(history.after(7, SECONDS_MAX + 8).len(), 2);
+        // A clock that was set back by hours begins anew.
+        history.note(7, sample(3, 1));
+        assert_eq!(history.after(7, 0).len(), 1);
+        for member in 10..100 {
+            history.note(member, sample(member as i64, 1));
+        }
+        assert_eq!(history.members.len(), MEMBERS_MAX);
+        assert_eq!(history.last(99), 99);
+    }
+}

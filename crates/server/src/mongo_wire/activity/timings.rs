@@ -1,0 +1,156 @@
+//! How many operations took how long, in classes fine enough to draw percentiles from: four to each
+//! power of two, so that a value is known to within an eighth.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// Up to 2^27 µs, which is more than two minutes; the last class takes what is longer.
+const CLASSES: usize = 104;
+
+/// Counts from the start of the process on.
+#[derive(Debug)]
+pub(super) struct Counters([AtomicU64; CLASSES]);
+
+/// What the counters showed at some time, or how much they rose between two.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Counts([u64; CLASSES]);
+
+/// The classes that hold something, with how much: what is kept and travels between members.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Timings(Vec<(u8, u64)>);
+
+impl Default for Counters {
+    fn default() -> Self {
+        Counters(std::array::from_fn(|_| AtomicU64::new(0)))
+    }
+}
+
+impl Default for Counts {
+    fn default() -> Self {
+        Counts([0; CLASSES])
+    }
+}
+
+impl Counters {
+    pub(super) fn add(&self, elapsed: Duration) {
+        let micros = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
+        self.0[class_of(micros)].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn read(&self) -> Counts {
+        Counts(std::array::from_fn(|class| {
+            self.0[class].load(Ordering::Relaxed)
+        }))
+    }
+}
+
+impl Counts {
+    /// What has come since `earlier`.
+    pub(super) fn since(&self, earlier: &Counts) -> Timings {
+        let risen = self.0.iter().zip(&earlier.0).enumerate();
+        let risen = risen.map(|(class, (now, then))| (class as u8, now - then));
+        Timings(risen.filter(|(_, count)| *count > 0).collect())
+    }
+
+    pub(super) fn add(&mut self, timings: &Timings) {
+        for (class, count) in &timings.0 {
+            // Another version may know classes that this one does not.
+            let class = usize::from(*class).min(CLASSES - 1);
+            self.0[class] += count;
+        }
+    }
+
+    pub(super) fn total(&self) -> u64 {
+        self.0.iter().sum()
+    }
+
+    /// The time in milliseconds that this share of the operations did not exceed; `None` if there
+    /// were none.
+    pub(super) fn percentile(&self, share: f64) -> Option<f64> {
+        let total = self.total();
+        let rank = (share * total as f64).ceil().max(1.0);
+        let mut before = 0.0;
+        for (class, count) in self.0.iter().enumerate().filter(|(_, count)| **count > 0) {
+            let count = *count as f64;
+            if before + count >= rank {
+                // As if those of one class were spread evenly over it.
+                let (least, next) = (least_of(class) as f64, least_of(class + 1) as f64);
+                let place = (rank - before - 0.5) / count;
+                return Some((least + (next - least) * place) / 1_000.0);
+            }
+            before += count;
+        }
+        None
+    }
+}
+
+impl Timings {
+    pub(super) fn total(&self) -> u64 {
+        self.0.iter().map(|(_, count)| count).sum()
+    }
+}
+
+fn class_of(micros: u64) -> usize {
+    if micros < 4 {
+        return micros as usize;
+    }
+    let power = micros.ilog2() as usize;
+    let quarter = (micros >> (power - 2)) as usize & 3;
+    ((power - 1) * 4 + quarter).min(CLASSES - 1)
+}
+
+/// The shortest time of a class, in microseconds.
+fn least_of(class: usize) -> u64 {
+    match class {
+        0..4 => class as u64,
+        _ => (4 + class as u64 % 4) << (class / 4 - 1),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn classes_follow_one_another_without_a_gap() {
+        for class in 1..CLASSES {
+            let least = least_of(class);
+            assert_eq!(class_of(least), class, "{least}");
+            assert_eq!(class_of(least - 1), class - 1, "{least}");
+        }
+        assert_eq!(class_of(u64::MAX), CLASSES - 1);
+    }
+
+    #[test]
+    fn percentiles_lie_within_an_eighth_of_the_truth() {
+        let counters = Counters::default();
+        for micros in 1..=10_000 {
+            counters.add(Duration::from_micros(micros));
+        }
+        let counts = counters.read();
+        for (share, expected) in [(0.5, 5.0), (0.95, 9.5), (0.99, 9.9), (0.001, 0.01)] {
+            let found = counts.percentile(share).expect("there are some");
+            assert!((found / expected - 1.0).abs() < 0.125, "{share}: {found}");
+        }
+        assert_eq!(Counts::default().percentile(0.5), None);
+    }
+
+    #[test]
+    fn what_has_come_since_adds_up_with_what_others_have() {
+        let counters = Counters::default();
+        counters.add(Duration::from_micros(100));
+        let before = counters.read();
+        counters.add(Duration::from_micros(100));
+        counters.add(Duration::from_secs(9_999));
+        let since = counters.read().since(&before);
+        assert_eq!(since.total(), 2);
+        let mut together = Counts::default();
+        together.add(&since);
+        together.add(&since);
+        // A class that a newer version has.
+        together.add(&Timings(vec![(255, 1)]));
+        assert_eq!(together.total(), 5);
+    }
+}

@@ -1,0 +1,422 @@
+//! `applyOps`: does once more what entries of an oplog say, as `mongorestore --oplogReplay` asks for.
+//!
+//! Each operation runs as the command that does the same, with the client's own rights. They take
+//! effect one by one: what comes before a failure stays, and the reply says how far it came. An
+//! insert replaces what has its `_id`, so that entries may be applied twice.
+
+use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
+use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
+use state_machine::Namespace;
+
+use super::{Access, Command, CommandFuture};
+use crate::mongo_wire::dispatch::{self, Invocation};
+use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::failure::{Code, Failure};
+use crate::mongo_wire::request::unknown_field;
+use crate::mongo_wire::{oplog, values};
+
+pub(super) static COMMAND: Command = Command {
+    access: Access::Write,
+    ..Command::lenient("applyOps", "apply entries of an oplog", run)
+};
+
+/// Options that MongoDB no longer has, with its numbers for that.
+const WITHDRAWN: [(&str, i32); 2] = [("preCondition", 6_711_600), ("alwaysUpsert", 6_711_601)];
+
+/// Fields of an entry that say when and for whom it was written: nothing depends on them here.
+const CIRCUMSTANCES: &[&str] = &[
+    "ts",
+    "t",
+    "h",
+    "v",
+    "wall",
+    "lsid",
+    "txnNumber",
+    "stmtId",
+    "prevOpTime",
+    "preImageOpTime",
+    "postImageOpTime",
+    "fromMigrate",
+    "multiOpType",
+    "versionContext",
+];
+
+/// Where MongoDB keeps the definitions of a database's views.
+const VIEWS: &str = "system.views";
+
+fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let request = &invocation.request;
+        let entries = values::documents("applyOps", request.target)?;
+        for (option, code) in WITHDRAWN {
+            if request.field(option)?.is_some() {
+                let text = format!("applyOps command no longer supports the '{option}' option");
+                return Err(Failure::new(Code::Location(code), text));
+            }
+        }
+        entries
+            .iter()
+            .enumerate()
+            .try_for_each(|(place, entry)| check_namespace(place, entry))?;
+        let mut results = Vec::new();
+        for entry in entries {
+            match apply(invocation, entry).await {
+                Ok(Some(done)) => results.push(done),
+                // A note, which is not counted.
+                Ok(None) => {}
+                Err(failure) => {
+                    results.push(false);
+                    return Err(with_report(failure, &results));
+                }
+            }
+        }
+        if results.contains(&false) {
+            let text = "applyOps had one or more errors applying ops";
+            return Err(with_report(
+                Failure::new(Code::UnknownError, text),
+                &results,
+            ));
+        }
+        let mut fields = DocumentWriter::new();
+        write_report(&mut fields, &results);
+        Ok(fields.into())
+    })
+}
+
+fn with_report(failure: Failure, results: &[bool]) -> Failure {
+    let mut report = DocumentWriter::new();
+    write_report(&mut report, results);
+    let report = RawDocumentBuf::from_bytes(report.finish()).ok();
+    Failure {
+        report: report.map(Box::new),
+        ..failure
+    }
+}
+
+/// How many operations were tried, and what became of each.
+fn write_report(fields: &mut DocumentWriter, results: &[bool]) {
+    fields.i32("applied", i32::try_from(results.len()).unwrap_or(i32::MAX));
+    let results: RawArrayBuf = results.iter().copied().collect();
+    fields.value("results", RawBsonRef::Array(&results));
+}
+
+fn check_namespace(place: usize, entry: &RawDocument) -> Result<(), Failure> {
+    let namespace = match entry.get("ns")? {
+        Some(namespace) => values::string("ns", namespace)?,
+        None => {
+            let text = format!("op does not contain required \"ns\" field: {place}");
+            return Err(Failure::new(Code::IllegalOperation, text));
+        }
+    };
+    let is_note = entry.get("op")? == Some(RawBsonRef::String("n"));
+    match is_note || split(namespace).is_some() {
+        true => Ok(()),
+        false => Err(Failure::new(
+            Code::InvalidNamespace,
+            format!("invalid ns: {namespace}"),
+        )),
+    }
+}
+
+fn split(namespace: &str) -> Option<(&str, &str)> {
+    let parts = namespace.split_once('.')?;
+    (!parts.0.is_empty() && !parts.1.is_empty()).then_some(parts)
+}
+
+/// An operation on documents or on the catalog.
+struct Operation<'a> {
+    kind: &'a str,
+    database: &'a str,
+    collection: &'a str,
+    object: &'a RawDocument,
+    /// Names the document of an update.
+    selector: Option<&'a RawDocument>,
+    uuid: Option<&'a [u8]>,
+    upsert: bool,
+}
+
+impl<'a> Operation<'a> {
+    fn parse(entry: &'a RawDocument) -> Result<Operation<'a>, Failure> {
+        let mut operation = Operation {
+            kind: "",
+            database: "",
+            collection: "",
+            object: RawDocument::from_bytes(EMPTY)?,
+            selector: None,
+            uuid: None,
+            upsert: false,
+        };
+        let mut has_object = false;
+        for field in entry {
+            let (name, value) = field?;
+            match name.as_str() {
+                "op" => operation.kind = values::string("op", value)?,
+                "ns" => {
+                    let parts = split(values::string("ns", value)?);
+                    (operation.database, operation.collection) = parts.unwrap_or_default();
+                }
+                "o" => {
+                    operation.object = values::document("o", value)?;
+                    has_object = true;
+                }
+                "o2" if !values::is_absent(value) => {
+                    operation.selector = Some(values::document("o2", value)?);
+                }
+                "ui" => operation.uuid = value.as_binary().map(|uuid| uuid.bytes),
+                "b" => operation.upsert = values::boolean("b", value)?,
+                "o2" => {}
+                other if CIRCUMSTANCES.contains(&other) => {}
+                other => return Err(unknown_field("OplogEntryBase", other)),
+            }
+        }
+        match has_object {
+            true => Ok(operation),
+            false => Err(Failure::new(
+                Code::IDLFailedToParse,
+                "BSON field 'OplogEntryBase.o' is missing but a required field",
+            )),
+        }
+    }
+}
+
+/// The bytes of a document without fields.
+const EMPTY: &[u8] = &[5, 0, 0, 0, 0];
+
+/// Whether the operation could be applied; `None` if there is nothing to it.
+async fn apply(invocation: &Invocation<'_>, entry: &RawDocument) -> Result<Option<bool>, Failure> {
+    let operation = Operation::parse(entry)?;
+    match operation.kind {
+        "n" => return Ok(None),
+        "c" => return change_catalog(invocation, &operation).await.map(Some),
+        "i" | "u" | "d" => {}
+        other => {
+            return Err(Failure::bad_value(format!(
+                "Enumeration value '{other}' for field 'OplogEntryBase.op' is not a valid value."
+            )));
+        }
+    }
+    if operation.collection == VIEWS {
+        return change_view(invocation, &operation).await.map(Some);
+    }
+    let namespace = Namespace::new(operation.database, operation.collection);
+    let snapshot = invocation.server.node.reader().snapshot();
+    let Some(collection) = snapshot.collection(&namespace) else {
+        return match operation.kind {
+            "d" => Ok(Some(true)),
+            _ => Err(Failure::new(
+                Code::NamespaceNotFound,
+                format!(
+                    "cannot apply insert or update operation on a non-existent namespace {namespace}"
+                ),
+            )),
+        };
+    };
+    if operation.uuid.is_some_and(|uuid| uuid != collection.uuid) {
+        // It was another collection's.
+        return Ok(Some(false));
+    }
+    drop(snapshot);
+    let applied = match operation.kind {
+        "i" => insert(invocation, &operation).await,
+        "u" => update(invocation, &operation).await,
+        _ => delete(invocation, &operation).await,
+    };
+    applied.map(Some)
+}
+
+/// The condition that finds the document by its `_id`, whatever type that has.
+fn by_id(operation: &Operation<'_>, named: &RawDocument) -> Result<RawDocumentBuf, Failure> {
+    let Some(id) = named.get("_id")? else {
+        let what = match operation.kind {
+            "i" => "insert",
+            "u" => "update",
+            _ => "delete",
+        };
+        let text = format!("Failed to apply {what} due to missing _id");
+        return Err(Failure::new(Code::NoSuchKey, text));
+    };
+    let mut equal = RawDocumentBuf::new();
+    equal.append(cstr!("$eq"), id);
+    Ok(rawdoc! { "_id": equal })
+}
+
+async fn insert(invocation: &Invocation<'_>, operation: &Operation<'_>) -> Result<bool, Failure> {
+    let filter = by_id(operation, operation.object)?;
+    let mut documents = RawArrayBuf::new();
+    documents.push(operation.object);
+    let command = rawdoc! { "insert": operation.collection, "documents": documents };
+    match write(invocation, operation, command).await {
+        Ok(_) => Ok(true),
+        Err(failure) if is_same_id(&failure) => {
+            // Taken as it is, whatever its fields are called.
+            let replacement =
+                rawdoc! { "$replaceWith": { "$literal": operation.object.to_owned() } };
+            let mut stages = RawArrayBuf::new();
+            stages.push(replacement);
+            let statement = rawdoc! { "q": filter, "u": stages, "upsert": true };
+            write_update(invocation, operation, statement).await
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Whether a document with this `_id` was there.
+fn is_same_id(failure: &Failure) -> bool {
+    let duplicate = failure.duplicate.as_ref();
+    duplicate.is_some_and(|it| {
+        it.key_pattern
+            .iter()
+            .flatten()
+            .all(|(name, _)| name == "_id")
+    })
+}
+
+async fn update(invocation: &Invocation<'_>, operation: &Operation<'_>) -> Result<bool, Failure> {
+    let filter = by_id(operation, operation.selector.unwrap_or(operation.object))?;
+    let mut statement = rawdoc! { "q": filter, "upsert": operation.upsert };
+    statement.append(cstr!("u"), oplog::update_of(operation.object)?);
+    write_update(invocation, operation, statement).await
+}
+
+async fn write_update(
+    invocation: &Invocation<'_>,
+    operation: &Operation<'_>,
+    statement: RawDocumentBuf,
+) -> Result<bool, Failure> {
+    let mut updates = RawArrayBuf::new();
+    updates.push(statement);
+    let command = rawdoc! { "update": operation.collection, "updates": updates };
+    Ok(write(invocation, operation, command).await? > 0)
+}
+
+async fn delete(invocation: &Invocation<'_>, operation: &Operation<'_>) -> Result<bool, Failure> {
+    let mut deletes = RawArrayBuf::new();
+    deletes.push(rawdoc! { "q": by_id(operation, operation.object)?, "limit": 1 });
+    let command = rawdoc! { "delete": operation.collection, "deletes": deletes };
+    write(invocation, operation, command).await?;
+    Ok(true)
+}
+
+/// Runs a write of one statement: how many documents it was about.
+async fn write(
+    invocation: &Invocation<'_>,
+    operation: &Operation<'_>,
+    mut command: RawDocumentBuf,
+) -> Result<i64, Failure> {
+    if operation.kind != "d" {
+        command.append(cstr!("bypassEmptyTsReplacement"), true);
+        let bypass = invocation.request.boolean("bypassDocumentValidation")?;
+        if bypass {
+            command.append(cstr!("bypassDocumentValidation"), true);
+        }
+    }
+    let reply = dispatch::nested(invocation, operation.database, &command).await?;
+    if let Ok(errors) = reply.get_array("writeErrors")
+        && let Some(RawBsonRef::Document(error)) = errors.into_iter().next().transpose()?
+    {
+        return Err(Failure::of_write_error(error)?);
+    }
+    values::integer("n", reply.get("n")?.unwrap_or(RawBsonRef::Int32(0)))
+}
+
+/// Definitions of views are documents to MongoDB.
+async fn change_view(
+    invocation: &Invocation<'_>,
+    operation: &Operation<'_>,
+) -> Result<bool, Failure> {
+    let named = operation.selector.unwrap_or(operation.object);
+    let id = named.get_str("_id").unwrap_or_default();
+    let Some((_, view)) = split(id) else {
+        return Err(Failure::bad_value(format!("no name of a view: '{id}'")));
+    };
+    if operation.kind == "d" {
+        let command = rawdoc! { "drop": view };
+        dispatch::nested(invocation, operation.database, &command).await?;
+        return Ok(true);
+    }
+    let namespace = Namespace::new(operation.database, view);
+    let snapshot = invocation.server.node.reader().snapshot();
+    let mut command = RawDocumentBuf::new();
+    let name = match snapshot.collection(&namespace) {
+        Some(_) => cstr!("collMod"),
+        None => cstr!("create"),
+    };
+    command.append(name, view);
+    for field in operation.object {
+        let (name, value) = field?;
+        if name != "_id" {
+            command.append(CString::from(name), value);
+        }
+    }
+    dispatch::nested(invocation, operation.database, &command).await?;
+    Ok(true)
+}
+
+async fn change_catalog(
+    invocation: &Invocation<'_>,
+    operation: &Operation<'_>,
+) -> Result<bool, Failure> {
+    let object = operation.object;
+    let Some((name, target)) = object.iter().next().transpose()? else {
+        return Err(Failure::bad_value(
+            "an operation of kind 'c' with an empty 'o'",
+        ));
+    };
+    // What is so already is no failure: the entry may have been applied before.
+    let (command, done_already) = match name.as_str() {
+        "create" if operation.uuid.is_some() => {
+            return Err(Failure::not_supported(
+                "a collection with a UUID of the client's choice (mongorestore --preserveUUID)",
+            ));
+        }
+        "create" => (object.to_owned(), Some(Code::NamespaceExists)),
+        "drop" | "dropDatabase" | "collMod" | "applyOps" => (object.to_owned(), None),
+        "renameCollection" => (renaming(object)?, Some(Code::NamespaceNotFound)),
+        "dropIndexes" | "dropIndex" | "deleteIndexes" | "deleteIndex" => {
+            let mut command = RawDocumentBuf::new();
+            command.append(cstr!("dropIndexes"), target);
+            if let Some(index) = object.get("index")? {
+                command.append(cstr!("index"), index);
+            }
+            (command, Some(Code::IndexNotFound))
+        }
+        "createIndexes" | "startIndexBuild" | "commitIndexBuild" | "abortIndexBuild"
+        | "convertToCapped" | "emptycapped" | "dbCheck" | "importCollection" => {
+            return Err(Failure::new(
+                Code::CommandNotSupported,
+                format!("The {name} operation is not supported in applyOps mode"),
+            ));
+        }
+        other => {
+            return Err(Failure::bad_value(format!(
+                "Enumeration value '{other}' for field 'commandString' is not a valid value."
+            )));
+        }
+    };
+    let database = match name.as_str() {
+        "renameCollection" | "applyOps" => "admin",
+        _ => operation.database,
+    };
+    match dispatch::nested(invocation, database, &command).await {
+        Ok(_) => Ok(true),
+        Err(failure) if Some(failure.code) == done_already => Ok(true),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// The command of an entry, whose `dropTarget` may be the UUID of the collection that was there.
+fn renaming(object: &RawDocument) -> Result<RawDocumentBuf, Failure> {
+    let mut command = RawDocumentBuf::new();
+    for field in object {
+        let (name, value) = field?;
+        match name.as_str() {
+            "stayTemp" => {}
+            "dropTarget" => {
+                let drops = !matches!(value, RawBsonRef::Boolean(false));
+                command.append(cstr!("dropTarget"), drops);
+            }
+            _ => command.append(CString::from(name), value),
+        }
+    }
+    Ok(command)
+}

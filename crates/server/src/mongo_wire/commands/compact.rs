@@ -1,0 +1,105 @@
+//! `compact`: has this member's engine drop what nobody can read any more. All collections stand in
+//! the same tables, so it is all of them that are merged, whichever is named.
+
+use std::time::Duration;
+
+use state_machine::{CommandError, Namespace};
+use tokio::time::sleep;
+
+use super::{Command, CommandFuture};
+use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::failure::{Code, Failure};
+use crate::mongo_wire::fsync_lock::flush;
+use crate::mongo_wire::request::{Fields, Request};
+use crate::mongo_wire::server::Server;
+use crate::mongo_wire::values;
+
+/// How often it is looked whether the engine is done.
+const LOOK_PERIOD: Duration = Duration::from_millis(50);
+
+pub(super) static COMMAND: Command = Command {
+    fields: Some(Fields {
+        known: &["force", "dryRun", "freeSpaceTargetMB"],
+        refused: &[],
+    }),
+    ..Command::new("compact", "merge this member's tables", run)
+};
+
+fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let (server, request) = (invocation.server, &invocation.request);
+        let namespace = Namespace::new(request.database, request.collection()?);
+        let force = request.boolean("force")?;
+        let only_estimate = request.boolean("dryRun")?;
+        let least_bytes = least_bytes(request)?;
+        if server.topology.view().is_primary() && !force {
+            return Err(Failure::new(
+                Code::IllegalOperation,
+                "compact slows down what else this member does, and it is the primary: ask another member, or say force: true",
+            ));
+        }
+        check_collection(server, &namespace)?;
+        // What was deleted last has to be known to the tables first.
+        flush(server).await?;
+        let mut fields = DocumentWriter::new();
+        let estimate = estimated_bytes_freed(server);
+        if only_estimate {
+            fields.i64("estimatedBytesFreed", number(estimate));
+            return Ok(fields.into());
+        }
+        let before = server.node.metrics().engine.disk_bytes;
+        if least_bytes.is_none_or(|least| estimate >= least) {
+            // Else they stay for a while, for whoever reads as of a moment ago.
+            server.node.reader().release_old_versions();
+            let wanted = server.node.request_full_compaction();
+            while server.node.metrics().engine.full_compactions < wanted {
+                if invocation.session.operation.is_killed() {
+                    return Err(Failure::interrupted());
+                }
+                sleep(LOOK_PERIOD).await;
+            }
+        }
+        let after = server.node.metrics().engine.disk_bytes;
+        fields.i64("bytesFreed", number(before.saturating_sub(after)));
+        Ok(fields.into())
+    })
+}
+
+/// From `freeSpaceTargetMB`: with less to free, nothing is done.
+fn least_bytes(request: &Request<'_>) -> Result<Option<u64>, Failure> {
+    let Some(value) = request.field("freeSpaceTargetMB")? else {
+        return Ok(None);
+    };
+    match values::integer("freeSpaceTargetMB", value)? {
+        megabytes @ 1.. => Ok(Some(megabytes.unsigned_abs().saturating_mul(1 << 20))),
+        other => Err(Failure::bad_value(format!(
+            "BSON field 'freeSpaceTargetMB' value must be >= 1, actual value '{other}'"
+        ))),
+    }
+}
+
+fn check_collection(server: &Server, namespace: &Namespace) -> Result<(), Failure> {
+    let snapshot = server.node.reader().snapshot();
+    let namespace = namespace.clone();
+    match snapshot.collection(&namespace) {
+        None => Err(CommandError::NamespaceNotFound { namespace }.into()),
+        Some(collection) if collection.is_view() => {
+            Err(CommandError::NotOnView { namespace }.into())
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+/// By the share of entries in tables that nobody can see any more.
+fn estimated_bytes_freed(server: &Server) -> u64 {
+    let engine = server.node.metrics().engine;
+    let garbage = engine.garbage_entries.min(engine.entries);
+    let share = u128::from(engine.disk_bytes) * u128::from(garbage);
+    let bytes = share.checked_div(engine.entries.into()).unwrap_or(0);
+    u64::try_from(bytes).unwrap_or(u64::MAX)
+}
+
+fn number(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}

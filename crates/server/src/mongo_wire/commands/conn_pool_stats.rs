@@ -1,0 +1,62 @@
+//! `connPoolStats`: this member's connections to the others.
+
+use super::count::write_count;
+use super::{Command, CommandFuture};
+use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::server::Server;
+
+pub(super) static COMMAND: Command =
+    Command::lenient("connPoolStats", "connections to the other members", run);
+
+fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let mut fields = DocumentWriter::new();
+        write(invocation.server, &mut fields);
+        Ok(fields.into())
+    })
+}
+
+/// A member keeps its connections to another open, and uses them all.
+pub(super) fn write(server: &Server, fields: &mut DocumentWriter) {
+    let peers = server.node.peer_health();
+    let connected = peers.values().filter(|peer| peer.connected).count() as u64;
+    write_count(fields, "numClientConnections", connected);
+    write_count(fields, "numAScopedConnections", 0);
+    write_count(fields, "totalInUse", connected);
+    write_count(fields, "totalAvailable", 0);
+    write_count(fields, "totalRefreshing", peers.len() as u64 - connected);
+    fields.begin_document("hosts");
+    for peer in peers.values() {
+        fields.begin_document(&peer.address.0);
+        write_count(fields, "inUse", peer.connected.into());
+        write_count(fields, "available", 0);
+        write_count(fields, "refreshing", (!peer.connected).into());
+        fields.end();
+    }
+    fields.end();
+    let status = server.node.status();
+    fields.begin_document("replicaSets");
+    fields.begin_document(&server.settings.replica_set);
+    fields.begin_array("hosts");
+    for (id, peer) in &peers {
+        let Some(member) = status.member(*id) else {
+            continue;
+        };
+        let leads = status.leader == Some(*id);
+        fields.push_begin_document();
+        fields.string("addr", &member.addresses.client);
+        fields.bool("ok", peer.connected);
+        fields.bool("ismaster", leads);
+        fields.bool("hidden", false);
+        fields.bool("secondary", !leads);
+        if let Some(time) = peer.round_trip {
+            let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+            write_count(fields, "pingTimeMillis", millis);
+        }
+        fields.end();
+    }
+    fields.end();
+    fields.end();
+    fields.end();
+}

@@ -1,0 +1,40 @@
+//! `cstoreActivity`: what goes on in the cluster, as `cstore top` and the dashboard show it. Any member
+//! answers, asking the others. With `since`, the course of the last minutes begins after that second.
+
+use super::{Command, CommandFuture};
+use crate::mongo_wire::activity;
+use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::request::Fields;
+
+pub(super) static COMMAND: Command = Command {
+    fields: Some(Fields {
+        known: &["since"],
+        refused: &[],
+    }),
+    admin_only: true,
+    ..Command::new(
+        "cstoreActivity",
+        "rates, latencies, slow and running commands, events",
+        run,
+    )
+};
+
+fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let since = invocation.request.count("since")?.unwrap_or(0);
+        let since = i64::try_from(since).unwrap_or(i64::MAX);
+        // Most of its time is the other members': it must not fill the log of slow commands.
+        let control = invocation.session.operation.control_within(None);
+        let document = control
+            .wait(activity::document(invocation.server, since))
+            .await?;
+        let document = bson::serialize_to_raw_document_buf(&document)?;
+        let mut fields = DocumentWriter::new();
+        for element in &document {
+            let (name, value) = element?;
+            fields.value(name.as_str(), value);
+        }
+        Ok(fields.into())
+    })
+}

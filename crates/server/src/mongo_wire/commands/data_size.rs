@@ -1,0 +1,225 @@
+//! `dataSize`: how much a collection holds, or a range of it by an index.
+
+use std::time::Instant;
+
+use bson::RawDocumentBuf;
+use bson::raw::{CString, RawBsonRef, RawDocument};
+use query::{FindRequest, Hint};
+use state_machine::{CommandError, Namespace, Snapshot};
+
+use super::count::write_count;
+use super::find::context;
+use super::{Access, Command, CommandFuture};
+use crate::mongo_wire::batches::long;
+use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::failure::{Code, Failure};
+use crate::mongo_wire::request::{Fields, Request};
+use crate::mongo_wire::{read_point, values, write_path};
+
+/// What a read by `min` and `max` says when nothing lies between them.
+const MIN_NOT_BELOW_MAX: Code = Code::Location(51175);
+
+pub(super) static COMMAND: Command = Command {
+    aliases: &["datasize"],
+    fields: Some(Fields {
+        known: &[
+            "keyPattern",
+            "min",
+            "max",
+            "maxSize",
+            "maxObjects",
+            "estimate",
+        ],
+        refused: &[],
+    }),
+    access: Access::Read,
+    ..Command::new("dataSize", "how much a range of a collection holds", run)
+};
+
+/// When to stop counting; `None`: not before the end.
+struct Limits {
+    bytes: Option<i64>,
+    documents: Option<i64>,
+}
+
+/// What was counted.
+#[derive(Default)]
+struct Size {
+    bytes: u64,
+    documents: u64,
+    is_cut: bool,
+}
+
+impl Limits {
+    fn parse(request: &Request<'_>) -> Result<Self, Failure> {
+        let limit = |name| {
+            let value = request.field(name)?;
+            let limit = value
+                .map(|value| values::integer(name, value))
+                .transpose()?;
+            Ok::<_, Failure>(limit.filter(|limit| *limit != 0))
+        };
+        Ok(Limits {
+            bytes: limit("maxSize")?,
+            documents: limit("maxObjects")?,
+        })
+    }
+
+    fn are_passed(&self, size: &Size) -> bool {
+        let passed = |limit: Option<i64>, count: u64| {
+            limit.is_some_and(|limit| {
+                u64::try_from(limit).is_ok_and(|limit| count > limit) || limit < 0
+            })
+        };
+        passed(self.bytes, size.bytes) || passed(self.documents, size.documents)
+    }
+}
+
+fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let request = &invocation.request;
+        let began = Instant::now();
+        let namespace = namespace(request)?;
+        let limits = Limits::parse(request)?;
+        let estimate = request.boolean("estimate")?;
+        let range = match (request.document("min")?, request.document("max")?) {
+            (Some(min), Some(max)) => Some((min, max)),
+            (None, None) => None,
+            (Some(_), None) => {
+                return Err(Failure::bad_value("Max must be set if min is set."));
+            }
+            (None, Some(_)) => {
+                return Err(Failure::bad_value("Max must not be set if min is not set."));
+            }
+        };
+        let snapshot = read_point::snapshot(invocation).await?;
+        let mut fields = DocumentWriter::new();
+        let Some(collection) = snapshot.collection(&namespace) else {
+            write(&Size::default(), began, &mut fields);
+            return Ok(fields.into());
+        };
+        if collection.is_view() {
+            return Err(CommandError::NotOnView { namespace }.into());
+        }
+        let is_limited = limits.bytes.is_some() || limits.documents.is_some();
+        let size = match range {
+            None if !is_limited => {
+                let counts = snapshot.counts(&namespace).unwrap_or_default();
+                Size {
+                    bytes: counts.bytes,
+                    documents: counts.documents,
+                    is_cut: false,
+                }
+            }
+            _ => {
+                let mut find = FindRequest::new(namespace.clone(), RawDocumentBuf::new());
+                find.context = context(request)?;
+                find.interrupt = write_path::interrupt(invocation);
+                if let Some((min, max)) = range {
+                    let pattern = request.document("keyPattern")?;
+                    narrow(&mut find, &snapshot, pattern, min, max)?;
+                }
+                long(true, || count(&snapshot, find, &limits))?
+            }
+        };
+        write(&size, began, &mut fields);
+        // Whatever is counted is exact.
+        fields.bool("estimate", estimate);
+        if size.is_cut {
+            fields.bool("maxReached", true);
+        }
+        Ok(fields.into())
+    })
+}
+
+/// The collection, which the command names with its database.
+fn namespace(request: &Request<'_>) -> Result<Namespace, Failure> {
+    let name = values::string("dataSize", request.target)?;
+    match name.split_once('.') {
+        Some((database, collection)) if !database.is_empty() && !collection.is_empty() => {
+            Ok(Namespace::new(database, collection))
+        }
+        _ => Err(Failure::new(
+            Code::InvalidNamespace,
+            format!("Namespace {name} is not a valid collection name"),
+        )),
+    }
+}
+
+/// Has the read go through the entries of an index between two keys: of the first that begins with
+/// the fields of the pattern, or of the bounds if there is none.
+fn narrow(
+    find: &mut FindRequest,
+    snapshot: &Snapshot,
+    pattern: Option<&RawDocument>,
+    min: &RawDocument,
+    max: &RawDocument,
+) -> Result<(), Failure> {
+    let names = |document: &RawDocument| {
+        let names = document.iter().map(|element| Ok(element?.0.to_string()));
+        names.collect::<Result<Vec<String>, Failure>>()
+    };
+    let wanted = names(pattern.filter(|it| !it.is_empty()).unwrap_or(min))?;
+    for bound in [min, max] {
+        if names(bound)? != wanted {
+            return Err(Failure::new(
+                Code::Location(16634),
+                format!("the fields of a bound are not those of the key pattern: {wanted:?}"),
+            ));
+        }
+    }
+    let indexes = snapshot
+        .collection(&find.namespace)
+        .map(|collection| &collection.indexes[..])
+        .unwrap_or_default();
+    for index in indexes.iter().filter(|index| index.is_ready()) {
+        let fields = names(&index.key)?;
+        if !fields.starts_with(&wanted) {
+            continue;
+        }
+        let rest = &fields[wanted.len()..];
+        find.hint = Some(Hint::Name(index.name.clone()));
+        find.min = Some(extended(min, rest)?);
+        find.max = Some(extended(max, rest)?);
+        return Ok(());
+    }
+    Err(Failure::new(
+        Code::OperationFailed,
+        "Couldn't find valid index containing key pattern",
+    ))
+}
+
+/// A bound, with the least value for each further field of the index.
+fn extended(bound: &RawDocument, rest: &[String]) -> Result<RawDocumentBuf, Failure> {
+    let mut extended = bound.to_owned();
+    for name in rest {
+        let name = CString::try_from(name.clone())?;
+        extended.append(name, RawBsonRef::MinKey);
+    }
+    Ok(extended)
+}
+
+fn count(snapshot: &Snapshot, find: FindRequest, limits: &Limits) -> Result<Size, Failure> {
+    let mut size = Size::default();
+    let rows = match query::find(snapshot, find).map_err(Failure::from) {
+        Err(failure) if failure.code == MIN_NOT_BELOW_MAX => return Ok(size),
+        rows => rows?,
+    };
+    for row in rows {
+        size.bytes += row?.as_bytes().len() as u64;
+        size.documents += 1;
+        if limits.are_passed(&size) {
+            size.is_cut = true;
+            break;
+        }
+    }
+    Ok(size)
+}
+
+fn write(size: &Size, began: Instant, fields: &mut DocumentWriter) {
+    let millis = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+    write_count(fields, "size", size.bytes);
+    write_count(fields, "numObjects", size.documents);
+    write_count(fields, "millis", millis);
+}

@@ -1,0 +1,182 @@
+//! `getDefaultRWConcern` and `setDefaultRWConcern`: the concerns of commands that name none.
+
+use bson::raw::{RawBsonRef, RawDocument};
+
+use super::{Access, Command, CommandFuture};
+use crate::mongo_wire::concern_defaults::{self, Concerns, DefaultWriteConcern, ID, write_level};
+use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::failure::{Code, Failure};
+use crate::mongo_wire::request::{
+    Acknowledgement, Fields, ReadLevel, WriteConcern, unknown_field, write_concern,
+};
+use crate::mongo_wire::server::{timestamp_of, wall_ms};
+use crate::mongo_wire::{values, write_path};
+
+pub(super) static GET: Command = Command {
+    fields: Some(Fields {
+        known: &["inMemory"],
+        refused: &[],
+    }),
+    admin_only: true,
+    ..Command::new(
+        "getDefaultRWConcern",
+        "the read and write concern of commands that name none",
+        get,
+    )
+};
+
+pub(super) static SET: Command = Command {
+    fields: Some(Fields {
+        known: &["defaultReadConcern", "defaultWriteConcern"],
+        refused: &[],
+    }),
+    access: Access::Write,
+    admin_only: true,
+    ..Command::new(
+        "setDefaultRWConcern",
+        "set the read and write concern of commands that name none",
+        set,
+    )
+};
+
+fn get<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let in_memory = invocation.request.boolean("inMemory")?;
+        answer(invocation, in_memory).map(Into::into)
+    })
+}
+
+fn answer(invocation: &Invocation<'_>, in_memory: bool) -> Result<DocumentWriter, Failure> {
+    let server = invocation.server;
+    let (concerns, known_since_ms) = server.concern_defaults.current(server)?;
+    let mut fields = DocumentWriter::new();
+    // The least that a read has where nothing is set; on the primary it has more.
+    write_level(concerns.read.unwrap_or(ReadLevel::Local), &mut fields);
+    let write = concerns.write.clone();
+    let implicit = || DefaultWriteConcern {
+        meant: WriteConcern::default(),
+        journaled: None,
+    };
+    write.unwrap_or_else(implicit).write_to(&mut fields);
+    concerns.write_update(&mut fields);
+    let source = |is_set: bool| if is_set { "global" } else { "implicit" };
+    fields.string(
+        "defaultWriteConcernSource",
+        source(concerns.write.is_some()),
+    );
+    fields.string("defaultReadConcernSource", source(concerns.read.is_some()));
+    if in_memory {
+        fields.bool("inMemory", true);
+    }
+    fields.date("localUpdateWallClockTime", known_since_ms);
+    Ok(fields)
+}
+
+fn set<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let request = &invocation.request;
+        let server = invocation.server;
+        let read = request.document("defaultReadConcern")?;
+        let write = request.document("defaultWriteConcern")?;
+        if read.is_none() && write.is_none() {
+            return Err(Failure::bad_value(
+                "At least one of the \"defaultReadConcern\" or \"defaultWriteConcern\" fields must be present",
+            ));
+        }
+        if !server.topology.view().is_primary() {
+            return Err(Failure::not_primary());
+        }
+        let mut concerns = Concerns::clone(&server.concern_defaults.current(server)?.0);
+        if let Some(read) = read {
+            concerns.read = read_concern(read)?;
+        }
+        if let Some(write) = write {
+            concerns.write = changed_write_concern(invocation, write, concerns.write)?;
+        }
+        let time = timestamp_of(server.node.reader().applied_index());
+        concerns.updated = Some((time, bson::DateTime::from_millis(wall_ms())));
+        let operation = write_path::replacement(ID, concerns.to_document()?);
+        write_path::write_one(invocation, concern_defaults::namespace(), operation).await?;
+        answer(invocation, false).map(Into::into)
+    })
+}
+
+/// `{}` takes back what was set.
+fn read_concern(given: &RawDocument) -> Result<Option<ReadLevel>, Failure> {
+    let mut level = None;
+    for element in values::given(given, &["level"]) {
+        let (name, value) = element?;
+        if name != "level" {
+            return Err(unknown_field(
+                "setDefaultRWConcern.defaultReadConcern",
+                name,
+            ));
+        }
+        level = Some(match values::string("level", value)? {
+            "local" => ReadLevel::Local,
+            "available" => ReadLevel::Available,
+            "majority" => ReadLevel::Majority,
+            unsuitable @ ("linearizable" | "snapshot") => {
+                return Err(Failure::bad_value(format!(
+                    "level: '{unsuitable}' is not suitable for the default read concern"
+                )));
+            }
+            other => {
+                return Err(Failure::bad_value(format!(
+                    "Enumeration value '{other}' for field 'readConcern.level' is not a valid value."
+                )));
+            }
+        });
+    }
+    Ok(level)
+}
+
+fn changed_write_concern(
+    invocation: &Invocation<'_>,
+    given: &RawDocument,
+    before: Option<DefaultWriteConcern>,
+) -> Result<Option<DefaultWriteConcern>, Failure> {
+    if given.is_empty() {
+        return match before {
+            None => Ok(None),
+            Some(_) => Err(Failure::new(
+                Code::IllegalOperation,
+                "The global default write concern cannot be unset once it is set. {w: \"majority\"} is what holds without one.",
+            )),
+        };
+    }
+    if given.get("w")?.is_none() {
+        return Err(Failure::bad_value(
+            "Default write concern must have 'w' field.",
+        ));
+    }
+    let meant = write_concern(RawBsonRef::Document(given))?;
+    let members = invocation.server.node.status().membership.members.len();
+    match &meant.w {
+        Acknowledgement::Members(0) => Err(Failure::bad_value(
+            "Unacknowledged write concern is not suitable for the default write concern",
+        )),
+        Acknowledgement::Tagged(name) => Err(Failure::new(
+            Code::UnknownReplWriteConcern,
+            format!("No write concern mode named '{name}' found in replica set configuration"),
+        )),
+        Acknowledgement::Members(wanted)
+            if usize::try_from(*wanted).is_ok_and(|wanted| wanted > members) =>
+        {
+            Err(Failure::new(
+                Code::UnsatisfiableWriteConcern,
+                format!(
+                    "Not enough data-bearing nodes: no write could be acknowledged by {wanted} members, there are {members}"
+                ),
+            ))
+        }
+        _ => {
+            let journaled = match given.get("j")? {
+                Some(value) => Some(values::boolean("j", value)?),
+                None => None,
+            };
+            Ok(Some(DefaultWriteConcern { meant, journaled }))
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! `fsync` and `fsyncUnlock`. What is acknowledged is on disk in the log anyway; `fsync` has it
+//! written to the engine's tables too, and with `lock` nothing changes those until `fsyncUnlock`.
+
+use std::time::Duration;
+
+use node::Part;
+
+use super::count::write_count;
+use super::{Command, CommandFuture};
+use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::failure::{Code, Failure};
+use crate::mongo_wire::fsync_lock::flush;
+use crate::mongo_wire::request::Fields;
+use crate::mongo_wire::values;
+
+/// How long the lock waits for writes under way if the client does not say it.
+const PATIENCE_DEFAULT: Duration = Duration::from_secs(90);
+
+pub(super) static COMMAND: Command = Command {
+    fields: Some(Fields {
+        known: &["lock", "fsyncLockAcquisitionTimeoutMillis"],
+        refused: &[],
+    }),
+    admin_only: true,
+    ..Command::new(
+        "fsync",
+        "write everything to tables, and leave those alone",
+        run,
+    )
+};
+
+pub(super) static UNLOCK: Command = Command {
+    admin_only: true,
+    ..Command::lenient("fsyncUnlock", "take back a lock of fsync", unlock)
+};
+
+fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let (server, request) = (invocation.server, &invocation.request);
+        let patience = match request.field("fsyncLockAcquisitionTimeoutMillis")? {
+            Some(value) => {
+                let ms = values::integer("fsyncLockAcquisitionTimeoutMillis", value)?;
+                Duration::from_millis(u64::try_from(ms).unwrap_or_default())
+            }
+            None => PATIENCE_DEFAULT,
+        };
+        let mut fields = DocumentWriter::new();
+        if !request.boolean("lock")? {
+            flush(server).await?;
+            let metrics = server.node.metrics();
+            let files = metrics.engine.tables + metrics.log.segments;
+            write_count(&mut fields, "numFiles", files);
+            return Ok(fields.into());
+        }
+        let count = server.fsync_lock.lock(server, patience).await?;
+        if count == 1 {
+            let text = "locked by fsync: writes of clients wait here until fsyncUnlock";
+            server.notices.say(Part::Storage, text.to_owned());
+        }
+        fields.string("info", "locked against writes until db.fsyncUnlock()");
+        fields.i64("lockCount", count.into());
+        Ok(fields.into())
+    })
+}
+
+fn unlock<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let server = invocation.server;
+        let Some(left) = server.fsync_lock.unlock().await else {
+            return Err(Failure::new(
+                Code::IllegalOperation,
+                "fsyncUnlock called when not locked",
+            ));
+        };
+        if left == 0 {
+            server
+                .notices
+                .say(Part::Storage, "unlocked by fsyncUnlock".to_owned());
+        }
+        let mut fields = DocumentWriter::new();
+        fields.string("info", "fsyncUnlock completed");
+        fields.i64("lockCount", left.into());
+        Ok(fields.into())
+    })
+}

@@ -1,0 +1,122 @@
+//! `logLevel` and `logComponentVerbosity`, by which `setParameter` changes what the program's log
+//! tells. Of MongoDB's components those are known that have lines here.
+
+use bson::raw::{RawBsonRef, RawDocument};
+use node::Part;
+
+use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::failure::{Code, Failure};
+use crate::mongo_wire::values;
+use crate::program_log::{Level, Levels, components, part_of_component};
+
+pub(super) const LEVEL: &str = "logLevel";
+pub(super) const VERBOSITY: &str = "logComponentVerbosity";
+/// What a component has that follows the one above it.
+const INHERITED: i32 = -1;
+
+/// Levels to set, each of a part or of everything. `None`: the part follows the others again.
+#[derive(Debug, Default)]
+pub(super) struct Changes(Vec<(Option<Part>, Option<Level>)>);
+
+impl Changes {
+    /// What a value of `logLevel` asks for.
+    pub(super) fn of_level(value: RawBsonRef<'_>) -> Result<Changes, Failure> {
+        match level(values::integer(LEVEL, value)?)? {
+            Some(level) => Ok(Changes(vec![(None, Some(level))])),
+            None => Err(Failure::bad_value("logLevel must be from 0 to 5")),
+        }
+    }
+
+    /// What a value of `logComponentVerbosity` asks for.
+    pub(super) fn of_verbosity(value: RawBsonRef<'_>) -> Result<Changes, Failure> {
+        let RawBsonRef::Document(components) = value else {
+            return Err(Failure::type_mismatch(
+                "log component verbosity is not a document",
+            ));
+        };
+        let mut changes = Changes::default();
+        changes.read(components, None)?;
+        Ok(changes)
+    }
+
+    fn read(&mut self, components: &RawDocument, of: Option<Part>) -> Result<(), Failure> {
+        for field in components {
+            let (name, value) = field?;
+            let name = name.as_str();
+            if name == "verbosity" {
+                let level = level(values::integer(name, value)?)?;
+                if of.is_none() && level.is_none() {
+                    return Err(Failure::bad_value(
+                        "the default verbosity must be from 0 to 5",
+                    ));
+                }
+                self.0.push((of, level));
+                continue;
+            }
+            let part = part_of_component(name)
+                .filter(|part| is_within(*part, of))
+                .ok_or_else(|| {
+                    Failure::new(
+                        Code::BadValue,
+                        format!("no log component {name:?} is known here"),
+                    )
+                })?;
+            match value {
+                RawBsonRef::Document(within) => self.read(within, Some(part))?,
+                value => {
+                    let level = level(values::integer(name, value)?)?;
+                    self.0.push((Some(part), level));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn apply(&self, levels: &Levels) {
+        for (part, level) in &self.0 {
+            match (part, level) {
+                (Some(part), level) => levels.set_part(*part, *level),
+                (None, Some(level)) => levels.set_all(*level),
+                (None, None) => {}
+            }
+        }
+    }
+}
+
+fn level(verbosity: i64) -> Result<Option<Level>, Failure> {
+    if verbosity == i64::from(INHERITED) {
+        return Ok(None);
+    }
+    let level = Level::from_verbosity(verbosity);
+    level.map(Some).ok_or_else(|| {
+        Failure::bad_value(format!(
+            "verbosity {verbosity} must be from 0 to 5, or -1 to follow the component above"
+        ))
+    })
+}
+
+/// Elections are a part of replication; the others stand by themselves.
+fn is_within(part: Part, of: Option<Part>) -> bool {
+    match part {
+        Part::Election => of == Some(Part::Replication),
+        _ => of.is_none(),
+    }
+}
+
+/// All levels, as parameters show them.
+pub(super) fn write(name: &str, levels: &Levels, fields: &mut DocumentWriter) {
+    let verbosity = |part| levels.part(part).map_or(INHERITED, Level::verbosity);
+    fields.begin_document(name);
+    fields.i32("verbosity", levels.all().verbosity());
+    for (part, name) in components().filter(|(part, _)| is_within(*part, None)) {
+        fields.begin_document(name);
+        fields.i32("verbosity", verbosity(part));
+        for (within, name) in components().filter(|(it, _)| is_within(*it, Some(part))) {
+            fields.begin_document(name);
+            fields.i32("verbosity", verbosity(within));
+            fields.end();
+        }
+        fields.end();
+    }
+    fields.end();
+}

@@ -1,0 +1,99 @@
+//! `collStats` and `$collStats` of what a member has for itself.
+
+use bson::RawDocumentBuf;
+use bson::raw::RawDocument;
+
+use super::collection_stats::scale;
+use super::count::write_count;
+use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::failure::Failure;
+use crate::mongo_wire::member_collections::{self, MemberCollectionSize};
+use crate::mongo_wire::server::wall_ms;
+use crate::mongo_wire::values;
+
+/// The fields of `collStats`; `None` if the collection is none of them.
+pub(super) fn of_command(invocation: &Invocation<'_>) -> Result<Option<DocumentWriter>, Failure> {
+    let request = &invocation.request;
+    let Some(size) = size(invocation)? else {
+        return Ok(None);
+    };
+    let mut fields = DocumentWriter::new();
+    write_name(invocation, &mut fields)?;
+    write(&size, scale(request.field("scale")?)?, &mut fields);
+    Ok(Some(fields))
+}
+
+/// The document of the stage; `None` if the collection is none of them.
+pub(super) fn of_stage(
+    invocation: &Invocation<'_>,
+    options: &RawDocument,
+) -> Result<Option<RawDocumentBuf>, Failure> {
+    let Some(size) = size(invocation)? else {
+        return Ok(None);
+    };
+    let mut fields = DocumentWriter::new();
+    write_name(invocation, &mut fields)?;
+    fields.string("host", &invocation.server.settings.advertise);
+    fields.date("localTime", wall_ms());
+    for element in options {
+        let (option, value) = element?;
+        let value = values::document(option.as_str(), value)?;
+        match option.as_str() {
+            "storageStats" => {
+                fields.begin_document("storageStats");
+                write(&size, scale(value.get("scale")?)?, &mut fields);
+                fields.end();
+            }
+            "count" => {
+                if let Some(documents) = size.documents {
+                    write_count(&mut fields, "count", documents);
+                }
+            }
+            other => {
+                return Err(Failure::not_supported(format!(
+                    "'{other}' of $collStats on a collection that a member has for itself"
+                )));
+            }
+        }
+    }
+    Ok(Some(RawDocumentBuf::from_bytes(fields.finish())?))
+}
+
+fn size(invocation: &Invocation<'_>) -> Result<Option<MemberCollectionSize>, Failure> {
+    let request = &invocation.request;
+    let (database, collection) = (request.database, request.collection()?);
+    Ok(member_collections::size(
+        invocation.server,
+        database,
+        collection,
+    ))
+}
+
+fn write_name(invocation: &Invocation<'_>, fields: &mut DocumentWriter) -> Result<(), Failure> {
+    let request = &invocation.request;
+    let name = format!("{}.{}", request.database, request.collection()?);
+    fields.string("ns", &name);
+    Ok(())
+}
+
+fn write(size: &MemberCollectionSize, scale: u64, fields: &mut DocumentWriter) {
+    write_count(fields, "size", size.bytes / scale);
+    if let Some(documents) = size.documents {
+        write_count(fields, "count", documents);
+        if let Some(average) = size.bytes.checked_div(documents) {
+            write_count(fields, "avgObjSize", average);
+        }
+    }
+    write_count(fields, "storageSize", size.bytes / scale);
+    fields.bool("capped", size.bytes_max.is_some());
+    if let Some(bytes_max) = size.bytes_max {
+        write_count(fields, "maxSize", bytes_max / scale);
+    }
+    fields.i32("nindexes", 0);
+    fields.begin_document("indexSizes");
+    fields.end();
+    fields.i32("totalIndexSize", 0);
+    write_count(fields, "totalSize", size.bytes / scale);
+    write_count(fields, "scaleFactor", scale);
+}

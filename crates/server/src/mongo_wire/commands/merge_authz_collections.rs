@@ -1,0 +1,161 @@
+//! `_mergeAuthzCollections`: users and roles out of a dump. `mongorestore` puts them into two
+//! ordinary collections of `admin` first, and then asks for this.
+//!
+//! Those that are there stay as they are; with `drop` they are replaced, and those that are not in the
+//! dump are removed. Everything is read and checked before anything is changed.
+
+use bson::RawDocument;
+use bson::raw::RawBsonRef;
+
+use super::{Access, Command, CommandFuture, roles};
+use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::failure::{Code, Failure};
+use crate::mongo_wire::request::{Fields, Request};
+use crate::mongo_wire::security::roles::{RoleName, RoleRecord, all_stored, made_in};
+use crate::mongo_wire::security::store::Change;
+use crate::mongo_wire::security::users::{self, User};
+use crate::mongo_wire::security::{DATABASE, ROLES, USERS};
+
+pub(super) static COMMAND: Command = Command {
+    fields: Some(Fields {
+        known: &["tempUsersCollection", "tempRolesCollection", "drop", "db"],
+        refused: &[],
+    }),
+    access: Access::Write,
+    admin_only: true,
+    ..Command::new(
+        "_mergeAuthzCollections",
+        "take over users and roles of a dump",
+        run,
+    )
+};
+
+fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let request = &invocation.request;
+        let database = request.string("db")?.ok_or_else(|| request.missing("db"))?;
+        let replaces = request.boolean("drop")?;
+        let is_meant = |of: &str| database.is_empty() || of == database;
+        let (with_users, with_roles) = (
+            source(request, "tempUsersCollection")?,
+            source(request, "tempRolesCollection")?,
+        );
+        if with_users.is_none() && with_roles.is_none() {
+            return Err(Failure::bad_value(
+                "Must provide at least one of \"tempUsersCollection\" and \"tempRolescollection\"",
+            ));
+        }
+        let change = Change::begin(invocation).await?;
+        let mut new_roles = Vec::new();
+        for document in stored(&change, with_roles)? {
+            let (name, record) = role(&document).map_err(|error| named(error, &document))?;
+            if is_meant(&name.database) {
+                new_roles.push((name, record));
+            }
+        }
+        let mut new_users = Vec::new();
+        for document in stored(&change, with_users)? {
+            let user = user(&document).map_err(|error| named(error, &document))?;
+            if is_meant(&user.name.database) {
+                new_users.push(user);
+            }
+        }
+        let old_roles = made_in(&change.snapshot, None)?;
+        for (name, record) in &new_roles {
+            if replaces || !old_roles.contains(name) {
+                change
+                    .put(ROLES, &name.id(), roles::document(name, record)?)
+                    .await?;
+            }
+        }
+        let old_users = users::all(&change.snapshot)?;
+        for user in &new_users {
+            if replaces || !old_users.iter().any(|old| old.name == user.name) {
+                change.put(USERS, &user.name.id(), user.document()?).await?;
+            }
+        }
+        if replaces && with_roles.is_some() {
+            for old in old_roles.iter().filter(|old| is_meant(&old.database)) {
+                if !new_roles.iter().any(|(name, _)| name == old) {
+                    change.remove(ROLES, &old.id()).await?;
+                }
+            }
+        }
+        if replaces && with_users.is_some() {
+            for old in old_users.iter().filter(|old| is_meant(&old.name.database)) {
+                if !new_users.iter().any(|user| user.name == old.name) {
+                    change.remove(USERS, &old.name.id()).await?;
+                }
+            }
+        }
+        Ok(DocumentWriter::new().into())
+    })
+}
+
+/// The collection of `admin` that an option names.
+fn source<'a>(request: &Request<'a>, option: &str) -> Result<Option<&'a str>, Failure> {
+    let Some(namespace) = request.string(option)?.filter(|name| !name.is_empty()) else {
+        return Ok(None);
+    };
+    match namespace.split_once('.') {
+        Some((DATABASE, collection)) if !collection.is_empty() => Ok(Some(collection)),
+        _ => Err(Failure::bad_value(format!(
+            "'{option}' must be a collection of the database admin, not '{namespace}'"
+        ))),
+    }
+}
+
+fn stored(
+    change: &Change<'_>,
+    collection: Option<&str>,
+) -> Result<Vec<bson::RawDocumentBuf>, Failure> {
+    match collection {
+        Some(collection) => all_stored(&change.snapshot, collection),
+        None => Ok(Vec::new()),
+    }
+}
+
+fn role(document: &RawDocument) -> Result<(RoleName, RoleRecord), Failure> {
+    refuse_restrictions(document)?;
+    let name = RoleName::new(document.get_str("role")?, document.get_str("db")?);
+    let record = RoleRecord::parse(document, &name.database)?;
+    Ok((name, record))
+}
+
+fn user(document: &RawDocument) -> Result<User, Failure> {
+    refuse_restrictions(document)?;
+    let user = User::parse(document)?;
+    Ok(User {
+        // Users of old versions have none.
+        id: match user.id {
+            id if id == [0; 16] => users::new_id(),
+            id => id,
+        },
+        ..user
+    })
+}
+
+/// From where somebody may log in cannot be kept: without it he could from anywhere.
+fn refuse_restrictions(document: &RawDocument) -> Result<(), Failure> {
+    match document.get("authenticationRestrictions")? {
+        Some(RawBsonRef::Array(some)) if !some.is_empty() => {
+            Err(Failure::not_supported("'authenticationRestrictions'"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn named(error: Failure, document: &RawDocument) -> Failure {
+    let id = document.get_str("_id").unwrap_or("without a name");
+    Failure::new(
+        match error.code {
+            Code::InternalError => Code::BadValue,
+            code => code,
+        },
+        format!(
+            "the user or role {id} of the dump cannot be taken over: {}",
+            error.message
+        ),
+    )
+}

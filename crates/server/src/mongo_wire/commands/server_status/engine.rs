@@ -1,0 +1,54 @@
+//! The storage engine.
+
+use node::MemoryBudget;
+
+use super::{DocumentWriter, Source, number};
+
+pub(super) fn write_engine(_: &Source<'_>, fields: &mut DocumentWriter) {
+    fields.string("name", "cstore");
+    fields.bool("supportsCommittedReads", true);
+    fields.bool("supportsSnapshotReadConcern", true);
+    fields.bool("persistent", true);
+}
+
+/// What has a counterpart here of the numbers that tools read of WiredTiger. Its cache holds what
+/// the block cache and the memtables do here; dirty is what stands in memtables alone; a checkpoint
+/// is a flush.
+pub(super) fn write_counterparts(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let (engine, log) = (&source.metrics.engine, &source.metrics.log);
+    let limits = source.server.settings.memory.parts();
+    let limit = |part| limits.iter().find(|(name, _)| *name == part).map(|it| it.1);
+    let most = limit("memtables")
+        .unwrap_or_default()
+        .saturating_add(limit("block_cache").unwrap_or_default());
+    let dirty = MemoryBudget::memtables_bytes(engine.memtable_bytes + engine.sealed_bytes);
+    fields.begin_document("cache");
+    fields.i64(
+        "bytes currently in the cache",
+        number(engine.cache_bytes + dirty),
+    );
+    fields.i64("maximum bytes configured", number(most));
+    fields.i64("tracked dirty bytes in the cache", number(dirty));
+    fields.i64("bytes written from cache", number(engine.flushed_bytes));
+    fields.end();
+    fields.begin_document("transaction");
+    fields.i64("transaction checkpoints", number(engine.flushes));
+    fields.end();
+    fields.begin_document("log");
+    fields.i64("log sync operations", number(log.syncs));
+    fields.i64("log bytes written", number(log.written_bytes));
+    fields.end();
+    // There are no tickets: as many work at once as there are clients.
+    let active = source.active;
+    let (_, queued) = source.server.queue.lengths();
+    fields.begin_document("concurrentTransactions");
+    for (name, out) in [
+        ("write", active.writers.saturating_sub(queued)),
+        ("read", active.readers),
+    ] {
+        fields.begin_document(name);
+        fields.i64("out", number(out));
+        fields.end();
+    }
+    fields.end();
+}

@@ -1,0 +1,128 @@
+//! `serverStatus`: what this process counts, in sections that can be switched off and on by name.
+//!
+//! Sections and fields have MongoDB's names, for the tools that look for them. Where a number counts
+//! something else here, the section's function says what.
+
+mod engine;
+mod operations;
+mod process;
+mod replication;
+
+use bson::raw::RawBsonRef;
+use node::Metrics;
+
+use super::{Command, CommandFuture};
+use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::failure::Failure;
+use crate::mongo_wire::operation::ActiveCommands;
+use crate::mongo_wire::request::Request;
+use crate::mongo_wire::server::{Counters, Server, wall_ms};
+use crate::mongo_wire::values;
+
+pub(super) static COMMAND: Command =
+    Command::lenient("serverStatus", "counters of this process", run);
+
+/// What a section is written from.
+struct Source<'a> {
+    server: &'a Server,
+    metrics: Metrics,
+    active: ActiveCommands,
+    /// Times of commands with their classes.
+    histograms: bool,
+}
+
+/// Writes a section's fields.
+type WriteSection = fn(&Source<'_>, &mut DocumentWriter);
+
+const SECTIONS: &[(&str, WriteSection)] = &[
+    ("asserts", operations::write_asserts),
+    ("connections", operations::write_connections),
+    ("electionMetrics", replication::write_elections),
+    ("extra_info", process::write_extra_info),
+    ("flowControl", operations::write_flow_control),
+    ("globalLock", operations::write_global_lock),
+    ("network", operations::write_network),
+    ("opLatencies", operations::write_latencies),
+    ("opcounters", operations::write_counters),
+    ("opcountersRepl", replication::write_counters),
+    ("repl", replication::write_members),
+    ("storageEngine", engine::write_engine),
+    ("transactions", operations::write_transactions),
+    ("wiredTiger", engine::write_counterparts),
+    ("mem", process::write_memory),
+    ("metrics", operations::write_metrics),
+];
+
+fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let request = &invocation.request;
+        let mut fields = DocumentWriter::new();
+        let none = is_on(request, "none")?.unwrap_or(false);
+        let wanted = |name: &str| Ok(is_on(request, name)?.unwrap_or(!none));
+        let histograms = match request.field("opLatencies")? {
+            Some(RawBsonRef::Document(options)) => match options.get("histograms")? {
+                Some(value) => values::boolean("opLatencies.histograms", value)?,
+                None => false,
+            },
+            _ => false,
+        };
+        write(invocation.server, &mut fields, histograms, wanted)?;
+        Ok(fields.into())
+    })
+}
+
+/// Everything that is told unless a client says otherwise.
+pub(super) fn write_all(server: &Server, fields: &mut DocumentWriter) -> Result<(), Failure> {
+    write(server, fields, false, |_| Ok(true))
+}
+
+fn write(
+    server: &Server,
+    fields: &mut DocumentWriter,
+    histograms: bool,
+    wanted: impl Fn(&str) -> Result<bool, Failure>,
+) -> Result<(), Failure> {
+    let uptime = server.started.elapsed();
+    fields.string("host", &server.settings.advertise);
+    fields.string("version", &super::build_info::version());
+    fields.string("process", "cstore");
+    fields.i64("pid", i64::from(std::process::id()));
+    fields.double("uptime", uptime.as_secs_f64().floor());
+    fields.i64("uptimeMillis", number(uptime.as_millis()));
+    fields.i64("uptimeEstimate", number(uptime.as_secs()));
+    fields.date("localTime", wall_ms());
+    let source = Source {
+        server,
+        metrics: server.node.metrics(),
+        active: server.operations.active(),
+        histograms,
+    };
+    for (name, write_section) in SECTIONS {
+        if wanted(name)? {
+            fields.begin_document(name);
+            write_section(&source, fields);
+            fields.end();
+        }
+    }
+    Ok(())
+}
+
+/// Whether the client has switched a section on or off, if he names it.
+fn is_on(request: &Request<'_>, section: &str) -> Result<Option<bool>, Failure> {
+    Ok(request.field(section)?.map(|value| match value {
+        RawBsonRef::Boolean(false) | RawBsonRef::Null | RawBsonRef::Undefined => false,
+        RawBsonRef::Int32(number) => number != 0,
+        RawBsonRef::Int64(number) => number != 0,
+        RawBsonRef::Double(number) => number != 0.0,
+        _ => true,
+    }))
+}
+
+fn number<T: TryInto<i64>>(value: T) -> i64 {
+    value.try_into().unwrap_or(i64::MAX)
+}
+
+fn read(counter: &std::sync::atomic::AtomicU64) -> i64 {
+    number(Counters::read(counter))
+}

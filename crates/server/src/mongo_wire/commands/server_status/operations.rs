@@ -1,0 +1,121 @@
+//! Clients and what they do.
+
+use super::super::count::write_count;
+use super::{Counters, DocumentWriter, Source, number, read};
+use crate::mongo_wire::transactions;
+
+/// Failed commands, and those that a fault of the program has ended.
+pub(super) fn write_asserts(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let counters = &source.server.counters;
+    let faults = read(&counters.faults);
+    fields.i64("regular", faults);
+    fields.i64("warning", 0);
+    fields.i64("msg", 0);
+    fields.i64("user", read(&counters.failures).saturating_sub(faults));
+    fields.i64("rollovers", 0);
+}
+
+pub(super) fn write_connections(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let server = source.server;
+    let open = server.connections_open();
+    let available = server.settings.connections_max.saturating_sub(open);
+    let created = Counters::read(&server.counters.connections_created);
+    let refused = Counters::read(&server.counters.connections_refused);
+    let active = source.active.readers + source.active.writers + source.active.others;
+    write_count(fields, "current", open as u64);
+    write_count(fields, "available", available as u64);
+    write_count(fields, "totalCreated", created);
+    write_count(fields, "rejected", refused);
+    write_count(fields, "active", active as u64);
+}
+
+/// Writes are slowed down while flushes or compactions of this member are behind.
+pub(super) fn write_flow_control(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let server = source.server;
+    fields.bool("enabled", true);
+    fields.bool("isLagged", server.node.is_throttled());
+    fields.i64(
+        "timeAcquiringMicros",
+        read(&server.counters.throttled_micros),
+    );
+}
+
+/// There is no lock that all commands take but that of `fsync`: queued is who waits for it, for a
+/// transaction, for the engine or for a leader.
+pub(super) fn write_global_lock(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let server = source.server;
+    let active = source.active;
+    let (readers, writers) = server.queue.lengths();
+    fields.i64("totalTime", number(server.started.elapsed().as_micros()));
+    for (name, readers, writers) in [
+        ("currentQueue", readers, writers),
+        (
+            "activeClients",
+            active.readers.saturating_sub(readers),
+            active.writers.saturating_sub(writers),
+        ),
+    ] {
+        fields.begin_document(name);
+        fields.i64("total", number(readers + writers));
+        fields.i64("readers", number(readers));
+        fields.i64("writers", number(writers));
+        fields.end();
+    }
+}
+
+pub(super) fn write_network(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let counters = &source.server.counters;
+    fields.i64("bytesIn", read(&counters.bytes_in));
+    fields.i64("bytesOut", read(&counters.bytes_out));
+    fields.i64("numRequests", read(&counters.requests));
+}
+
+pub(super) fn write_latencies(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let latencies = source.server.latencies.all();
+    latencies.write_to(fields, source.histograms);
+}
+
+pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let counters = &source.server.counters;
+    for (name, counter) in [
+        ("insert", &counters.inserts),
+        ("query", &counters.queries),
+        ("update", &counters.updates),
+        ("delete", &counters.deletes),
+        ("getmore", &counters.get_mores),
+        ("command", &counters.commands),
+    ] {
+        fields.i64(name, read(counter));
+    }
+}
+
+/// By MongoDB's names; what it has beyond these concerns prepared transactions, which only sharded
+/// clusters know.
+pub(super) fn write_transactions(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let totals = transactions::totals(source.server);
+    for (name, value) in [
+        ("currentActive", totals.active),
+        ("currentInactive", totals.open - totals.active),
+        ("currentOpen", totals.open),
+        ("totalAborted", totals.aborted),
+        ("totalCommitted", totals.committed),
+        ("totalStarted", totals.started),
+    ] {
+        fields.i64(name, number(value));
+    }
+}
+
+pub(super) fn write_metrics(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let server = source.server;
+    fields.begin_document("cursor");
+    fields.i64("timedOut", number(server.cursors.timed_out()));
+    fields.begin_document("open");
+    fields.i64("total", number(server.cursors.count()));
+    fields.end();
+    fields.end();
+    fields.begin_document("ttl");
+    fields.i64("deletedDocuments", read(&server.ttl.deleted));
+    fields.i64("passes", read(&server.ttl.passes));
+    fields.i64("subPasses", read(&server.ttl.rounds));
+    fields.end();
+}

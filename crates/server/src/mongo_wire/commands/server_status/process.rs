@@ -1,0 +1,43 @@
+//! What the process takes of the machine.
+
+use platform::process_usage;
+
+use super::{DocumentWriter, Source, number};
+use crate::mongo_wire::memory_use;
+
+/// In MiB.
+pub(super) fn write_memory(_: &Source<'_>, fields: &mut DocumentWriter) {
+    let memory = memory_use::process_memory();
+    fields.i32("bits", 64);
+    if let Some(memory) = memory {
+        fields.i64("resident", number(memory.resident_bytes >> 20));
+        fields.i64("virtual", number(memory.virtual_bytes >> 20));
+    }
+    fields.bool("supported", memory.is_some());
+}
+
+pub(super) fn write_extra_info(_: &Source<'_>, fields: &mut DocumentWriter) {
+    fields.string("note", "fields vary by platform");
+    let Some(usage) = process_usage() else {
+        return;
+    };
+    for (name, value) in [
+        ("user_time_us", number(usage.user_time.as_micros())),
+        ("system_time_us", number(usage.system_time.as_micros())),
+        ("maximum_resident_set_kb", number(usage.resident_kib_max)),
+        ("input_blocks", number(usage.blocks_read)),
+        ("output_blocks", number(usage.blocks_written)),
+        ("page_reclaims", number(usage.page_reclaims)),
+        ("page_faults", number(usage.page_faults)),
+        (
+            "voluntary_context_switches",
+            number(usage.voluntary_switches),
+        ),
+        (
+            "involuntary_context_switches",
+            number(usage.involuntary_switches),
+        ),
+    ] {
+        fields.i64(name, value);
+    }
+}

@@ -1,0 +1,68 @@
+//! The member's place in its cluster.
+
+use node::REPLICATION_MICROS_BOUNDS;
+
+use super::{DocumentWriter, Source, number};
+use crate::mongo_wire::elections::Attempts;
+use crate::mongo_wire::topology::Kind;
+
+pub(super) fn write_elections(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let counts = source.server.elections.counts();
+    let mut attempts = |name: &str, attempts: Attempts| {
+        fields.begin_document(name);
+        fields.i64("called", number(attempts.called));
+        fields.i64("successful", number(attempts.won));
+        fields.end();
+    };
+    attempts("stepUpCmd", counts.after_hand_over);
+    attempts("electionTimeout", counts.after_timeout);
+    fields.i64("numStepDownsCausedByHigherTerm", number(counts.deposed));
+}
+
+/// What was changed here by entries of the log that came from the leader.
+pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let counts = source.metrics.replicated;
+    for (name, count) in [
+        ("insert", counts.inserted),
+        ("query", 0),
+        ("update", counts.updated),
+        ("delete", counts.deleted),
+        ("getmore", 0),
+        ("command", counts.others),
+    ] {
+        fields.i64(name, number(count));
+    }
+}
+
+pub(super) fn write_members(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let server = source.server;
+    let view = server.topology.view();
+    fields.string("setName", &server.settings.replica_set);
+    fields.bool("isWritablePrimary", view.is_primary());
+    // Its older name, which `mongostat` looks for.
+    fields.bool("ismaster", view.is_primary());
+    fields.bool("secondary", view.kind == Kind::Secondary);
+    fields.begin_array("hosts");
+    for host in &view.hosts {
+        fields.push_string(host);
+    }
+    fields.end();
+    if let Some(primary) = &view.primary {
+        fields.string("primary", primary);
+    }
+    fields.string("me", &view.me);
+    let replication = &source.metrics.replication;
+    fields.begin_document("commitLatency");
+    fields.i64("totalMicros", number(replication.total_micros));
+    fields.begin_array("classes");
+    for (class, entries) in replication.entries.iter().enumerate() {
+        fields.push_begin_document();
+        if let Some(micros) = REPLICATION_MICROS_BOUNDS.get(class) {
+            fields.i64("atMostMicros", number(*micros));
+        }
+        fields.i64("entries", number(*entries));
+        fields.end();
+    }
+    fields.end();
+    fields.end();
+}

@@ -1,0 +1,135 @@
+//! Options of `create` that say how a collection lies on the disk.
+//!
+//! All collections are clustered by `_id` here, so `clusteredIndex` asks for what is so anyway. What
+//! is meant for MongoDB's engine is kept and shown, as a member with another engine does there.
+
+use bson::raw::{CStr, RawDocument, cstr};
+use bson::{RawDocumentBuf, rawdoc};
+use state_machine::CollectionEntry;
+
+use crate::mongo_wire::failure::{Code, Failure};
+use crate::mongo_wire::request::{Request, unknown_field};
+use crate::mongo_wire::values;
+
+pub(super) const CLUSTERED_INDEX: &str = "clusteredIndex";
+const ENGINE: &str = "storageEngine";
+
+/// Adds those that the command gives, checked.
+pub(super) fn add(request: &Request<'_>, options: &mut RawDocumentBuf) -> Result<(), Failure> {
+    let names = [CLUSTERED_INDEX, ENGINE, "indexOptionDefaults"];
+    if request.field("viewOn")?.is_some() {
+        for name in names {
+            if request.field(name)?.is_some() {
+                return Err(Failure::new(
+                    Code::InvalidOptions,
+                    format!("'{name}' is not allowed with 'viewOn': a view holds no documents"),
+                ));
+            }
+        }
+    }
+    if let Some(index) = request.field(CLUSTERED_INDEX)? {
+        let index = match values::document(CLUSTERED_INDEX, index) {
+            Ok(index) => index,
+            Err(_) => {
+                return Err(Failure::new(
+                    Code::Location(5_979_703),
+                    "'clusteredIndex' must be a document: {key: {_id: 1}, unique: true}",
+                ));
+            }
+        };
+        options.append(cstr!("clusteredIndex"), read_clustered_index(index)?);
+    }
+    if let Some(engine) = request.document(ENGINE)? {
+        add_engine(engine, cstr!("storageEngine"), options)?;
+    }
+    if let Some(defaults) = request.document("indexOptionDefaults")? {
+        for element in defaults {
+            let (name, value) = element?;
+            match name.as_str() {
+                ENGINE => check_engine(values::document(ENGINE, value)?)?,
+                other => return Err(unknown_field("create.indexOptionDefaults", other)),
+            }
+        }
+        if !defaults.is_empty() {
+            options.append(cstr!("indexOptionDefaults"), defaults);
+        }
+    }
+    Ok(())
+}
+
+fn add_engine(
+    engine: &RawDocument,
+    name: &CStr,
+    options: &mut RawDocumentBuf,
+) -> Result<(), Failure> {
+    check_engine(engine)?;
+    if !engine.is_empty() {
+        options.append(name, engine);
+    }
+    Ok(())
+}
+
+/// Options are given by engine.
+fn check_engine(engine: &RawDocument) -> Result<(), Failure> {
+    for element in engine {
+        let (name, value) = element?;
+        if name.as_str() != "wiredTiger" {
+            return Err(Failure::new(
+                Code::InvalidOptions,
+                format!(
+                    "{} is not a registered storage engine for this server",
+                    name.as_str()
+                ),
+            ));
+        }
+        values::document("storageEngine.wiredTiger", value)?;
+    }
+    Ok(())
+}
+
+fn read_clustered_index(given: &RawDocument) -> Result<RawDocumentBuf, Failure> {
+    let (mut name, mut is_by_id, mut is_unique) = ("_id_", false, false);
+    for element in values::given(given, &["key", "unique", "name", "v"]) {
+        match element? {
+            ("key", value) => {
+                let key = values::document("clusteredIndex.key", value)?;
+                let mut fields = key.iter();
+                let first = fields.next().transpose()?;
+                is_by_id = fields.next().is_none()
+                    && first.is_some_and(|(field, order)| {
+                        let order = values::integer("clusteredIndex.key._id", order);
+                        field == "_id" && order.is_ok_and(|order| order == 1)
+                    });
+            }
+            ("unique", value) => is_unique = values::boolean("clusteredIndex.unique", value)?,
+            ("name", value) => name = values::string("clusteredIndex.name", value)?,
+            ("v", value) => {
+                if values::integer("clusteredIndex.v", value)? != 2 {
+                    return Err(Failure::bad_value("'clusteredIndex.v' must be 2"));
+                }
+            }
+            (other, _) => return Err(unknown_field("create.clusteredIndex", other)),
+        }
+    }
+    if !is_by_id {
+        return Err(Failure::new(
+            Code::InvalidIndexSpecificationOption,
+            "The clusteredIndex option is only supported for key: {_id: 1}",
+        ));
+    }
+    if !is_unique {
+        return Err(Failure::new(
+            Code::Location(5_979_700),
+            "The clusteredIndex option requires unique: true to be specified",
+        ));
+    }
+    Ok(rawdoc! { "v": 2, "key": { "_id": 1 }, "name": name, "unique": true })
+}
+
+/// What `listIndexes` shows of the order of a collection that was created as a clustered one.
+pub(super) fn clustered_index(collection: &CollectionEntry) -> Option<RawDocumentBuf> {
+    let index = collection.options.get_document(CLUSTERED_INDEX).ok()?;
+    let mut index = index.to_owned();
+    index.append(cstr!("clustered"), true);
+    Some(index)
+}

@@ -1,0 +1,21 @@
+//! `top`: how long commands took on each collection, since the start of this member.
+
+use super::{Command, CommandFuture};
+use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::document_writer::DocumentWriter;
+
+pub(super) static COMMAND: Command = Command {
+    admin_only: true,
+    ..Command::lenient("top", "how long commands took, by collection", run)
+};
+
+fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let mut fields = DocumentWriter::new();
+        fields.begin_document("totals");
+        fields.string("note", "times are in microseconds");
+        invocation.server.latencies.write_top(&mut fields);
+        fields.end();
+        Ok(fields.into())
+    })
+}

@@ -1,0 +1,145 @@
+//! What is told to people who look on, over the wire protocol and over HTTP.
+
+use std::time::Duration;
+
+use bson::{Bson, Document, doc};
+use tokio::net::TcpListener;
+
+use super::admin_port::get_with;
+use super::harness::{TestClient, TestServer};
+use crate::admin_http;
+use crate::mongo_wire::activity;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Asks until an answer is as it should be.
+async fn activity_that(client: &mut TestClient, is_so: impl Fn(&Document) -> bool) -> Document {
+    let asking = async {
+        loop {
+            let command = doc! {"cstoreActivity": 1, "$db": "admin"};
+            let reply = client.command(&command).await;
+            assert_eq!(reply.get_f64("ok").ok(), Some(1.0), "{reply}");
+            if is_so(&reply) {
+                return reply;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, asking)
+        .await
+        .expect("in time")
+}
+
+fn numbers(reply: &Document, column: &str) -> Vec<i64> {
+    let course = reply.get_document("course").expect("the last seconds");
+    let column = course.get_array(column).expect("a column");
+    column.iter().filter_map(Bson::as_i64).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_and_writes_are_seen_by_second_and_by_collection() {
+    let server = TestServer::start().await;
+    tokio::spawn(activity::run(server.server.clone()));
+    let mut client = server.connect().await;
+    for number in 0..5 {
+        let insert = doc! {"insert": "c", "documents": [{"_id": number}], "$db": "shop"};
+        client.command(&insert).await;
+    }
+    client.command(&doc! {"find": "c", "$db": "shop"}).await;
+    let reply = activity_that(&mut client, |reply| {
+        numbers(reply, "writes").iter().sum::<i64>() == 5
+            && numbers(reply, "reads").iter().sum::<i64>() == 1
+    })
+    .await;
+    let course = reply.get_document("course").expect("the last seconds");
+    let slowest = course.get_array("write_p99").expect("a column");
+    assert!(slowest.iter().filter_map(Bson::as_f64).all(|ms| ms > 0.0));
+    let members = reply.get_array("members").expect("the members");
+    let member = members[0].as_document().expect("this one");
+    assert_eq!(member.get_str("role").ok(), Some("leader"));
+    assert_eq!(member.get_i64("connections").ok(), Some(1));
+
+    // Totals are compared with those of some seconds ago: there must be something new by then.
+    let insert = doc! {"insert": "c", "documents": [{"later": true}], "$db": "shop"};
+    let is_busy = |reply: &Document| {
+        let busiest = reply.get_array("collections").expect("the busiest");
+        busiest.iter().filter_map(Bson::as_document).any(|it| {
+            it.get_str("namespace").ok() == Some("shop.c")
+                && it.get_f64("writes").unwrap_or(0.0) > 0.0
+        })
+    };
+    let mut writer = server.connect().await;
+    let writing = async {
+        loop {
+            writer.command(&insert).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        () = writing => {}
+        _ = activity_that(&mut client, is_busy) => {}
+    }
+    server.stop().await;
+}
+
+/// What was asked for in a slow command is nobody's business but the log's.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_commands_are_told_without_values_and_only_with_the_token() {
+    let settings = |settings: &mut crate::Settings| {
+        settings.slow_ms = -1;
+        settings.admin_token = Some("open".to_owned());
+    };
+    let server = TestServer::start_with(settings).await;
+    let mut client = server.connect().await;
+    let find = doc! {"find": "<b>", "filter": {"name": "nobody's business"}, "$db": "shop"};
+    client.command(&find).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("bound").to_string();
+    tokio::spawn(admin_http::serve(server.server.clone(), listener));
+    let path = "/dashboard/activity?since=0";
+    assert!(
+        get_with(&address, path, "")
+            .await
+            .starts_with("HTTP/1.1 401")
+    );
+    let told = get_with(&address, path, "Authorization: Bearer open\r\n").await;
+    assert!(told.starts_with("HTTP/1.1 200 OK"), "{told}");
+    assert!(told.contains(r#""namespace":"shop.<b>""#), "{told}");
+    assert!(!told.contains("nobody's business"), "{told}");
+    let wrong = get_with(
+        &address,
+        "/dashboard/activity?since=x",
+        "Authorization: Bearer open\r\n",
+    );
+    assert!(wrong.await.starts_with("HTTP/1.1 400"));
+    for file in ["", "dashboard", "dashboard/style.css", "dashboard/page.js"] {
+        let page = get_with(&address, &format!("/{file}"), "").await;
+        assert!(page.starts_with("HTTP/1.1 200 OK"), "{file}");
+        assert!(
+            page.contains("Content-Security-Policy: default-src 'none'"),
+            "{file}"
+        );
+    }
+    server.stop().await;
+}
+
+/// A watcher that waits for news is neither slow nor at work.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_for_changes_is_no_work() {
+    let server = TestServer::start_with(|settings| settings.slow_ms = 300).await;
+    let mut client = server.connect().await;
+    let watch = doc! {
+        "aggregate": "c", "pipeline": [{"$changeStream": {}}], "cursor": {}, "$db": "shop",
+    };
+    let reply = client.command(&watch).await;
+    let cursor = reply.get_document("cursor").expect("a cursor");
+    let id = cursor.get_i64("id").expect("open");
+    let more = doc! {"getMore": id, "collection": "c", "maxTimeMS": 900, "$db": "shop"};
+    client.command(&more).await;
+    assert!(
+        server.slow_lines.lock().is_empty(),
+        "{:?}",
+        server.slow_lines
+    );
+    server.stop().await;
+}

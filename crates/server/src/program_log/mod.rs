@@ -1,0 +1,231 @@
+//! The program's log: one line for each thing that is told of, as text for people or as JSON for
+//! programs, in the shape of MongoDB's own lines.
+//!
+//! Writes what its levels let through, and keeps the latest lines in memory, for `getLog`, and what
+//! became of the cluster a good deal longer, for the dashboard. Does not rotate files: it writes to
+//! whatever the program gives it.
+
+mod levels;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bson::{Bson, DateTime, Document, doc};
+use node::{Detail, Notice, Notices, Part, Severity};
+use parking_lot::Mutex;
+
+pub use levels::{BadLevel, Level, LevelOption, Levels};
+pub(crate) use levels::{components, part_of_component};
+
+/// Lines that `getLog` shows, as many as MongoDB's.
+const LINES_MAX: usize = 1_024;
+/// Bytes of a line that are kept there.
+const LINE_BYTES_MAX: usize = 4 << 10;
+/// Warnings of the start, and happenings in the cluster, that are kept.
+const HAPPENINGS_MAX: usize = 256;
+
+/// How lines are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogFormat {
+    /// Time, severity, part and sentence. Slow operations are JSON all the same: tools read them.
+    Text,
+    /// A line of JSON for everything.
+    Json,
+}
+
+/// Something that became of this member or its cluster: an election, a lost member, a repair.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Happening {
+    /// Milliseconds since 1970.
+    pub at_ms: i64,
+    pub notice: Notice,
+}
+
+/// Takes a line and how severe it is.
+type WriteLine = Box<dyn Fn(Severity, &str) + Send + Sync>;
+
+/// Where everything goes that the program says while it runs.
+pub struct ProgramLog {
+    format: LogFormat,
+    levels: Levels,
+    write: WriteLine,
+    kept: Mutex<Kept>,
+}
+
+#[derive(Default)]
+struct Kept {
+    lines: VecDeque<String>,
+    lines_total: i64,
+    warnings: VecDeque<String>,
+    happenings: VecDeque<Happening>,
+    is_started: bool,
+}
+
+impl ProgramLog {
+    /// Hands each line, without its end, to `write`, and how severe it is.
+    pub fn new(
+        format: LogFormat,
+        levels: Levels,
+        write: impl Fn(Severity, &str) + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Arc::new(ProgramLog {
+            format,
+            levels,
+            write: Box::new(write),
+            kept: Mutex::default(),
+        })
+    }
+
+    /// What parts of the program tell it through.
+    pub fn notices(self: &Arc<Self>) -> Notices {
+        let log = Arc::clone(self);
+        Notices::new(move |notice| log.note(notice))
+    }
+
+    /// How it writes.
+    pub fn format(&self) -> LogFormat {
+        self.format
+    }
+
+    /// How much it writes; can be changed at any time.
+    pub(crate) fn levels(&self) -> &Levels {
+        &self.levels
+    }
+
+    /// Writes a notice, if its part's level lets it through.
+    fn note(&self, notice: &Notice) {
+        if !self.levels.lets_through(notice.part, notice.severity) {
+            return;
+        }
+        let at_ms = wall_ms();
+        let document = document_of(notice, at_ms);
+        let json = json(&document);
+        match self.format {
+            LogFormat::Text => (self.write)(notice.severity, &text(notice, at_ms)),
+            LogFormat::Json => (self.write)(notice.severity, &json),
+        }
+        let mut kept = self.kept.lock();
+        if notice.severity <= Severity::Warning && !kept.is_started {
+            keep(&mut kept.warnings, json.clone(), HAPPENINGS_MAX);
+        }
+        if notice.severity <= Severity::Info && tells_of_the_cluster(notice.part) {
+            let notice = notice.clone();
+            keep(
+                &mut kept.happenings,
+                Happening { at_ms, notice },
+                HAPPENINGS_MAX,
+            );
+        }
+        kept.line(json);
+    }
+
+    /// Writes a line that is JSON in every format, such as the one of a slow operation.
+    pub(crate) fn write_document(&self, line: &Document) {
+        let line = json(line);
+        (self.write)(Severity::Info, &line);
+        self.kept.lock().line(line);
+    }
+
+    /// From now on warnings are none of the start any more.
+    pub(crate) fn started(&self) {
+        self.kept.lock().is_started = true;
+    }
+
+    /// The latest lines as JSON, the oldest first, and how many were written in all.
+    pub(crate) fn latest(&self) -> (Vec<String>, i64) {
+        let kept = self.kept.lock();
+        (kept.lines.iter().cloned().collect(), kept.lines_total)
+    }
+
+    /// What was warned of at the start, as JSON lines.
+    pub(crate) fn start_warnings(&self) -> Vec<String> {
+        self.kept.lock().warnings.iter().cloned().collect()
+    }
+
+    /// What became of this member and its cluster, the oldest first.
+    pub(crate) fn happenings(&self) -> Vec<Happening> {
+        self.kept.lock().happenings.iter().cloned().collect()
+    }
+}
+
+impl std::fmt::Debug for ProgramLog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?} {:?}", self.format, self.levels)
+    }
+}
+
+impl Kept {
+    fn line(&mut self, mut line: String) {
+        if line.len() > LINE_BYTES_MAX {
+            line.truncate(line.floor_char_boundary(LINE_BYTES_MAX));
+        }
+        self.lines_total += 1;
+        keep(&mut self.lines, line, LINES_MAX);
+    }
+}
+
+fn keep<T>(kept: &mut VecDeque<T>, one: T, most: usize) {
+    if kept.len() == most {
+        kept.pop_front();
+    }
+    kept.push_back(one);
+}
+
+fn tells_of_the_cluster(part: Part) -> bool {
+    matches!(part, Part::Election | Part::Replication | Part::Storage)
+}
+
+fn wall_ms() -> i64 {
+    DateTime::now().timestamp_millis()
+}
+
+fn json(line: &Document) -> String {
+    Bson::Document(line.clone())
+        .into_relaxed_extjson()
+        .to_string()
+}
+
+fn letter(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Error => "E",
+        Severity::Warning => "W",
+        Severity::Info => "I",
+        Severity::Debug => "D1",
+    }
+}
+
+fn document_of(notice: &Notice, at_ms: i64) -> Document {
+    let mut line = doc! {
+        "t": DateTime::from_millis(at_ms),
+        "s": letter(notice.severity),
+        "c": levels::name(notice.part),
+        "ctx": "cstore",
+        "msg": notice.sentence.as_str(),
+    };
+    if !notice.details.is_empty() {
+        let details = notice.details.iter().map(|(name, detail)| {
+            let detail = match detail {
+                Detail::Number(number) => Bson::Int64(*number),
+                Detail::Text(text) => Bson::String(text.clone()),
+            };
+            ((*name).to_owned(), detail)
+        });
+        line.insert("attr", details.collect::<Document>());
+    }
+    line
+}
+
+/// One line, whatever the sentence holds.
+fn text(notice: &Notice, at_ms: i64) -> String {
+    // To the second, for the library leaves out zeros at the end of a fraction.
+    let (second, milliseconds) = (at_ms.div_euclid(1_000) * 1_000, at_ms.rem_euclid(1_000));
+    let time = DateTime::from_millis(second);
+    let time = time.try_to_rfc3339_string().unwrap_or_default();
+    let time = time.trim_end_matches('Z');
+    let sentence = notice.sentence.replace('\n', " ");
+    let (severity, part) = (letter(notice.severity), levels::name(notice.part));
+    format!("{time}.{milliseconds:03}Z {severity:<2} {part:<8} {sentence}")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,51 @@
+//! A snapshot with a collection that one member has in memory.
+
+use std::ops::Bound;
+
+use bson::{RawBsonRef, RawDocument, doc};
+
+use super::host::{Host, documents, insert, places, raw};
+use crate::{CollectionCounts, Namespace, ReadableState, keyspace};
+
+#[test]
+fn what_is_added_is_read_beside_what_is_there() {
+    let mut host = Host::new();
+    host.one(insert(doc! { "_id": 1, "stored": true }));
+    let own = Namespace::new("shop", "system.profile");
+    // Without ids, and two of them alike.
+    let added = [doc! { "n": 2 }, doc! { "n": 1 }, doc! { "n": 2 }].map(raw);
+    let bytes = added
+        .iter()
+        .map(|document| document.as_bytes().len() as u64);
+    let counts = CollectionCounts {
+        documents: 3,
+        bytes: bytes.sum(),
+    };
+    let snapshot = host.snapshot();
+    let extended = snapshot.clone().with_collection(own.clone(), added);
+
+    let collection = extended.catalog().collection(&own).expect("added");
+    assert!(collection.indexes.is_empty());
+    assert_eq!(extended.counts(&own), Some(counts));
+    let prefix = keyspace::documents_prefix(collection.id);
+    let end = keyspace::prefix_end(&prefix);
+    let rows = || extended.range(Bound::Included(&prefix), end.as_ref().map(Vec::as_slice));
+    let number = |row: Result<(crate::Slice, crate::Slice), crate::StorageFault>| {
+        let (key, document) = row.expect("in memory");
+        let by_key = extended.get_key(&key).expect("in memory").expect("there");
+        assert_eq!(*by_key, *document);
+        let document = RawDocument::from_bytes(&document).expect("sound");
+        document.get_i32("n").expect("a number")
+    };
+    assert_eq!(rows().map(number).collect::<Vec<i32>>(), [2, 1, 2]);
+    assert_eq!(rows().rev().map(number).next(), Some(2));
+    assert_eq!(rows().skip(1).map(number).next(), Some(1));
+
+    // The others are as before, and the snapshot knows nothing of it.
+    let stored = extended.catalog().collection(&places()).expect("stored");
+    let key = keyspace::document_key(stored.id, RawBsonRef::Int32(1));
+    assert!(extended.get_key(&key).expect("sound").is_some());
+    assert_eq!(extended.counts(&places()), snapshot.counts(&places()));
+    assert!(snapshot.collection(&own).is_none());
+    assert_eq!(documents(&snapshot, &places()).len(), 1);
+}

@@ -1,0 +1,145 @@
+# Each alert with a cluster in which it is due, and one in which none is: promtool test rules alerts_test.yaml
+rule_files: [alerts.yaml]
+evaluation_interval: 30s
+
+tests:
+  - name: nothing is said of a cluster that is well
+    interval: 30s
+    input_series:
+      - { series: 'up{job="cstore", instance="a"}', values: "1x60" }
+      - { series: 'up{job="cstore", instance="b"}', values: "1x60" }
+      - { series: 'up{job="something else", instance="c"}', values: "0x60" }
+      - { series: 'cstore_is_primary{job="cstore", instance="a"}', values: "1x60" }
+      - { series: 'cstore_is_primary{job="cstore", instance="b"}', values: "0x60" }
+      - { series: 'cstore_uptime_seconds{job="cstore", instance="a"}', values: "0+30x30 0+30x30" }
+      - { series: 'cstore_peer_connected{job="cstore", instance="a", peer="2"}', values: "1x60" }
+      - { series: 'cstore_elections_won_total{job="cstore", instance="a"}', values: "1x20 2x40" }
+      - { series: 'cstore_commit_index{job="cstore", instance="a"}', values: "100+100000x60" }
+      - { series: 'cstore_applied_index{job="cstore", instance="a"}', values: "90+100000x60" }
+      - { series: 'cstore_replication_seconds_bucket{job="cstore", instance="a", le="0.01"}', values: "0+100x60" }
+      - { series: 'cstore_replication_seconds_bucket{job="cstore", instance="a", le="+Inf"}', values: "0+100x60" }
+      - { series: 'cstore_memory_used_bytes{job="cstore", instance="a", part="block_cache"}', values: "100x60" }
+      - { series: 'cstore_memory_limit_bytes{job="cstore", instance="a", part="block_cache"}', values: "100x60" }
+      - { series: 'cstore_engine_level_0_runs{job="cstore", instance="a"}', values: "8x60" }
+      - { series: 'cstore_connections_refused_total{job="cstore", instance="a"}', values: "3x60" }
+      - { series: 'cstore_disk_full{job="cstore", instance="a"}', values: "0x60" }
+      - { series: 'cstore_disk_bytes{job="cstore", instance="a"}', values: "1000x60" }
+      - { series: 'cstore_disk_free_bytes{job="cstore", instance="a"}', values: "900-1x60" }
+      - { series: 'cstore_log_disk_free_bytes{job="cstore", instance="a"}', values: "9000000000x60" }
+      - { series: 'cstore_archive_failing{job="cstore", instance="a"}', values: "0x60" }
+      - { series: 'cstore_archive_gap{job="cstore", instance="a"}', values: "0x60" }
+      - { series: 'cstore_damaged_bytes{job="cstore", instance="a"}', values: "0x60" }
+      - { series: 'cstore_certificate_expires_seconds{job="cstore", instance="a"}', values: "5000000x60" }
+    promql_expr_test:
+      - { expr: 'ALERTS', eval_time: 30m, exp_samples: [] }
+
+  - name: a majority is gone
+    interval: 30s
+    input_series:
+      - { series: 'up{job="cstore", instance="a"}', values: "1x20" }
+      - { series: 'up{job="cstore", instance="b"}', values: "0x20" }
+      - { series: 'up{job="cstore", instance="c"}', values: "0x20" }
+      - { series: 'cstore_is_primary{job="cstore", instance="a"}', values: "0x20" }
+      - { series: 'cstore_peer_connected{job="cstore", instance="a", peer="2"}', values: "0x20" }
+      - { series: 'cstore_peer_connected{job="cstore", instance="a", peer="3"}', values: "0x20" }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 6m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="CstoreNoLeader", alertstate="firing", job="cstore", severity="critical"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreMemberDown", alertstate="firing", instance="b", job="cstore", severity="critical"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreMemberDown", alertstate="firing", instance="c", job="cstore", severity="critical"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreMembersCutOff", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }
+
+  - name: all of them are gone, so nobody says that nobody leads
+    interval: 30s
+    input_series:
+      - { series: 'up{job="shop/cstore", instance="a"}', values: "0x20" }
+      - { series: 'cstore_is_primary{job="shop/cstore", instance="a"}', values: "1 1 stale" }
+    alert_rule_test:
+      - alertname: CstoreNoLeader
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: shop/cstore, severity: critical }
+            exp_annotations:
+              summary: "shop/cstore: nobody leads, so nothing can be written"
+              description: >-
+                A majority of the members is needed. Start those that are down; `cstore status` and the members' logs say
+                what they wait for.
+
+  - name: a member that does not stay up, and leaders that come and go
+    interval: 30s
+    input_series:
+      - { series: 'cstore_uptime_seconds{job="cstore", instance="a"}', values: "0+30x10 0+30x10 0+30x10 0+30x30" }
+      - { series: 'cstore_elections_won_total{job="cstore", instance="b"}', values: "1+1x60" }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 20m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="CstoreMemberRestarts", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreLeaderChanges", alertstate="firing", job="cstore", severity="warning"}', value: 1 }
+
+  - name: a follower that falls behind, and a leader whose writes wait
+    interval: 30s
+    input_series:
+      - { series: 'cstore_commit_index{job="cstore", instance="a"}', values: "0+10000x60" }
+      - { series: 'cstore_applied_index{job="cstore", instance="a"}', values: "0+10000x60" }
+      - { series: 'cstore_applied_index{job="cstore", instance="b"}', values: "0+5000x60" }
+      - { series: 'cstore_replication_seconds_bucket{job="cstore", instance="a", le="0.1"}', values: "0+50x60" }
+      - { series: 'cstore_replication_seconds_bucket{job="cstore", instance="a", le="0.5"}', values: "0+100x60" }
+      - { series: 'cstore_replication_seconds_bucket{job="cstore", instance="a", le="+Inf"}', values: "0+100x60" }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 20m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="CstoreLag", alertstate="firing", instance="b", job="cstore", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreSlowWrites", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }
+
+  - name: three ways of being overloaded
+    interval: 30s
+    input_series:
+      - { series: 'cstore_memory_used_bytes{job="cstore", instance="a", part="memtables"}', values: "95x30" }
+      - { series: 'cstore_memory_limit_bytes{job="cstore", instance="a", part="memtables"}', values: "100x30" }
+      - { series: 'cstore_engine_level_0_runs{job="cstore", instance="b"}', values: "25x30" }
+      - { series: 'cstore_connections_refused_total{job="cstore", instance="c"}', values: "0+1x30" }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 10m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="CstoreOverload", alertstate="firing", instance="a", job="cstore", part="memtables", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreOverload", alertstate="firing", instance="b", job="cstore", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreOverload", alertstate="firing", instance="c", job="cstore", severity="warning"}', value: 1 }
+
+  - name: disks that are full, nearly full, or soon
+    interval: 1m
+    input_series:
+      - { series: 'cstore_disk_full{job="cstore", instance="a"}', values: "1x120" }
+      - { series: 'cstore_disk_bytes{job="cstore", instance="b"}', values: "1000x120" }
+      - { series: 'cstore_disk_free_bytes{job="cstore", instance="b"}', values: "50x120" }
+      - { series: 'cstore_disk_bytes{job="cstore", instance="c"}', values: "1000x120" }
+      - { series: 'cstore_disk_free_bytes{job="cstore", instance="c"}', values: "390-1x120" }
+      - { series: 'cstore_log_disk_free_bytes{job="cstore", instance="d"}', values: "1000000000x120" }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 1h
+        exp_samples:
+          - { labels: 'ALERTS{alertname="CstoreDiskFull", alertstate="firing", instance="a", job="cstore", severity="critical"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreDiskNearlyFull", alertstate="firing", instance="b", job="cstore", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreDiskNearlyFull", alertstate="firing", instance="c", job="cstore", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreLogDiskNearlyFull", alertstate="firing", instance="d", job="cstore", severity="warning"}', value: 1 }
+
+  - name: what is found out too late otherwise
+    interval: 30s
+    input_series:
+      - { series: 'cstore_archive_failing{job="cstore", instance="a"}', values: "1x10" }
+      - { series: 'cstore_archive_gap{job="cstore", instance="b"}', values: "1x10" }
+      - { series: 'cstore_damaged_bytes{job="cstore", instance="a"}', values: "4096x10" }
+      - { series: 'cstore_certificate_expires_seconds{job="cstore", instance="a"}', values: "864000x10" }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 5m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="CstoreArchiveFailing", alertstate="firing", instance="a", job="cstore", severity="critical"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreArchiveFailing", alertstate="firing", instance="b", job="cstore", severity="critical"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreDamage", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreCertificateEnds", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }

@@ -1,0 +1,13 @@
+# An example of how Prometheus watches the members and tells of trouble.
+global:
+  scrape_interval: 15s
+
+rule_files: [alerts.yaml]
+
+scrape_configs:
+  - job_name: cstore
+    static_configs:
+      - targets: ["db1.example:28017", "db2.example:28017", "db3.example:28017"]
+    # Where members have an admin_token_file, the same word in a file that Prometheus can read:
+    # authorization:
+    #   credentials_file: /etc/prometheus/cstore.token

@@ -8,6 +8,10 @@ export default [
     rules: { 'no-unused-vars': ['error', { args: 'none' }] },
   },
   {
+    files: ['crates/server/**'],
+    languageOptions: { globals: globals.browser },
+  },
+  {
     files: ['**/mongosh_*.js'],
     languageOptions: { sourceType: 'script', globals: { ...globals.mongo, EJSON: 'readonly', sleep: 'readonly' } },
   },

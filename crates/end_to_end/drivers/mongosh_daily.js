@@ -25,6 +25,17 @@ expect('rs.status', rs.status().members.length >= 1, true);
 expect('rs.conf', rs.conf()._id, 'cstore');
 expect('coll.stats', Number(shell.things.stats().count), 2);
 expect('hello', db.hello().setName, 'cstore');
+expect('setProfilingLevel', shell.setProfilingLevel(2, { slowms: 50, sampleRate: 1 }).was, 0);
+expect('getProfilingStatus', [shell.getProfilingStatus().was, shell.getProfilingStatus().slowms], [2, 50]);
+shell.things.find({ a: 2 }).toArray();
+const profiled = shell.system.profile.find({ op: 'query', ns: 'daily_shell.things' }).sort({ ts: -1 }).limit(1).toArray();
+expect('system.profile', profiled.map((it) => [it.command.filter, it.planSummary, it.nreturned]), [[{ a: 2 }, 'IXSCAN { a: 1 }', 2]]);
+shell.setProfilingLevel(0, { slowms: 100 });
+expect('drop the profile', shell.system.profile.drop(), true);
+expect('getReplicationInfo', db.getReplicationInfo().logSizeMB > 0, true);
+const behind = rs.printSecondaryReplicationInfo().value;
+expect('printSecondaryReplicationInfo', Object.values(behind).every((it) => it.replLag.endsWith('behind the primary ')), true);
+expect('getDefaultRWConcern', db.adminCommand({ getDefaultRWConcern: 1 }).defaultWriteConcern.w, 'majority');
 let code = 0;
 try { shell.things.insertOne({ _id: 2 }); } catch (error) { code = error.code ?? error.writeErrors?.[0]?.code; }
 expect('a duplicate', code, 11000);

@@ -58,3 +58,6 @@ kill "$dev"
 wait "$dev" || true
 trap - EXIT
 bash "$here/auth.sh"
+
+echo "--- MongoDB's command-line tools"
+bash "$here/tools.sh"

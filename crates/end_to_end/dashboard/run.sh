@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# The dashboard in a real browser, and `cstore top` in a terminal, while leaders are killed. Takes Chromium or Chrome from PATH
+# (root on Debian gets it installed), and installs Playwright's library and the driver under target/drivers. Usage: bash run.sh
+# (after cargo build --release; CSTORE names another binary, SCREENSHOTS a directory for pictures)
+set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
+root=$(cd "$here/../../.." && pwd)
+target=${CARGO_TARGET_DIR:-$root/target}
+work=$target/drivers/dashboard
+mkdir -p "$work"
+
+find_browser() { command -v chromium || command -v google-chrome; }
+if ! find_browser >/dev/null && [ "$(id -u)" = 0 ]; then
+  apt-get update -qq
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends chromium >/dev/null
+fi
+browser=$(find_browser) || { echo "the dashboard's test needs chromium or google-chrome on PATH" >&2; exit 1; }
+npm install --silent --no-audit --no-fund --prefix "$work" playwright-core@1 mongodb@7 >/dev/null
+cp "$here"/*.mjs "$here/top.py" "$work"
+CSTORE=${CSTORE:-$target/release/cstore} node "$work/dashboard.mjs" "$browser"

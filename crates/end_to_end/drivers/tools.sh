@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# MongoDB's command-line tools (mongodump, mongorestore, mongoimport, mongoexport, mongofiles) against a cluster of their own, and
+# cstore dump and restore beside them. The tools come from conda-forge's package mongo-tools; without micromamba they are skipped.
+# run.sh, which installs pymongo, calls it. Usage: bash tools.sh
+set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
+root=$(cd "$here/../../.." && pwd)
+work=${CARGO_TARGET_DIR:-$root/target}/drivers
+cstore=${CSTORE:-${CARGO_TARGET_DIR:-$root/target}/release/cstore}
+port=${CSTORE_TOOLS_BASE_PORT:-28217}
+
+if ! command -v micromamba >/dev/null; then
+  echo "MongoDB's tools: skipped, for there is no micromamba to install them"
+  exit 0
+fi
+if [ ! -x "$work/tools/bin/mongodump" ]; then
+  micromamba create --yes --quiet --prefix "$work/tools" --channel conda-forge mongo-tools >/dev/null
+fi
+
+rm -rf "$work/tools-data"
+"$cstore" dev --nodes 3 --base-port "$port" --data-dir "$work/tools-data" >"$work/tools.log" 2>&1 &
+dev=$!
+trap 'kill "$dev" 2>/dev/null; wait "$dev" 2>/dev/null || true' EXIT
+for _ in $(seq 300); do
+  grep -q 'mongodb://' "$work/tools.log" && break
+  kill -0 "$dev" 2>/dev/null || { cat "$work/tools.log"; exit 1; }
+  sleep 0.1
+done
+uri=$(grep -o 'mongodb://[^ ]*' "$work/tools.log" | head -n 1)
+echo "cluster for MongoDB's tools at $uri"
+"$work/venv/bin/python" "$here/pymongo_tools.py" "$uri" "$work/tools/bin" "$cstore"
+"$cstore" check --uri "$uri"

@@ -148,6 +148,45 @@ async fn a_damaged_member_of_three_is_repaired_under_load() {
     verify(&cluster, &client, written).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_on_its_own_disk_is_waited_for_and_stays_there_through_repairs() {
+    let mut cluster = Cluster::start(3).await;
+    let client = cluster.client().await;
+    let load = Load::start(&client, 2);
+    let data = cluster.data_dir(2).to_owned();
+    let (log, away) = (data.with_file_name("log"), data.with_file_name("away"));
+    cluster.set_member_arguments(2, &["--log-dir", log.to_str().expect("UTF-8")]);
+    let unmount = || std::fs::rename(&log, &away).expect("renames");
+    let damage = || flip(&newest_segment(&data), |bytes| end_of(bytes) / 2);
+    let replace_disk = || {
+        std::fs::remove_dir_all(&log).expect("removes");
+        std::fs::remove_file(data.join("wal")).expect("removes");
+    };
+    let steps: [(&dyn Fn(), &[&str]); 5] = [
+        (&|| {}, &["the log is in"]),
+        (&unmount, &["waiting for the log's disk"]),
+        (&damage, AS_NEW),
+        (&|| {}, &[]),
+        (&replace_disk, AS_NEW),
+    ];
+    for (meanwhile, says) in steps {
+        load.progress(100).await;
+        assert!(cluster.stop(2));
+        meanwhile();
+        let from = cluster.log(2).len();
+        cluster.start_member(2);
+        wait_for_words(&cluster, 2, from, says).await;
+        if away.exists() {
+            std::fs::rename(&away, &log).expect("renames");
+        }
+        wait_for_words(&cluster, 2, from, &["serves clients"]).await;
+        cluster.wait_until_whole().await;
+        assert_eq!(data.join("wal").read_link().expect("a link"), log);
+    }
+    let written = load.finish().await;
+    verify(&cluster, &client, written).await;
+}
+
 /// Documents that do not compress, so that a table has many blocks and the log several segments.
 async fn write_noise(client: &mongodb::Client, count: u32) {
     let collection = client

@@ -45,6 +45,16 @@ pub fn is_ours(name: &str) -> bool {
     MEMBER.contains(&name) || BESIDE.contains(&name) || name.starts_with(repair::ASIDE_PREFIX)
 }
 
+/// Whether a directory that holds this has been a member's.
+pub(crate) fn tells_of_member(name: &str) -> bool {
+    [identity::FILE, identity::COPY, repair::REPAIRING].contains(&name)
+}
+
+/// Whether a directory with these names in it is somebody else's.
+pub fn is_foreign<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> bool {
+    !names.clone().any(tells_of_member) && !names.all(is_ours)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

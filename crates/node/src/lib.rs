@@ -92,7 +92,7 @@ pub use housekeeping::ClientDrivesBuild;
 pub use identity::{hex, unhex};
 pub use inbound::RequestHandler;
 pub use last_resort::{AcceptedLosses, DirectoryReport, LastResort, examine_directory};
-pub use layout::{SPILL as SPILL_DIRECTORY, is_ours};
+pub use layout::{SPILL as SPILL_DIRECTORY, is_foreign, is_ours};
 pub use memory::{MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MemoryBudget, QueueLimits};
 pub use metrics::{
     BATCH_ENTRIES_BOUNDS, LogMetrics, Metrics, QueueBytes, REPLICATION_MICROS_BOUNDS,

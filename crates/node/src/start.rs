@@ -26,7 +26,7 @@ use crate::parts::{self, Joiner, Machine};
 use crate::peers::GROUP;
 use crate::recovery::{log_dir, log_options};
 use crate::threads;
-use crate::{backup, founding, layout, repair, small_file};
+use crate::{backup, founding, layout, small_file};
 
 /// How long a joining node looks for a member that admits it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -135,8 +135,9 @@ pub(crate) fn refuse_unusable<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), 
             path: data_dir.to_owned(),
         });
     }
-    let known = named(identity::FILE) || named(identity::COPY) || named(repair::REPAIRING);
-    if !known && entries.iter().any(|entry| !layout::is_ours(&entry.name)) {
+    let names = entries.iter().map(|entry| entry.name.as_str());
+    let known = names.clone().any(layout::tells_of_member);
+    if layout::is_foreign(names) {
         return Err(StartError::Foreign {
             path: data_dir.to_owned(),
         });

@@ -10,6 +10,7 @@ use platform::{Clock, OsClock, OsDisk, OsEntropy};
 
 use super::CliError;
 use super::transfer_progress::TransferProgress;
+use crate::serve::check_log_owner;
 
 /// The flags of `recover`.
 #[derive(clap::Args, Debug)]
@@ -53,6 +54,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, CliError> {
         super::print("nothing was changed; see cstore recover --help\n")?;
         return Ok(ExitCode::SUCCESS);
     }
+    check_log_owner(&args.data_dir).map_err(|error| CliError::Failed(error.to_string()))?;
     let directory = LastResort::open(OsDisk, &args.data_dir).map_err(failed)?;
     super::print(&warning(given_up))?;
     if !args.yes && !confirmed(&directory.cluster_id())? {

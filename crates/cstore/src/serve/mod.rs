@@ -13,6 +13,7 @@ mod tests;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+pub(crate) use log_dir::check_owner as check_log_owner;
 use node::{Founding, Notice, Part, Severity};
 pub(crate) use options::ServeFlags;
 use server::LogFormat;

@@ -4,9 +4,11 @@
 //! once. On a signal the server stops first, then the node, which flushes.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use node::{ExitReason, Node, Part, Platform, StartError};
+use node::{ExitReason, Node, NodeConfig, Part, Platform, StartError};
 use platform::{OsClock, OsDisk, OsEntropy};
 use server::{LogFormat, ProgramLog, RunningServer};
 use tokio::net::{TcpListener, TcpSocket};
@@ -18,6 +20,10 @@ use super::settings::Settings;
 
 /// Connections that may wait to be accepted.
 const BACKLOG: u32 = 4_096;
+/// Between two looks for a disk that is not mounted.
+const LOOK_PAUSE_MIN: Duration = Duration::from_secs(1);
+const LOOK_PAUSE_MAX: Duration = Duration::from_secs(30);
+
 /// Why a node's process ends with an error.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ServeError {
@@ -65,12 +71,8 @@ async fn serve(settings: Settings) -> Result<(), ServeError> {
     let mut stop = StopSignals::new().map_err(ServeError::Signals)?;
     let peer_listen = settings.node.peer_listen.clone();
     let log_dir = settings.log_dir;
-    let starting = tokio::task::spawn_blocking(move || -> Result<Node, ServeError> {
-        if let Some(log_dir) = &log_dir {
-            log_dir::place(&settings.node.data_dir, log_dir, &settings.node.notices)?;
-        }
-        Ok(log_dir::start_node(settings.node, log_dir.is_some())?)
-    });
+    let starting =
+        tokio::task::spawn_blocking(move || start_node(&settings.node, log_dir.as_deref()));
     let node = tokio::select! {
         started = starting => started.expect("starting a node does not panic")?,
         // A joining node may wait long to be admitted; nothing of it needs a clean stop.
@@ -107,6 +109,32 @@ async fn serve(settings: Settings) -> Result<(), ServeError> {
     match stopping.await.expect("stopping a node does not panic") {
         ExitReason::Stopped => Ok(()),
         reason => Err(ServeError::Ended(reason)),
+    }
+}
+
+/// Starts a node. With a log on a disk of its own, waits for that to be mounted.
+fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<Node, ServeError> {
+    let Some(wanted) = wanted else {
+        log_dir::check_owner(&config.data_dir)?;
+        return Ok(Node::start(config.clone(), platform())?);
+    };
+    let mut pause = LOOK_PAUSE_MIN;
+    loop {
+        log_dir::place(&config.data_dir, wanted, &config.notices)?;
+        match Node::start(config.clone(), platform()) {
+            Err(missing @ StartError::NotMounted { .. }) => {
+                let sentence = format!("waiting for the log's disk: {missing}");
+                config.notices.warn(Part::Storage, sentence);
+                std::thread::sleep(pause);
+                pause = (pause * 2).min(LOOK_PAUSE_MAX);
+            }
+            // A repair has begun a new log in the data directory: it is moved before anybody is served.
+            Ok(node) if !log_dir::is_in(&config.data_dir, wanted) => match node.stop() {
+                ExitReason::Stopped => {}
+                reason => return Err(ServeError::Ended(reason)),
+            },
+            done => return Ok(done?),
+        }
     }
 }
 
@@ -158,7 +186,7 @@ fn listen(
     })
 }
 
-pub(super) fn platform() -> Platform<OsDisk, OsClock> {
+fn platform() -> Platform<OsDisk, OsClock> {
     Platform {
         disk: OsDisk,
         clock: OsClock::new(),

@@ -1,0 +1,366 @@
+//! `--log-dir`: the write-ahead log in a directory of its own, on a disk of its own.
+//!
+//! The data directory keeps a link to it, `wal`, so that the member finds its log whether the option
+//! is given again or not, and knows that a log which is not there is not lost. The log's directory
+//! names the data directory in turn, in the file `owner`: a copy of the data directory has the same
+//! link, and must not write to the log of its original.
+//!
+//! A log that lies elsewhere is moved at the start: copied and synced first, then the link takes its
+//! place in one step, then the old files go. A crash on the way leaves one whole log in force, and no
+//! other that names the same owner.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, symlink};
+use std::path::{Path, PathBuf};
+
+use node::{Notices, Part};
+use platform::{Disk, OsDisk};
+
+/// The log's name in a data directory.
+const LOG: &str = "wal";
+/// While the log is moved, a link to where: what lies there is a copy that was begun. It takes the log's place, and then
+/// this is what it replaced.
+const NEW: &str = "wal.new";
+/// In the log's directory: the path of the data directory, and a newline.
+const OWNER: &str = "owner";
+const OWNER_NEW: &str = "owner.new";
+/// Before the number of a directory in which a repair has put things aside.
+const ASIDE_PREFIX: &str = "damaged-";
+/// Where the process that has a data directory open holds it.
+const LOCK: &str = "LOCK";
+/// Made by file systems: a directory may be the root of one.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// Why a log is not where it was asked for.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LogDirError {
+    #[error(
+        "--log-dir {}: it holds {found:?}, which is not this member's log; give each member an empty directory of its own",
+        path.display()
+    )]
+    Foreign { path: PathBuf, found: String },
+    #[error(
+        "--log-dir {}: it holds a log that {} does not know any more: is the disk of the data mounted? Nothing was changed. If \
+         the data are lost for good, empty the log's directory too",
+        log_dir.display(), data_dir.display()
+    )]
+    Orphaned { log_dir: PathBuf, data_dir: PathBuf },
+    #[error(
+        "{0} shares its log, {1}, with {2}, to which that belongs; nothing was changed. A copy needs a log of its own: make \
+         it with `cp -aL`. If {0} takes the place of {2}, rename or delete that one",
+        data_dir.display(), log_dir.display(), owner.display()
+    )]
+    Shared {
+        data_dir: PathBuf,
+        log_dir: PathBuf,
+        owner: PathBuf,
+    },
+    #[error("--log-dir {}: it must not be in the log's own place, or the data directory itself", .0.display())]
+    Inside(PathBuf),
+    #[error("--log-dir {}: the member in {} still runs; stop it first", log_dir.display(), data_dir.display())]
+    Running { log_dir: PathBuf, data_dir: PathBuf },
+    #[error("--log-dir: cannot {action} {}: {source}; the log is where it was", path.display())]
+    Io {
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
+}
+
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LogDirError {
+    let path = path.to_owned();
+    move |source| LogDirError::Io {
+        action,
+        path,
+        source,
+    }
+}
+
+/// Has the log of `data_dir` lie in `log_dir`. Leaves it to the node's start to say that a disk is not
+/// mounted, or that the data directory is a stranger's.
+pub(super) fn place(data_dir: &Path, log_dir: &Path, notices: &Notices) -> Result<(), LogDirError> {
+    let wanted = std::path::absolute(log_dir).map_err(failed("find", log_dir))?;
+    OsDisk
+        .create_dir_all(data_dir)
+        .map_err(failed("create", data_dir))?;
+    let data_dir = data_dir.canonicalize().map_err(failed("find", data_dir))?;
+    let log = data_dir.join(LOG);
+    if wanted.starts_with(&log) || data_dir.starts_with(&wanted) {
+        return Err(LogDirError::Inside(wanted));
+    }
+    if node::is_foreign(all_names(&data_dir)?.iter().map(String::as_str)) {
+        return Ok(());
+    }
+    let _lock = OsDisk
+        .lock(&data_dir.join(LOCK))
+        .map_err(|source| match source.kind() {
+            io::ErrorKind::WouldBlock => LogDirError::Running {
+                log_dir: wanted.clone(),
+                data_dir: data_dir.clone(),
+            },
+            _ => failed("lock", &data_dir)(source),
+        })?;
+    check_owner(&data_dir)?;
+    let is_own = owner(&wanted).as_ref() == Some(&data_dir);
+    if is_unmounted(&log) {
+        if is_own {
+            // The same disk, mounted in another place.
+            begin(&data_dir, &wanted)?;
+            replace(&data_dir, &[])?;
+        }
+        return Ok(());
+    }
+    if !is_in(&data_dir, &wanted) {
+        if is_own {
+            put_damaged_log_aside(&data_dir, &wanted)?;
+        }
+        move_log(&data_dir, &wanted, notices)?;
+    }
+    claim(&wanted, &data_dir)?;
+    finish(&data_dir)
+}
+
+/// Whether the log of `data_dir` lies in `log_dir`, by whichever name.
+pub(super) fn is_in(data_dir: &Path, log_dir: &Path) -> bool {
+    let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    identity(&data_dir.join(LOG)).is_some_and(|log| Some(log) == identity(log_dir))
+}
+
+/// Refuses a data directory whose log belongs to another one; one that was renamed takes its log
+/// along. To be called before anything writes to the log.
+pub(crate) fn check_owner(data_dir: &Path) -> Result<(), LogDirError> {
+    let log = data_dir.join(LOG);
+    let Some(owner) = owner(&log).filter(|_| log.is_symlink()) else {
+        return Ok(());
+    };
+    let data_dir = data_dir.canonicalize().map_err(failed("find", data_dir))?;
+    let is_another = owner.canonicalize().is_ok_and(|owner| owner != data_dir);
+    if is_another && is_in(&owner, &log) {
+        return Err(LogDirError::Shared {
+            data_dir,
+            log_dir: place_of(&log),
+            owner,
+        });
+    }
+    claim(&log, &data_dir)
+}
+
+/// The data directory that a log's directory names.
+fn owner(log_dir: &Path) -> Option<PathBuf> {
+    let line = fs::read(log_dir.join(OWNER)).ok()?;
+    Some(OsStr::from_bytes(line.strip_suffix(b"\n")?).into())
+}
+
+fn claim(log_dir: &Path, data_dir: &Path) -> Result<(), LogDirError> {
+    if owner(log_dir).as_deref() == Some(data_dir) {
+        return Ok(());
+    }
+    let new = log_dir.join(OWNER_NEW);
+    let written = File::create(&new).and_then(|mut file| {
+        file.write_all(&[data_dir.as_os_str().as_bytes(), b"\n"].concat())?;
+        file.sync_all()?;
+        fs::rename(&new, log_dir.join(OWNER))
+    });
+    written.map_err(failed("write", &new))?;
+    sync_directory(log_dir)
+}
+
+fn disown(log_dir: &Path) -> Result<(), LogDirError> {
+    remove(&log_dir.join(OWNER))?;
+    sync_directory(log_dir)
+}
+
+/// Whether the log is a link to nothing, or to a bare mount point.
+fn is_unmounted(log: &Path) -> bool {
+    log.is_symlink() && all_names(log).unwrap_or_default().is_empty()
+}
+
+/// A repair puts the link aside, not what it names: that follows here, on its own disk.
+fn put_damaged_log_aside(data_dir: &Path, wanted: &Path) -> Result<(), LogDirError> {
+    let mut asides = all_names(data_dir)?;
+    asides.retain(|name| is_aside(name) && is_in(&data_dir.join(name), wanted));
+    let files = names(wanted)?;
+    if let Some(name) = asides.last() {
+        let aside = wanted.join(name);
+        fs::create_dir_all(&aside).map_err(failed("create", &aside))?;
+        for file in &files {
+            let from = wanted.join(file);
+            fs::rename(&from, aside.join(file)).map_err(failed("put aside", &from))?;
+        }
+        sync_directory(&aside)?;
+        sync_directory(wanted)?;
+        begin(&data_dir.join(name), &aside)?;
+        replace(&data_dir.join(name), &[])?;
+    } else if !files.is_empty() {
+        return Err(LogDirError::Orphaned {
+            log_dir: wanted.to_owned(),
+            data_dir: data_dir.to_owned(),
+        });
+    }
+    disown(wanted)
+}
+
+fn is_aside(name: &str) -> bool {
+    let number = name.strip_prefix(ASIDE_PREFIX);
+    number.is_some_and(|number| number.parse::<u64>().is_ok())
+}
+
+fn move_log(data_dir: &Path, wanted: &Path, notices: &Notices) -> Result<(), LogDirError> {
+    let log = data_dir.join(LOG);
+    let was_begun = fs::read_link(data_dir.join(NEW)).is_ok_and(|to| to == wanted);
+    prepare(wanted, &log, was_begun)?;
+    let device = |path: &Path| fs::metadata(path).ok().map(|it| it.dev());
+    if device(wanted) == device(data_dir) {
+        let sentence = format!(
+            "--log-dir {} is on the same file system as the data: is its disk mounted?",
+            wanted.display()
+        );
+        notices.warn(Part::Storage, sentence);
+    }
+    if !log.exists() {
+        // A new member, or one that has lost its log, which is the node's affair.
+        symlink(wanted, &log).map_err(failed("make the link", &log))?;
+        return sync_directory(data_dir);
+    }
+    let (from, files) = (place_of(&log), names(&log)?);
+    let sentence = format!(
+        "moving the log from {} to {}",
+        from.display(),
+        wanted.display()
+    );
+    notices.say(Part::Storage, sentence);
+    begin(data_dir, wanted)?;
+    for name in &files {
+        copy_whole(&log.join(name), &wanted.join(name))?;
+    }
+    sync_directory(wanted)?;
+    disown(&log)?;
+    replace(data_dir, &files)?;
+    notices.say(Part::Storage, format!("the log is in {}", wanted.display()));
+    Ok(())
+}
+
+/// Where a log really is.
+fn place_of(log: &Path) -> PathBuf {
+    fs::read_link(log).unwrap_or_else(|_| log.to_owned())
+}
+
+/// What a log consists of.
+fn names(log_dir: &Path) -> Result<Vec<String>, LogDirError> {
+    let mut names = all_names(log_dir)?;
+    names.retain(|name| ![OWNER, OWNER_NEW].contains(&&**name) && !is_aside(name));
+    Ok(names)
+}
+
+/// What lies in a directory, but for what the file system puts there.
+fn all_names(directory: &Path) -> Result<Vec<String>, LogDirError> {
+    let unreadable = || failed("read", directory);
+    let mut names = Vec::new();
+    for entry in fs::read_dir(directory).map_err(unreadable())? {
+        let name = entry.map_err(unreadable())?.file_name();
+        names.push(name.to_string_lossy().into_owned());
+    }
+    names.retain(|name| name != LOST_AND_FOUND);
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Makes the new directory, which has to be empty but for a copy of `log` that was begun there.
+fn prepare(wanted: &Path, log: &Path, was_begun: bool) -> Result<(), LogDirError> {
+    OsDisk
+        .create_dir_all(wanted)
+        .map_err(failed("create", wanted))?;
+    // Another member may have come there since.
+    let was_begun = was_begun && owner(wanted).is_none();
+    let is_copied = |name: &str| name.ends_with(".wal") || log.join(name).exists();
+    let mut found = names(wanted)?;
+    found.extend(owner(wanted).map(|_| OWNER.to_owned()));
+    let stranger = found.iter().find(|name| !was_begun || !is_copied(name));
+    if let Some(found) = stranger {
+        return Err(LogDirError::Foreign {
+            path: wanted.to_owned(),
+            found: found.clone(),
+        });
+    }
+    found.iter().try_for_each(|name| remove(&wanted.join(name)))
+}
+
+/// A file, or a directory with all that is in it.
+fn copy_whole(from: &Path, to: &Path) -> Result<(), LogDirError> {
+    if from.is_dir() {
+        fs::create_dir_all(to).map_err(failed("create", to))?;
+        for name in all_names(from)? {
+            copy_whole(&from.join(&name), &to.join(&name))?;
+        }
+        return sync_directory(to);
+    }
+    let copied = fs::copy(from, to).and_then(|_| File::open(to)?.sync_all());
+    copied.map_err(failed("copy the log to", to))
+}
+
+/// Makes the link that is to take the log's place.
+fn begin(data_dir: &Path, wanted: &Path) -> Result<(), LogDirError> {
+    finish(data_dir)?;
+    let new = data_dir.join(NEW);
+    symlink(wanted, &new).map_err(failed("make the link", &new))?;
+    sync_directory(data_dir)
+}
+
+/// The link takes the log's place in one step; `files` go from the old place.
+fn replace(data_dir: &Path, files: &[String]) -> Result<(), LogDirError> {
+    let (log, new) = (data_dir.join(LOG), data_dir.join(NEW));
+    let old_link = fs::read_link(&log).ok();
+    let replaced = match old_link {
+        Some(_) => fs::rename(&new, &log),
+        None => exchange(&new, &log),
+    };
+    replaced.map_err(failed("put the link in the place of", &log))?;
+    sync_directory(data_dir)?;
+    if let Some(old) = old_link {
+        let old = data_dir.join(old);
+        for name in files {
+            remove(&old.join(name))?;
+        }
+    }
+    finish(data_dir)
+}
+
+/// Removes what a move has left behind.
+fn finish(data_dir: &Path) -> Result<(), LogDirError> {
+    remove(&data_dir.join(NEW))
+}
+
+/// Removes what has this name, if anything has; of a link only the link.
+fn remove(path: &Path) -> Result<(), LogDirError> {
+    let removed = match fs::symlink_metadata(path) {
+        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+        Ok(_) => fs::remove_file(path),
+        Err(_) => Ok(()),
+    };
+    removed.map_err(failed("remove", path))
+}
+
+fn sync_directory(path: &Path) -> Result<(), LogDirError> {
+    let synced = File::open(path).and_then(|directory| directory.sync_all());
+    synced.map_err(failed("sync", path))
+}
+
+#[cfg(target_os = "linux")]
+fn exchange(a: &Path, b: &Path) -> io::Result<()> {
+    use rustix::fs::{CWD, RenameFlags, renameat_with};
+    Ok(renameat_with(CWD, a, CWD, b, RenameFlags::EXCHANGE)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn exchange(_: &Path, _: &Path) -> io::Result<()> {
+    Err(io::Error::new(
+        io::ErrorKind::Unsupported,
+        "this system cannot exchange two names in one step; move the log by hand and leave a link to it",
+    ))
+}
+
+#[cfg(test)]
+mod tests;

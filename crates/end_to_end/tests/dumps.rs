@@ -179,3 +179,59 @@ async fn dumps_come_back_as_they_were_and_damaged_ones_change_nothing() {
         .await;
     assert!(refusal.contains("--data-dir"), "{refusal}");
 }
+
+/// `mongodump` reads each document at another moment; only its oplog makes them fit together.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_oplog_is_applied_before_indexes_and_validators_have_a_say() {
+    let cluster = Cluster::start(1).await;
+    let dump = tempfile::tempdir().expect("a directory");
+    let write = |name: &str, documents: &[Document]| {
+        let bytes = documents.iter().flat_map(|it| it.to_vec().expect("BSON"));
+        std::fs::write(dump.path().join(name), bytes.collect::<Vec<u8>>()).expect("writable");
+    };
+    let update = |id: i32, set: Document| {
+        doc! { "op": "u", "ns": "shop.seats", "o2": { "_id": id }, "o": { "$v": 2, "diff": { "u": set } } }
+    };
+    std::fs::create_dir(dump.path().join("shop")).expect("writable");
+    let metadata = r#"{"options":{"validator":{"seat":{"$exists":true}}},"indexes":[{"v":2,"key":{"seat":1},"name":"seat_1","unique":true}]}"#;
+    std::fs::write(dump.path().join("shop/seats.metadata.json"), metadata).expect("writable");
+    write(
+        "shop/seats.bson",
+        &[
+            doc! { "_id": 1, "seat": "a" },
+            doc! { "_id": 2, "seat": "a" },
+        ],
+    );
+    write(
+        "oplog.bson",
+        &[
+            update(1, doc! { "seat": "b" }),
+            update(2, doc! { "seat": "a" }),
+            update(3, doc! { "paid": true }),
+            doc! { "op": "d", "ns": "shop.seats", "o": { "_id": 3 } },
+        ],
+    );
+    let restore = ["restore", "--oplogReplay", text(dump.path())];
+    // The oplog would be applied to collections that were not asked for.
+    for part in [
+        &["--db=shop"][..],
+        &["--nsExclude=shop.x"],
+        &["--nsFrom=shop.*", "--nsTo=copy.*"],
+    ] {
+        let refusal = cluster.cstore_refuses(&[&restore, part].concat()).await;
+        assert!(refusal.contains("cannot be used with"), "{refusal}");
+    }
+    cluster.cstore(&restore).await;
+    let seats = cluster.client().await.database("shop").collection("seats");
+    let found = seats.find(doc! {}).await.expect("read");
+    let found: Vec<Document> = found.try_collect().await.expect("read on");
+    assert_eq!(
+        found,
+        [
+            doc! { "_id": 1, "seat": "b" },
+            doc! { "_id": 2, "seat": "a" }
+        ]
+    );
+    let taken = seats.insert_one(doc! { "seat": "a" }).await;
+    assert!(taken.expect_err("unique").to_string().contains("E11000"));
+}

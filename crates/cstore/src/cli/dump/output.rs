@@ -153,9 +153,9 @@ impl Folder {
             folder.whole(&within.join(PRELUDE), prelude.to_string().as_bytes())?;
         }
         if args.oplog {
-            // Never packed, as mongodump leaves it.
+            // Packed or not, it has this name, as with mongodump.
             let path = folder.temporary.path().join(format!("{OPLOG}{DOCUMENTS}"));
-            File::create(&path).map_err(|error| named(&path, &error))?;
+            folder.write(&path, &[])?;
         }
         Ok(folder)
     }
@@ -190,12 +190,15 @@ impl Folder {
     }
 
     fn whole(&self, name: &Path, text: &[u8]) -> Result<(), CliError> {
-        let path = self.file(name);
+        self.write(&self.file(name), text)
+    }
+
+    fn write(&self, path: &Path, text: &[u8]) -> Result<(), CliError> {
         let written = match self.gzip {
-            true => packed(text).and_then(|text| fs::write(&path, text)),
-            false => fs::write(&path, text),
+            true => packed(text).and_then(|text| fs::write(path, text)),
+            false => fs::write(path, text),
         };
-        written.map_err(|error| named(&path, &error))
+        written.map_err(|error| named(path, &error))
     }
 
     fn documents(&self, place: usize, documents: &[u8]) -> Result<(), CliError> {
@@ -225,12 +228,14 @@ impl Folder {
 
     fn finish(self) -> Result<(), CliError> {
         let path = self.path;
+        let mut written = self.temporary;
+        let failed = |error: io::Error| named(&path, &error);
+        open_to_all(written.path()).map_err(failed)?;
+        sync_tree(written.path()).map_err(failed)?;
         // An empty one may be there.
         fs::remove_dir(&path).ok();
-        let written = self.temporary.keep();
-        let failed = |error: io::Error| named(&path, &error);
-        open_to_all(&written).map_err(failed)?;
-        fs::rename(&written, &path).map_err(failed)?;
+        fs::rename(written.path(), &path).map_err(failed)?;
+        written.disable_cleanup(true);
         let parent = path
             .parent()
             .filter(|parent| !parent.as_os_str().is_empty());
@@ -239,6 +244,16 @@ impl Folder {
             .and_then(|directory| directory.sync_all())
             .map_err(failed)
     }
+}
+
+/// Makes files and their names durable: a dump that has lost one looks whole.
+fn sync_tree(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        for entry in fs::read_dir(path)? {
+            sync_tree(&entry?.path())?;
+        }
+    }
+    File::open(path)?.sync_all()
 }
 
 /// Gives a folder, which was made for this process alone, the rights that any new one has.

@@ -107,8 +107,12 @@ pub(crate) struct DumpArgs {
     /// Read and check everything, say what would be done, and change nothing
     #[arg(long, alias = "dryRun")]
     pub dry_run: bool,
-    /// Apply what was written during the dump (mongodump --oplog)
-    #[arg(long, alias = "oplogReplay")]
+    /// Apply what was written during the dump (mongodump --oplog); only to all of a dump, under its own names
+    #[arg(
+        long,
+        alias = "oplogReplay",
+        conflicts_with_all = ["db", "collection", "ns_include", "ns_exclude", "ns_from"]
+    )]
     pub oplog_replay: bool,
     /// Restore collections without the options and indexes that this server does not have, and name
     /// them

@@ -2,9 +2,9 @@
 //!
 //! What can be known beforehand is found out before anything is changed: whether all of the dump can
 //! be read, and whether the server has everything that its collections need. Then collections are made
-//! with their indexes, which they keep while they are filled; documents go out in batches over a few
-//! connections, those of several collections side by side. Documents that the server refuses are
-//! counted, and the others go in.
+//! with their indexes, which they keep while they are filled, unless an oplog is to be applied first;
+//! documents go out in batches over a few connections, those of several collections side by side.
+//! Documents that the server refuses are counted, and the others go in.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -17,9 +17,10 @@ use bson::{Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
 use indicatif::HumanCount;
 
 use super::super::senders::{Destination, Senders};
-use super::super::transfer_progress::TransferProgress;
+use super::super::transfer_progress::{TransferProgress, Unit};
 use super::super::{CliError, print};
 use super::RestoreArgs;
+use super::deferred_indexes::DeferredIndexes;
 use super::plan::{Plan, Target};
 use super::source::Source;
 use super::{access, oplog};
@@ -76,6 +77,7 @@ struct Restored {
     entries: u64,
     refused: u64,
     failures: Vec<String>,
+    refused_indexes: Vec<String>,
 }
 
 impl Restored {
@@ -99,8 +101,12 @@ impl Restored {
             ));
         }
         print(&format!("{text}\n"))?;
+        for why in &self.refused_indexes {
+            eprintln!("cstore: {why}");
+        }
         match self.refused {
-            0 => Ok(ExitCode::SUCCESS),
+            0 if self.refused_indexes.is_empty() => Ok(ExitCode::SUCCESS),
+            0 => Ok(ExitCode::FAILURE),
             refused => Err(CliError::Failed(format!(
                 "{refused} documents were refused; the first:\n  {}",
                 self.failures.join("\n  ")
@@ -117,15 +123,16 @@ fn restore(
 ) -> Result<Restored, CliError> {
     let dump = &args.dump;
     let oplog = plan.oplog.filter(|_| dump.oplog_replay);
-    let places: Vec<Option<usize>> = (0..source.entries.len())
-        .map(|place| plan.targets.iter().position(|target| target.place == place))
-        .collect();
+    let mut places = vec![None; source.entries.len()];
+    for (number, target) in plan.targets.iter().enumerate() {
+        places[target.place] = Some(number);
+    }
     let is_wanted = |place: usize| places[place].is_some() || oplog == Some(place);
     let mut restored = Restored {
         collections: plan.targets.len(),
         ..Restored::default()
     };
-    if !source.is_stream() {
+    if dump.dry_run || !source.is_stream() {
         progress.say("checking");
         source.read(&is_wanted, progress, &mut |place, document| {
             restored.documents += u64::from(document.is_some() && oplog != Some(place));
@@ -190,10 +197,46 @@ fn restore(
     };
     access::take_over(&mut client, &filled, of_database, dump.drop)?;
     if oplog.is_some() {
+        let mut indexes = DeferredIndexes::default();
+        for target in &plan.targets {
+            for index in &target.indexes {
+                indexes.add(&target.database, &target.collection, index.clone());
+            }
+        }
         progress.say("applying the oplog");
-        restored.entries = oplog::replay(&mut client, entries)?;
+        restored.entries = oplog::replay(&mut client, entries, &mut indexes, progress)?;
+        if !dump.no_index_restore {
+            restored.refused_indexes = build(&mut client, &indexes, progress)?;
+        }
     }
     Ok(restored)
+}
+
+/// Builds one index after the other; returns why those are missing that the server refuses.
+fn build(
+    client: &mut Client,
+    indexes: &DeferredIndexes,
+    progress: &TransferProgress,
+) -> Result<Vec<String>, CliError> {
+    progress.say("building indexes");
+    progress.count(Unit::Pieces);
+    progress.at_of(0, indexes.iter().count() as u64);
+    let mut refused = Vec::new();
+    for (database, collection, index) in indexes.iter() {
+        let command = doc! { "createIndexes": collection, "indexes": [index] };
+        match client.run(database, &raw(&command)?) {
+            Ok(_) => {}
+            Err(error @ ClientError::Command { .. }) => {
+                let name = index.get_str("name").unwrap_or_default();
+                refused.push(format!(
+                    "{database}.{collection}: the index {name} was not built: {error}"
+                ));
+            }
+            Err(error) => return Err(error.into()),
+        }
+        progress.add(1);
+    }
+    Ok(refused)
 }
 
 /// Makes all collections and views with their indexes, several at a time.
@@ -239,7 +282,7 @@ fn make(client: &mut Client, target: &Target, args: &RestoreArgs) -> Result<(), 
         }) if !target.is_view => {}
         Err(error) => return Err(failed(error)),
     }
-    if target.indexes.is_empty() {
+    if target.indexes.is_empty() || args.dump.oplog_replay {
         return Ok(());
     }
     let mut indexes = RawArrayBuf::new();

@@ -2,6 +2,7 @@
 
 mod access;
 mod arguments;
+mod deferred_indexes;
 mod into_cluster;
 mod new_cluster;
 mod oplog;

@@ -2,28 +2,45 @@
 //! everything is as of the end of the dump.
 //!
 //! Operations go to the server in batches (`applyOps`); to apply one twice does no harm. Transactions
-//! take effect where they were committed. Indexes are made by their command.
+//! take effect where they were committed. Indexes are only noted, to be built afterwards.
 
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{BufReader, Seek};
 
-use bson::raw::{CString, RawArrayBuf, RawBsonRef, RawDocument, cstr};
-use bson::{RawDocumentBuf, rawdoc};
+use bson::raw::{RawArrayBuf, RawBsonRef, RawDocument, cstr};
+use bson::{Document, RawDocumentBuf, rawdoc};
 
 use super::super::CliError;
 use super::super::dump_format::Documents;
+use super::super::transfer_progress::{CountingReader, TransferProgress};
+use super::deferred_indexes::DeferredIndexes;
 use crate::client::Client;
 
 const BATCH_OPERATIONS_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 4 << 20;
+/// Commands that change nothing which a client could see.
+const PASSED_OVER: [&str; 4] = [
+    "startIndexBuild",
+    "abortIndexBuild",
+    "setMultikeyMetadata",
+    "dropIdent",
+];
 
 /// Applies the entries that a file holds; how many there are.
-pub(super) fn replay(client: &mut Client, mut entries: File) -> Result<u64, CliError> {
+pub(super) fn replay(
+    client: &mut Client,
+    mut entries: File,
+    indexes: &mut DeferredIndexes,
+    progress: &TransferProgress,
+) -> Result<u64, CliError> {
+    progress.at_of(0, entries.stream_position().map_err(CliError::Output)?);
     entries.rewind().map_err(CliError::Output)?;
+    let entries = CountingReader::new(entries, progress.clone());
     let mut documents = Documents::new(BufReader::new(entries));
     let mut replay = Replay {
         server: client,
+        indexes,
         batch: RawArrayBuf::new(),
         count: 0,
         open: HashMap::new(),
@@ -54,6 +71,7 @@ impl Server for Client {
 
 struct Replay<'a> {
     server: &'a mut dyn Server,
+    indexes: &'a mut DeferredIndexes,
     batch: RawArrayBuf,
     count: usize,
     /// Operations of transactions that are not committed yet, by session and number.
@@ -118,26 +136,22 @@ impl Replay<'_> {
         let object = operation
             .get_document("o")
             .map_err(|_| malformed(operation))?;
-        if text(operation, "op") == "c"
-            && let Some(Ok((name, target))) = object.iter().next()
-        {
-            match name.as_str() {
-                "startIndexBuild" | "abortIndexBuild" | "setMultikeyMetadata" | "dropIdent" => {
-                    return Ok(());
-                }
-                "createIndexes" | "commitIndexBuild" => {
-                    return self.make_indexes(database, target, object);
-                }
-                _ => {}
-            }
+        // Without `ui`: collections have other ids here.
+        let kind = text(operation, "op");
+        let mut sent = rawdoc! { "op": kind, "ns": namespace };
+        match kind {
+            "c" => match self.command(database, object)? {
+                Some(command) => sent.append(cstr!("o"), command),
+                None => return Ok(()),
+            },
+            _ => sent.append(cstr!("o"), object),
         }
-        let mut sent = RawDocumentBuf::new();
-        for field in operation {
-            let (name, value) = field.map_err(|_| malformed(operation))?;
-            // Collections have other ids here.
-            if matches!(name.as_str(), "op" | "ns" | "o" | "o2" | "b") {
-                sent.append(CString::from(name), value);
-            }
+        if kind == "u" {
+            let selector = operation.get_document("o2");
+            sent.append(cstr!("o2"), selector.map_err(|_| malformed(operation))?);
+            // An upsert: the dump lacks a document that was deleted before its turn came, and a later entry
+            // deletes it again.
+            sent.append(cstr!("b"), true);
         }
         self.batch.push(sent);
         self.count += 1;
@@ -147,32 +161,20 @@ impl Replay<'_> {
         }
     }
 
-    /// One index with its fields beside the command, or a list of them.
-    fn make_indexes(
+    /// What the server has to do of a change of the catalog.
+    fn command(
         &mut self,
         database: &str,
-        collection: RawBsonRef<'_>,
         object: &RawDocument,
-    ) -> Result<(), CliError> {
-        self.flush()?;
-        let mut indexes = RawArrayBuf::new();
-        match object.get_array("indexes") {
-            Ok(listed) => listed
-                .into_iter()
-                .flatten()
-                .for_each(|index| indexes.push(index)),
-            Err(_) => {
-                let mut index = RawDocumentBuf::new();
-                for (name, value) in object.iter().flatten().skip(1) {
-                    index.append(CString::from(name), value);
-                }
-                indexes.push(index);
-            }
+    ) -> Result<Option<RawDocumentBuf>, CliError> {
+        let command = Document::try_from(object).map_err(|_| malformed(object))?;
+        let name = command.keys().next().ok_or_else(|| malformed(object))?;
+        if PASSED_OVER.contains(&name.as_str()) {
+            return Ok(None);
         }
-        let mut command = RawDocumentBuf::new();
-        command.append(cstr!("createIndexes"), collection);
-        command.append(cstr!("indexes"), indexes);
-        self.server.run(database, &command)
+        let left = self.indexes.follow(database, command);
+        let left = left.map(|command| RawDocumentBuf::try_from(&command));
+        left.transpose().map_err(|_| malformed(object))
     }
 
     fn flush(&mut self) -> Result<(), CliError> {
@@ -181,8 +183,9 @@ impl Replay<'_> {
         }
         self.count = 0;
         let operations = std::mem::take(&mut self.batch);
-        self.server
-            .run("admin", &rawdoc! { "applyOps": operations })
+        // An old change of a newer document may give one that never was, until the later changes come.
+        let command = rawdoc! { "applyOps": operations, "bypassDocumentValidation": true };
+        self.server.run("admin", &command)
     }
 }
 
@@ -247,6 +250,7 @@ mod tests {
         let mut log = Log::default();
         let mut replay = Replay {
             server: &mut log,
+            indexes: &mut DeferredIndexes::default(),
             batch: RawArrayBuf::new(),
             count: 0,
             open: HashMap::new(),
@@ -295,6 +299,6 @@ mod tests {
             command(rawdoc! { "createIndexes": "c", "v": 2, "key": { "k": 1 }, "name": "k_1" }),
             rawdoc! { "op": "c", "ns": "admin.$cmd", "o": { "applyOps": [insert("a.d"), insert("a.e")] } },
         ];
-        assert_eq!(applied(&entries), ["a.c", "createIndexes", "a.d", "a.e"]);
+        assert_eq!(applied(&entries), ["a.c", "a.d", "a.e"]);
     }
 }

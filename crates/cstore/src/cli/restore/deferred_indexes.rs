@@ -1,0 +1,138 @@
+//! The indexes of a dump with an oplog, which are built when that has been applied.
+//!
+//! Until then documents are of different moments: two may have one unique key, and one may look expired
+//! whose life was prolonged since. What the oplog does to indexes is done to this list meanwhile.
+
+use std::collections::BTreeMap;
+
+use bson::{Bson, Document};
+
+/// Descriptions of indexes, by database and collection.
+#[derive(Debug, Default)]
+pub(super) struct DeferredIndexes(BTreeMap<(String, String), Vec<Document>>);
+
+impl DeferredIndexes {
+    /// Adds an index, in the place of one of its name.
+    pub fn add(&mut self, database: &str, collection: &str, index: Document) {
+        let indexes = self.0.entry(key(database, collection)).or_default();
+        indexes.retain(|known| known.get("name") != index.get("name"));
+        indexes.push(index);
+    }
+
+    /// Follows a command of the oplog; returns what is left of it for the server to do.
+    pub fn follow(&mut self, database: &str, mut command: Document) -> Option<Document> {
+        let (name, target) = command.iter().next()?;
+        let (name, target) = (name.clone(), target.as_str().unwrap_or_default().to_owned());
+        let collection = key(database, &target);
+        match name.as_str() {
+            "createIndexes" | "commitIndexBuild" => {
+                // A list of them, or one with its fields beside the command.
+                let indexes = match command.remove("indexes") {
+                    Some(Bson::Array(listed)) => listed,
+                    _ => vec![Bson::Document(command.into_iter().skip(1).collect())],
+                };
+                for index in indexes.iter().filter_map(Bson::as_document) {
+                    self.add(database, &target, index.clone());
+                }
+                return None;
+            }
+            "dropIndexes" | "dropIndex" | "deleteIndexes" | "deleteIndex" => {
+                if let Some(named) = command.get("index") {
+                    let indexes = self.0.entry(collection).or_default();
+                    indexes.retain(|index| !is_named(index, named));
+                }
+            }
+            "collMod" => {
+                if let Some(Bson::Document(change)) = command.remove("index") {
+                    self.change(&collection, change);
+                }
+            }
+            "drop" => drop(self.0.remove(&collection)),
+            "dropDatabase" => self.0.retain(|(of, _), _| of != database),
+            "renameCollection" => {
+                let split = |name: &str| name.split_once('.').map(|(of, name)| key(of, name));
+                let to = command.get_str("to").ok().and_then(split);
+                if let (Some(from), Some(to)) = (split(&target), to) {
+                    let indexes = self.0.remove(&from).unwrap_or_default();
+                    self.0.insert(to, indexes);
+                }
+            }
+            _ => {}
+        }
+        Some(command)
+    }
+
+    /// Database, collection and description of each.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str, &Document)> {
+        self.0.iter().flat_map(|((database, collection), indexes)| {
+            let indexes = indexes.iter();
+            indexes.map(|index| (database.as_str(), collection.as_str(), index))
+        })
+    }
+
+    fn change(&mut self, collection: &(String, String), mut change: Document) {
+        let Some(named) = change.remove("name").or(change.remove("keyPattern")) else {
+            return;
+        };
+        let indexes = self.0.get_mut(collection).into_iter().flatten();
+        for index in indexes.filter(|index| is_named(index, &named)) {
+            for (option, value) in &change {
+                match (option.as_str(), value) {
+                    ("prepareUnique", _) | (_, Bson::Boolean(false)) => index.remove(option),
+                    ("forceNonUnique", _) => index.remove("unique"),
+                    _ => index.insert(option, value),
+                };
+            }
+        }
+    }
+}
+
+fn key(database: &str, collection: &str) -> (String, String) {
+    (database.to_owned(), collection.to_owned())
+}
+
+/// By its name, by its key, or as one of all.
+fn is_named(index: &Document, named: &Bson) -> bool {
+    match named {
+        // Documents compare equal in any order of their fields.
+        Bson::Document(key) => index.get_document("key").is_ok_and(|it| it.iter().eq(key)),
+        _ => named.as_str() == Some("*") || index.get("name") == Some(named),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::doc;
+
+    use super::*;
+
+    #[test]
+    fn indexes_follow_what_becomes_of_them_and_of_their_collections() {
+        let mut indexes = DeferredIndexes::default();
+        for (database, collection) in [("a", "c"), ("a", "dropped"), ("a", "new"), ("b", "c")] {
+            indexes.add(database, collection, doc! { "name": "old" });
+        }
+        indexes.follow("b", doc! { "dropDatabase": 1 });
+        for (command, is_sent) in [
+            (
+                doc! { "createIndexes": "c", "name": "k", "key": { "k": 1 } },
+                false,
+            ),
+            (
+                doc! { "commitIndexBuild": "c", "indexes": [{ "name": "k", "key": { "k": -1 } }] },
+                false,
+            ),
+            (
+                doc! { "collMod": "c", "index": { "keyPattern": { "k": -1 }, "hidden": true } },
+                true,
+            ),
+            (doc! { "dropIndexes": "c", "index": "old" }, true),
+            (doc! { "drop": "dropped" }, true),
+            (doc! { "renameCollection": "a.c", "to": "a.new" }, true),
+        ] {
+            assert_eq!(indexes.follow("a", command).is_some(), is_sent);
+        }
+        let left = doc! { "name": "k", "key": { "k": -1 }, "hidden": true };
+        assert_eq!(indexes.iter().collect::<Vec<_>>(), [("a", "new", &left)]);
+    }
+}

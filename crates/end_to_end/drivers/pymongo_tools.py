@@ -5,6 +5,7 @@ back from (by default the databases move within the first). Ends with an error a
 """
 
 import datetime
+import json
 import os
 import pathlib
 import subprocess
@@ -171,7 +172,7 @@ def writes_during_a_dump(tools, work):
     thread.start()
     try:
         tools("mongodump", "--oplog", "--out", work / "oplog")
-        tools.own("dump", "--out", work / "moment")
+        tools.own("dump", "--gzip", "--oplog", "--out", work / "moment")
     finally:
         stop.set()
         thread.join()
@@ -179,6 +180,7 @@ def writes_during_a_dump(tools, work):
         lambda: tools("mongorestore", "--oplogReplay", "--drop", work / "oplog", uri=tools.other),
         lambda: tools.own("restore", "--oplogReplay", "--drop", "--from", work / "oplog", uri=tools.other),
         lambda: tools.own("restore", "--drop", "--from", work / "moment", uri=tools.other),
+        lambda: tools("mongorestore", "--gzip", "--oplogReplay", "--drop", work / "moment", uri=tools.other),
     ):
         tools.there.drop_database("bank")
         restore()
@@ -268,10 +270,37 @@ def users(tools, work):
     print("users and roles: restored with their passwords")
 
 
+def monitors(tools, _work):
+    """mongostat and mongotop see the inserts of a client."""
+    ticks = tools.client.clock.ticks
+    ticks.insert_one({})
+    stop = threading.Event()
+
+    def insert():
+        while not stop.is_set():
+            ticks.insert_one({})
+
+    def rows(tool):
+        lines = tools(tool, "--json", "--rowcount", 3).splitlines()
+        return [json.loads(line) for line in lines if line.startswith("{")]
+
+    thread = threading.Thread(target=insert)
+    thread.start()
+    try:
+        stat, top = rows("mongostat"), rows("mongotop")
+    finally:
+        stop.set()
+        thread.join()
+    leading = [member for row in stat for member in row.values() if member.get("repl") == "PRI"]
+    assert any(member["insert"].isdigit() and member["res"] != "0B" for member in leading), stat
+    assert any(row["totals"]["clock.ticks"]["write"]["count"] > 0 for row in top), top
+    print("mongostat and mongotop: both see a client's inserts")
+
+
 def main():
     uri, directory, cstore, *other = sys.argv[1:]
     tools = Tools(uri, directory, cstore, other[0] if other else uri)
-    parts = [dumps, writes_during_a_dump, files_of_text, grid_files, users]
+    parts = [dumps, writes_during_a_dump, files_of_text, grid_files, users, monitors]
     chosen = os.environ.get("PARTS", "").split()
     for part in parts:
         if not chosen or part.__name__ in chosen:

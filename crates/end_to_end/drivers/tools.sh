@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# MongoDB's command-line tools (mongodump, mongorestore, mongoimport, mongoexport, mongofiles) against a cluster of their own, and
-# cstore dump and restore beside them. The tools come from conda-forge's package mongo-tools; without micromamba they are skipped.
-# run.sh, which installs pymongo, calls it. Usage: bash tools.sh
+# MongoDB's command-line tools (mongodump, mongorestore, mongoimport, mongoexport, mongofiles, mongostat, mongotop) against a cluster
+# of their own, and cstore dump and restore beside them. The tools come from conda-forge's package mongo-tools; without micromamba
+# they are skipped. run.sh, which installs pymongo, calls it. Usage: bash tools.sh
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../../.." && pwd)

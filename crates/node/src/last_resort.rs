@@ -49,6 +49,16 @@ pub fn examine_directory<D: Disk>(
     disk: &D,
     data_dir: &Path,
 ) -> Result<DirectoryReport, StartError> {
+    examine_directory_with(disk, data_dir, &|_, _| {})
+}
+
+/// [`examine_directory`]. Once the checksums are compared, `progress` hears how many documents have been
+/// read, and of how many; each is read once per index.
+pub fn examine_directory_with<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    progress: &dyn Fn(u64, u64),
+) -> Result<DirectoryReport, StartError> {
     let _lock = lock_to_read(disk, data_dir)?;
     let mut report = DirectoryReport::default();
     match Identity::read(disk, data_dir) {
@@ -75,7 +85,8 @@ pub fn examine_directory<D: Disk>(
                 report
                     .lines
                     .push(format!("engine {}: whole", directory.display()));
-                if let Err(fault) = content::examine(&engines(), &directory, &mut report) {
+                if let Err(fault) = content::examine(&engines(), &directory, &mut report, progress)
+                {
                     report.damage.push(fault.to_string());
                 }
             }

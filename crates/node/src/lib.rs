@@ -91,7 +91,9 @@ pub use handle::Node;
 pub use housekeeping::ClientDrivesBuild;
 pub use identity::{hex, unhex};
 pub use inbound::RequestHandler;
-pub use last_resort::{AcceptedLosses, DirectoryReport, LastResort, examine_directory};
+pub use last_resort::{
+    AcceptedLosses, DirectoryReport, LastResort, examine_directory, examine_directory_with,
+};
 pub use layout::{SPILL as SPILL_DIRECTORY, is_foreign, is_ours};
 pub use memory::{MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MemoryBudget, QueueLimits};
 pub use metrics::{

@@ -48,7 +48,7 @@ pub use expiry::ExpiredBatch;
 pub use machine::{AppliedPosition, StateMachine};
 pub use reader::{
     CollectionCounts, EntryScan, ExtendedSnapshot, IndexVerification, ReadableState, Reader,
-    RetainedVersion, Snapshot,
+    RetainedVersion, ScanProgress, Snapshot,
 };
 pub use reply::{
     CatalogReply, IndexBefore, IndexBuildProgress, Reply, StatementResult, WriteReply,

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use bson::{Bson, Document, rawdoc};
+use bson::{Bson, Document, RawDocument, rawdoc};
 use node::DirectoryReport;
 use platform::OsDisk;
 
@@ -21,6 +21,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member whose engine has dropped the versions of that index cannot hash it any more; a newer
 /// index is tried then.
 const ATTEMPTS_MAX: usize = 5;
+/// Between two questions how far a member is.
+const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
+/// What the progress counts: each document is read several times.
+const READS: &str = "reads";
 
 /// The flags of `check`.
 #[derive(clap::Args, Debug)]
@@ -83,11 +87,23 @@ pub(crate) fn run(args: &CheckArgs) -> Result<ExitCode, CliError> {
     })
 }
 
-fn check_directory(directory: &Path) -> Result<ExitCode, CliError> {
-    let examined = TransferProgress::during("reading every file", || {
-        node::examine_directory(&OsDisk, directory)
+/// Reads all of a stopped directory, and shows how far that is.
+pub(super) fn examine(directory: &Path) -> Result<DirectoryReport, CliError> {
+    let progress = TransferProgress::of(Unit::Time, None, false);
+    progress.say("comparing files with their checksums");
+    let examined = node::examine_directory_with(&OsDisk, directory, &|done, total| {
+        progress.at_of(done, total);
+        if done == 0 {
+            progress.count(Unit::Pieces);
+            progress.say(READS);
+        }
     });
-    let report = examined.map_err(|error| CliError::Failed(error.to_string()))?;
+    progress.finish();
+    examined.map_err(|error| CliError::Failed(error.to_string()))
+}
+
+fn check_directory(directory: &Path) -> Result<ExitCode, CliError> {
+    let report = examine(directory)?;
     super::print(&directory_text(directory, &report))?;
     Ok(match report.damage.is_empty() {
         true => ExitCode::SUCCESS,
@@ -134,11 +150,9 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
         let asked: Vec<_> = members
             .into_iter()
             .map(|member| {
-                let access = access.clone();
-                thread::spawn(move || {
-                    let hashed = hash(&access, &member.listen, index, verify, timeout);
-                    (member.listen, hashed)
-                })
+                let (access, address) = (access.clone(), member.listen.clone());
+                let hashing = move || hash(&access, &address, index, verify, timeout);
+                (member.listen, thread::spawn(hashing))
             })
             .collect();
         let mut found = Comparison {
@@ -146,20 +160,11 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
             missing: missing.collect(),
             ..Comparison::default()
         };
-        let progress = TransferProgress::of(Unit::Pieces, Some(asked.len() as u64), false);
-        progress.say("members have read everything");
-        let answers: Vec<_> = asked
-            .into_iter()
-            .map(|thread| {
-                let answer = thread.join();
-                progress.add(1);
-                answer
-            })
-            .collect();
-        progress.finish();
-        for answer in answers {
-            let (member, hashed) =
-                answer.map_err(|_| CliError::Failed("a thread broke".to_owned()))?;
+        show_progress(&access, index, &asked);
+        for (member, thread) in asked {
+            let hashed = thread
+                .join()
+                .map_err(|_| CliError::Failed("a thread broke".to_owned()))?;
             match hashed {
                 Ok(Some((hashes, errors))) => {
                     if !errors.is_empty() {
@@ -191,6 +196,41 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
         "the members could not be hashed at one index; last: {}",
         last.unwrap_or_default()
     )))
+}
+
+/// On a terminal, shows how far the slowest member has come, until all are done or tell nothing.
+fn show_progress<T>(access: &Access, index: i64, asked: &[(String, JoinHandle<T>)]) {
+    let progress = TransferProgress::of(Unit::Pieces, Some(1), false);
+    progress.say(READS);
+    let seen = asked.iter().filter(|_| !progress.is_hidden());
+    let mut working: Vec<_> = seen
+        .filter_map(|(address, thread)| {
+            let connection = access.enter(address, CONNECT_TIMEOUT, CONNECT_TIMEOUT);
+            Some((connection.ok()?, thread))
+        })
+        .collect();
+    while !working.is_empty() {
+        thread::sleep(PROGRESS_PERIOD);
+        let mut told = Vec::new();
+        working.retain_mut(|(connection, thread)| {
+            let question = rawdoc! { "currentOp": 1, "$ownOps": true, "command.atIndex": index };
+            let reply = connection.run("admin", question);
+            told.extend(reply.iter().filter_map(|reply| progress_in(reply)));
+            reply.is_ok() && !thread.is_finished()
+        });
+        if let Some((done, total)) = told.into_iter().min() {
+            progress.at_of(done, total);
+        }
+    }
+    progress.finish();
+}
+
+/// Done and total of the first command in a reply to `currentOp`.
+fn progress_in(reply: &RawDocument) -> Option<(u64, u64)> {
+    let command = reply.get_array("inprog").ok()?.get_document(0).ok()?;
+    let progress = command.get_document("progress").ok()?;
+    let count = |name| u64::try_from(crate::client::integer(progress, name)?).ok();
+    count("done").zip(count("total"))
 }
 
 /// One member's hashes at `index` and what is wrong in it, or `None` when it hashed another state.

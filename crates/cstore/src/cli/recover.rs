@@ -5,11 +5,10 @@ use std::io::{BufRead, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use node::{AcceptedLosses, LastResort, examine_directory};
+use node::{AcceptedLosses, LastResort};
 use platform::{Clock, OsClock, OsDisk, OsEntropy};
 
 use super::CliError;
-use super::transfer_progress::TransferProgress;
 use crate::serve::check_log_owner;
 
 /// The flags of `recover`.
@@ -41,10 +40,7 @@ pub(crate) struct RecoverArgs {
 
 pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, CliError> {
     let failed = |error: node::StartError| CliError::Failed(error.to_string());
-    let examined = TransferProgress::during("reading every file", || {
-        examine_directory(&OsDisk, &args.data_dir)
-    });
-    let report = examined.map_err(failed)?;
+    let report = super::check::examine(&args.data_dir)?;
     super::print(&super::check::directory_text(&args.data_dir, &report))?;
     let given_up = AcceptedLosses {
         other_members: args.force_new_cluster,

@@ -48,15 +48,6 @@ impl TransferProgress {
         TransferProgress(ProgressBar::hidden())
     }
 
-    /// Shows that something is done of which nobody can tell how far it is.
-    pub fn during<T>(what: &str, work: impl FnOnce() -> T) -> T {
-        let progress = Self::of(Unit::Time, None, false);
-        progress.say(what);
-        let done = work();
-        progress.finish();
-        done
-    }
-
     /// Whether nobody sees it.
     pub fn is_hidden(&self) -> bool {
         self.0.is_hidden()
@@ -120,10 +111,10 @@ fn style(unit: Unit, has_total: bool) -> ProgressStyle {
         }
         (Unit::Bytes, false) => "{spinner} {bytes}  {bytes_per_sec}  {msg}  {elapsed}",
         (Unit::Pieces, true) => {
-            "{bar:32} {percent:>3}%  {human_pos}/{human_len}  {per_sec}  {msg}  {elapsed}, {eta} left"
+            "{bar:32} {percent:>3}%  {human_pos}/{human_len}  {per_sec:0}  {msg}  {elapsed}, {eta} left"
         }
         (Unit::Time, _) => "{spinner} {msg}  {elapsed}",
-        (Unit::Pieces, false) => "{spinner} {human_pos} {msg}  {per_sec}  {elapsed}",
+        (Unit::Pieces, false) => "{spinner} {human_pos} {msg}  {per_sec:0}  {elapsed}",
     };
     ProgressStyle::with_template(template).expect("a fixed template")
 }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use state_machine::{StateMachine, StorageFault};
+use state_machine::{ScanProgress, StateMachine, StorageFault};
 use storage_engine::Engines;
 
 use super::DirectoryReport;
@@ -13,13 +13,18 @@ pub(super) fn examine(
     engines: &dyn Engines,
     directory: &Path,
     report: &mut DirectoryReport,
+    progress: &dyn Fn(u64, u64),
 ) -> Result<(), StorageFault> {
     let machine = StateMachine::open(engines.open_to_read(directory)?)?;
     let snapshot = machine.reader().snapshot();
+    let total = snapshot.documents_in_passes(|collection| collection.ready_indexes().count());
+    let mut progress = ScanProgress::new(total, progress);
     let (mut documents, mut entries, mut collections) = (0, 0, 0);
     for collection in snapshot.catalog().collections() {
         let namespace = &collection.namespace;
-        let found = snapshot.verify_indexes(namespace)?.unwrap_or_default();
+        let found = snapshot
+            .verify_indexes_with(namespace, &mut progress)?
+            .unwrap_or_default();
         for error in found.errors() {
             report.damage.push(format!("{namespace}: {error}"));
         }

@@ -154,7 +154,10 @@ fn an_index_that_lacks_an_entry_is_found_in_a_stopped_directory() {
     };
     node.stop();
     drop((reader, node));
-    let sound = examine_directory(&OsDisk, &config.data_dir).expect("readable");
+    let told = std::cell::RefCell::new(Vec::new());
+    let progress = |done, total| told.borrow_mut().push((done, total));
+    let sound = examine_directory_with(&OsDisk, &config.data_dir, &progress).expect("readable");
+    assert_eq!(told.take(), [(0, 60), (60, 60)]);
     assert!(sound.damage.is_empty(), "{sound:?}");
     let compared = "30 documents, 30 index entries";
     assert!(

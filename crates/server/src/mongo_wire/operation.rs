@@ -49,6 +49,14 @@ struct State {
     deadline: Option<Instant>,
     /// Some of its work was told to end before it was done.
     cut_short: bool,
+    progress: Option<Progress>,
+}
+
+/// How far a command has come that knows how much it has to do.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Progress {
+    pub done: u64,
+    pub total: u64,
 }
 
 impl State {
@@ -101,6 +109,7 @@ pub(crate) struct CommandReport {
     pub command: Document,
     pub running: Duration,
     pub plan: Option<PlanSummary>,
+    pub progress: Option<Progress>,
     pub killed: bool,
     /// It waits for others to change something.
     pub waits: bool,
@@ -124,6 +133,7 @@ impl Operation {
                 killed: false,
                 deadline: None,
                 cut_short: false,
+                progress: None,
             }),
             own: Control::new(),
         }
@@ -161,6 +171,7 @@ impl Operation {
         let limit = request.options.max_time_ms.map(Duration::from_millis);
         state.deadline = limit.and_then(|limit| state.began.checked_add(limit));
         state.cut_short = false;
+        state.progress = None;
         OperationGuard(self)
     }
 
@@ -203,6 +214,11 @@ impl Operation {
         self.own.clone()
     }
 
+    /// For `currentOp` to show.
+    pub(crate) fn set_progress(&self, done: u64, total: u64) {
+        self.state.lock().progress = Some(Progress { done, total });
+    }
+
     /// Whether `killOp` named the command.
     pub(crate) fn is_killed(&self) -> bool {
         self.state.lock().killed
@@ -224,6 +240,7 @@ impl Operation {
             command: state.excerpt.document(),
             running: state.began.elapsed(),
             plan: state.control.as_ref().and_then(|control| control.plan()),
+            progress: state.progress,
             killed: state.killed,
             waits: state
                 .control

@@ -9,6 +9,7 @@ mod extended;
 mod hash;
 mod places;
 mod prefetch;
+mod scan_progress;
 mod shared;
 mod snapshot;
 mod state;
@@ -16,6 +17,7 @@ mod verify;
 
 pub use extended::ExtendedSnapshot;
 pub(crate) use hash::begin_digest;
+pub use scan_progress::ScanProgress;
 pub(crate) use shared::{PublishedState, Shared};
 pub use snapshot::{RetainedVersion, Snapshot};
 pub use state::{EntryScan, ReadableState};

@@ -8,7 +8,7 @@ use bson::{Bson, RawDocument};
 use document::validate::{self, REQUEST_NESTING_MAX};
 use storage_engine::StorageFault;
 
-use super::{IndexVerification, Snapshot};
+use super::{IndexVerification, ScanProgress, Snapshot};
 use crate::catalog::{CollectionEntry, IndexEntry};
 use crate::keyspace::{self, DroppedSpace};
 
@@ -44,8 +44,10 @@ impl Snapshot {
         &self,
         collection: &CollectionEntry,
         found: &mut IndexVerification,
+        progress: &mut ScanProgress<'_>,
     ) -> Result<(), StorageFault> {
         for entry in self.scan(collection.id) {
+            progress.advance();
             let (key, bytes) = entry?;
             found.documents += 1;
             found.bytes += bytes.len() as u64;

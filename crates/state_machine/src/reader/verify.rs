@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bson::RawDocument;
 use storage_engine::StorageFault;
 
-use super::{Snapshot, places};
+use super::{ScanProgress, Snapshot, places};
 use crate::catalog::{CollectionEntry, IndexEntry, Namespace, damaged};
 use crate::keyspace;
 
@@ -77,15 +77,33 @@ impl Snapshot {
         &self,
         namespace: &Namespace,
     ) -> Result<Option<IndexVerification>, StorageFault> {
+        self.verify_indexes_with(namespace, &mut ScanProgress::default())
+    }
+
+    /// How many documents are read if each collection is read as often as `passes` says.
+    pub fn documents_in_passes(&self, passes: impl Fn(&CollectionEntry) -> usize) -> u64 {
+        let each = self.catalog().collections().map(|collection| {
+            let counts = self.counts(&collection.namespace).unwrap_or_default();
+            counts.documents.saturating_mul(passes(collection) as u64)
+        });
+        each.fold(0, u64::saturating_add)
+    }
+
+    /// [`Snapshot::verify_indexes`], telling how far it is.
+    pub fn verify_indexes_with(
+        &self,
+        namespace: &Namespace,
+        progress: &mut ScanProgress<'_>,
+    ) -> Result<Option<IndexVerification>, StorageFault> {
         let Some(collection) = self.collection(namespace) else {
             return Ok(None);
         };
         let mut found = IndexVerification::default();
         for index in collection.ready_indexes() {
             if index.is_id() {
-                self.verify_documents(collection, &mut found)?;
+                self.verify_documents(collection, &mut found, progress)?;
             } else {
-                self.verify_index(collection, index, &mut found)?;
+                self.verify_index(collection, index, &mut found, progress)?;
             }
         }
         Ok(Some(found))
@@ -98,9 +116,11 @@ impl Snapshot {
         collection: &CollectionEntry,
         index: &IndexEntry,
         found: &mut IndexVerification,
+        progress: &mut ScanProgress<'_>,
     ) -> Result<(), StorageFault> {
         let mut present = 0;
         for entry in self.scan(collection.id) {
+            progress.advance();
             let (key, document) = entry?;
             let document = RawDocument::from_bytes(&document)
                 .map_err(|error| damaged("verifying an index", error))?;

@@ -5,10 +5,10 @@
 //! documents}]}`. Without `atIndex` the applied index is taken. An index not applied yet is waited
 //! for; one too old to read is an error. With `verifyIndexes` each collection has an array
 //! `errors`, which says where its indexes and documents disagree, and so has the whole, for data
-//! that nothing leads to.
+//! that nothing leads to. `currentOp` shows how far it has come.
 
 use node::hex;
-use state_machine::Snapshot;
+use state_machine::{ScanProgress, Snapshot};
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::batches::long;
@@ -46,16 +46,27 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
         };
         let verify = invocation.request.boolean("verifyIndexes")?;
-        long(true, || hashes(&snapshot, verify)).map(Into::into)
+        let report = |done, total| invocation.session.operation.set_progress(done, total);
+        long(true, || hashes(&snapshot, verify, &report)).map(Into::into)
     })
 }
 
-fn hashes(snapshot: &Snapshot, verify: bool) -> Result<DocumentWriter, Failure> {
+fn hashes(
+    snapshot: &Snapshot,
+    verify: bool,
+    report: &dyn Fn(u64, u64),
+) -> Result<DocumentWriter, Failure> {
+    // One pass hashes, one counts.
+    let total = snapshot.documents_in_passes(|collection| {
+        2 + usize::from(verify) * collection.ready_indexes().count()
+    });
+    let mut progress = ScanProgress::new(total, report);
     let mut fields = DocumentWriter::new();
     fields.i64("index", i64::try_from(snapshot.as_of()).unwrap_or(i64::MAX));
     fields.begin_array("collections");
     for collection in snapshot.catalog().collections() {
-        let Some(hash) = snapshot.collection_hash(&collection.namespace)? else {
+        let Some(hash) = snapshot.collection_hash_with(&collection.namespace, &mut progress)?
+        else {
             continue;
         };
         fields.push_begin_document();
@@ -65,10 +76,11 @@ fn hashes(snapshot: &Snapshot, verify: bool) -> Result<DocumentWriter, Failure> 
         for entry in snapshot.scan(collection.id) {
             entry?;
             documents += 1;
+            progress.advance();
         }
         fields.i64("documents", documents);
         if verify {
-            let found = snapshot.verify_indexes(&collection.namespace)?;
+            let found = snapshot.verify_indexes_with(&collection.namespace, &mut progress)?;
             write_errors(&mut fields, &found.unwrap_or_default().errors());
         }
         fields.end();

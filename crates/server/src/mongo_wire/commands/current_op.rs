@@ -288,6 +288,12 @@ fn write_command(report: &CommandReport, row: &mut DocumentWriter) -> Result<(),
     if let Some(plan) = &report.plan {
         row.string("planSummary", &plan.to_string());
     }
+    if let Some(progress) = report.progress {
+        row.begin_document("progress");
+        row.i64("done", whole(progress.done.into()));
+        row.i64("total", whole(progress.total.into()));
+        row.end();
+    }
     if report.killed {
         row.bool("killPending", true);
     }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use node::Part;
 use state_machine::{CommandError, Namespace};
 use tokio::time::sleep;
 
@@ -50,20 +51,42 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         let before = server.node.metrics().engine.disk_bytes;
         if least_bytes.is_none_or(|least| estimate >= least) {
-            // Else they stay for a while, for whoever reads as of a moment ago.
-            server.node.reader().release_old_versions();
-            let wanted = server.node.request_full_compaction();
-            while server.node.metrics().engine.full_compactions < wanted {
-                if invocation.session.operation.is_killed() {
-                    return Err(Failure::interrupted());
-                }
-                sleep(LOOK_PERIOD).await;
-            }
+            compact(invocation).await?;
         }
         let after = server.node.metrics().engine.disk_bytes;
         fields.i64("bytesFreed", number(before.saturating_sub(after)));
         Ok(fields.into())
     })
+}
+
+/// Asks the engine, and waits for the end.
+async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let server = invocation.server;
+    let wanted = server.node.request_full_compaction();
+    let mut has_said = false;
+    loop {
+        let engine = server.node.metrics().engine;
+        if engine.full_compactions >= wanted {
+            return Ok(());
+        }
+        if invocation.session.operation.is_killed() {
+            return Err(Failure::interrupted());
+        }
+        // The engine waits until no older version than that of its tables is readable. Versions stay so
+        // after their last reader has gone, for as long as little is written.
+        let reader = server.node.reader();
+        let is_held_up = || Some(reader.readable_since().1) < engine.durable_version;
+        if is_held_up() {
+            reader.release_old_versions();
+        }
+        if is_held_up() && !has_said {
+            let sentence =
+                "compact waits for a cursor, transaction or backup that reads an older state";
+            server.notices.say(Part::Storage, sentence);
+            has_said = true;
+        }
+        sleep(LOOK_PERIOD).await;
+    }
 }
 
 /// From `freeSpaceTargetMB`: with less to free, nothing is done.

@@ -278,3 +278,47 @@ async fn the_first_event_tells_the_time() {
     assert!(behind <= 1_000, "{time}");
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compact_says_that_it_waits_for_a_cursor_and_goes_on_when_that_has_ended() {
+    let server = TestServer::start().await;
+    let (mut client, mut operator) = (server.connect().await, server.connect().await);
+    let insert = doc! {"insert": "c", "documents": [{}, {}, {}], "$db": "test"};
+    run(&mut client, insert.clone()).await;
+    let opened = run(
+        &mut client,
+        doc! {"find": "c", "batchSize": 1, "$db": "test"},
+    )
+    .await;
+    run(&mut client, insert.clone()).await;
+    let compacting = run(
+        &mut operator,
+        doc! {"compact": "c", "force": true, "$db": "test"},
+    );
+    let reading = async {
+        let log = doc! {"getLog": "global", "$db": "admin"};
+        while !run(&mut client, log.clone())
+            .await
+            .to_string()
+            .contains("compact waits")
+        {}
+        let cursor = number(&opened, &["cursor", "id"]);
+        run(
+            &mut client,
+            doc! {"killCursors": "c", "cursors": [cursor], "$db": "test"},
+        )
+        .await;
+        // A member to which nobody writes gives old versions up by itself.
+        loop {
+            run(&mut client, insert.clone()).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        ended = tokio::time::timeout(PATIENCE, compacting) => drop(ended.expect("compact ends")),
+        () = reading => {}
+    }
+    let status = status(&mut operator, doc! {}).await;
+    assert_eq!(number(&status, &["metrics", "cursor", "open", "total"]), 0);
+    server.stop().await;
+}

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bson::raw::{RawBsonRef, RawDocument};
-use bson::{Bson, Document};
+use bson::{Bson, Document, doc};
 
 use super::commands::{Access, Command};
 use super::dispatch::Invocation;
@@ -100,6 +100,15 @@ impl EndedCommand<'_> {
         {
             for name in defaults {
                 statement.entry((*name).to_owned()).or_insert(false.into());
+            }
+            if let Ok(Some(comment)) = request.body.get("comment")
+                && let Ok(comment) = Bson::try_from(comment)
+                && request.body.as_bytes().len() <= excerpt::WHOLE_BYTES_MAX
+            {
+                statement.insert("comment", comment);
+            }
+            if let Ok(name) = statement.get_str("hint") {
+                statement.insert("hint", doc! { "$hint": name });
             }
             return statement;
         }

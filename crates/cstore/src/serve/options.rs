@@ -17,151 +17,190 @@ const WORKER_THREADS_DEFAULT_MAX: usize = 4;
 #[derive(Debug, Clone, Args, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ServeOptions {
-    /// Directory of this node's data; created when missing.
+    /// Data directory; created if it does not exist.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Directory of this node's write-ahead log, on a steady disk of its own; a log that lies elsewhere is moved there
-    /// [default: in the data directory].
+    /// Directory for the write-ahead log (WAL), ideally on a dedicated disk; an existing WAL is
+    /// moved there [default: inside the data directory].
     #[arg(long, value_name = "DIR")]
+    #[arg(help_heading = "Storage")]
     pub log_dir: Option<PathBuf>,
-    /// Address for MongoDB clients.
+    /// Listen address for MongoDB clients.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:27017")]
+    #[arg(help_heading = "Network")]
     pub listen: String,
-    /// Address for the other members [default: the client port + 10000].
+    /// Listen address for replication between members [default: client port + 10000].
     #[arg(long, value_name = "HOST:PORT")]
+    #[arg(help_heading = "Network")]
     pub peer_listen: Option<String>,
-    /// Address for the dashboard, health and metrics over HTTP [default: the client port + 1000].
+    /// Listen address for the dashboard, health checks and metrics [default: client port + 1000].
     #[arg(long, value_name = "HOST:PORT")]
+    #[arg(help_heading = "Network")]
     pub admin_listen: Option<String>,
-    /// The client address that drivers and members are told [default: the address listened on].
+    /// Client address advertised to drivers and members [default: the listen address].
     #[arg(long, value_name = "HOST:PORT")]
+    #[arg(help_heading = "Network")]
     pub advertise: Option<String>,
-    /// The peer address that members are told [default: the advertised host with the peer port].
+    /// Peer address advertised to members [default: the advertised host with the peer port].
     #[arg(long, value_name = "HOST:PORT")]
+    #[arg(help_heading = "Network")]
     pub peer_advertise: Option<String>,
-    /// The admin address that members are told [default: the advertised host with the admin port].
+    /// Admin address advertised to members [default: the advertised host with the admin port].
     #[arg(long, value_name = "HOST:PORT")]
+    #[arg(help_heading = "Network")]
     pub admin_advertise: Option<String>,
-    /// Peer addresses of an existing cluster to join, when the data directory is empty.
+    /// Peer addresses of an existing cluster to join if the data directory is empty.
     #[arg(long, value_name = "HOST:PEERPORT", value_delimiter = ',')]
+    #[arg(help_heading = "Replication")]
     pub join: Vec<String>,
-    /// Configuration file; flags win over it.
+    /// Configuration file; command-line flags override its settings.
     #[arg(long, value_name = "FILE.toml")]
     #[serde(skip)]
     pub config: Option<PathBuf>,
-    /// The replica-set name that drivers see.
+    /// Replica set name reported to drivers.
     #[arg(long, value_name = "NAME", default_value = "cstore")]
+    #[arg(help_heading = "Replication")]
     pub replica_set: String,
-    /// Clients must log in, and may do what their roles say; the first user is made over loopback, see
-    /// `cstore user add`.
+    /// Enable authentication and role-based authorization; create the first user from localhost
+    /// with `cstore user add`.
     #[arg(long)]
+    #[arg(help_heading = "Security")]
     pub auth: bool,
-    /// Note logins, refusals, and changes of users, roles and members here, a line of JSON each.
+    /// Write an audit log (JSON Lines) of authentication attempts, authorization failures, and
+    /// changes to users, roles and membership.
     #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = "Security")]
     pub audit_log: Option<PathBuf>,
-    /// Answer requests for metrics only to those who show the token in this file.
+    /// Require the bearer token in this file for metrics and dashboard data.
     #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = "Security")]
     pub admin_token_file: Option<PathBuf>,
-    /// The members' shared secret, in a file that only its owner can read: who does not know it is no member. Demanded
-    /// as soon as all members have it.
+    /// Keyfile with the shared secret that authenticates members to each other; must not be
+    /// world-readable. Enforced once every member has it.
     #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = "Security")]
     pub key_file: Option<PathBuf>,
-    /// Whether clients and members encrypt; 'allow' is for the way from one of the others to the other.
+    /// TLS mode for client and peer connections; use 'allow' while enabling or disabling TLS with a
+    /// rolling restart.
     #[arg(long, value_name = "MODE", value_enum, default_value_t = TlsMode::Disabled)]
+    #[arg(help_heading = "Security")]
     pub tls_mode: TlsMode,
-    /// This node's certificate, those that signed it, and its key, in PEM; read again when it changes.
+    /// PEM file with this node's certificate chain and private key; reloaded when it changes.
     #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = "Security")]
     pub tls_certificate_key_file: Option<PathBuf>,
-    /// Whom to trust: members' certificates, and those that clients show, are signed by one in this file; read again when
+    /// PEM file with the CA certificates that verify member and client certificates; reloaded when
     /// it changes.
     #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = "Security")]
     pub tls_ca_file: Option<PathBuf>,
-    /// Listen beyond loopback although nobody has to prove who he is.
+    /// Allow listening on non-loopback addresses without authentication.
     #[arg(long)]
+    #[arg(help_heading = "Security")]
     pub insecure: bool,
-    /// Offer the fail points that drivers' test-suites use.
+    /// Enable the fail points used by driver test suites; not for production.
     #[arg(long)]
     pub enable_test_commands: bool,
-    /// Threads that serve client connections [default: the processors, at most 4].
+    /// Number of threads that serve client connections [default: number of CPUs, at most 4].
     #[arg(long, value_name = "N", default_value_t = worker_threads(), hide_default_value = true)]
+    #[arg(help_heading = "Resources")]
     pub worker_threads: usize,
-    /// Client connections open at once.
+    /// Maximum number of concurrent client connections.
     #[arg(long, value_name = "N", default_value_t = 20_000)]
+    #[arg(help_heading = "Resources")]
     pub connections_max: usize,
-    /// Shortest election timeout; the longest is twice that.
+    /// Minimum election timeout; the maximum is twice this value.
     #[arg(long, value_name = "MS", default_value_t = 150)]
+    #[arg(help_heading = "Replication")]
     pub election_timeout_ms: u64,
-    /// Time between a leader's heartbeats.
+    /// Interval between the leader's heartbeats.
     #[arg(long, value_name = "MS", default_value_t = 50)]
+    #[arg(help_heading = "Replication")]
     pub heartbeat_ms: u64,
-    /// Who leads if it can: members of a higher priority are handed the lead, one of priority 0
-    /// never leads.
+    /// Election priority: leadership moves to the available member with the highest priority. A
+    /// member with priority 0 becomes leader only if no other member can.
     #[arg(long, value_name = "N", default_value_t = 1)]
+    #[arg(help_heading = "Replication")]
     pub priority: u32,
-    /// Answer linearizable reads without asking the other members, for as long as clocks run alike;
-    /// see the manual. All members must have it alike.
+    /// Serve linearizable reads from a leader lease, without a quorum round trip. Assumes bounded
+    /// clock drift; must be set identically on all members.
     #[arg(long)]
+    #[arg(help_heading = "Replication")]
     pub leases: bool,
-    /// Memory that the node may take: memtables, block cache, queues, messages, queries and cursors
-    /// share it, see the manual [default: 1024, at least 512].
+    /// Memory budget shared by memtables, block cache, queues, messages, queries and cursors
+    /// [default: 1024, minimum: 512].
     #[arg(
         long = "memory",
         value_name = "MIB",
         default_value_t = 1024,
         hide_default_value = true
     )]
+    #[arg(help_heading = "Resources")]
     pub memory_mib: u64,
-    /// Memory for the storage engine's block cache [default: its share of --memory].
+    /// Size of the storage engine's block cache [default: a share of --memory].
     #[arg(long, value_name = "MIB")]
+    #[arg(help_heading = "Resources")]
     pub cache_mib: Option<u64>,
-    /// Pace at which a member that was away for long is sent the whole state, so that writers
-    /// notice little.
+    /// Rate limit for snapshot transfers to new or lagging members.
     #[arg(long, value_name = "MIB", default_value_t = 16)]
+    #[arg(help_heading = "Replication")]
     pub snapshot_mib_per_second: u64,
-    /// Log kept for members that are away; one that misses more is sent the whole state.
+    /// Maximum size of the WAL retained for lagging members; a member that is further behind
+    /// receives a snapshot.
     #[arg(long, value_name = "MIB", default_value_t = 512)]
+    #[arg(help_heading = "Replication")]
     pub log_retained_mib: u64,
-    /// Time between two looks for documents that expire (indexes with expireAfterSeconds).
+    /// Interval between scans for expired documents in TTL indexes.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    #[arg(help_heading = "Storage")]
     pub ttl_seconds: u32,
-    /// What transactions see of each other: a snapshot, or nothing at all, as if they had run one
-    /// after the other; a client can ask for the second with readConcern 'linearizable'.
+    /// Default transaction isolation level; a client can request 'strict' with read concern
+    /// 'linearizable'.
     #[arg(long, value_name = "LEVEL", value_enum, default_value_t = TransactionLevel::Snapshot)]
     pub transactions: TransactionLevel,
-    /// Log operations that take longer than this; -1 logs all.
+    /// Log operations slower than this threshold; -1 logs every operation.
     #[arg(
         long,
         value_name = "MS",
         allow_negative_numbers = true,
         default_value_t = 100
     )]
+    #[arg(help_heading = "Server log")]
     pub slow_ms: i32,
-    /// How the program's log is written, on standard error.
+    /// Format of the server log, which is written to standard error.
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormatOption::Text)]
+    #[arg(help_heading = "Server log")]
     pub log_format: LogFormatOption,
-    /// How much of it: error, warning, info, debug, or 0 to 5 as with MongoDB; of one part with
-    /// PART=LEVEL, such as network=debug [default: info].
+    /// Log verbosity: error, warning, info, debug, or 0 to 5 as in MongoDB. Use COMPONENT=LEVEL for
+    /// one component, for example network=debug [default: info].
     #[arg(long, value_name = "LEVEL", value_delimiter = ',')]
+    #[arg(help_heading = "Server log")]
     pub log_level: Vec<String>,
-    /// Copy the committed log into this directory, for `cstore restore --to-time` and `--to-index`;
-    /// better on another disk.
+    /// Archive the committed WAL in this directory, ideally on another disk, for point-in-time
+    /// recovery (`cstore restore --to-time` or `--to-index`).
     #[arg(long, value_name = "DIR")]
+    #[arg(help_heading = "Storage")]
     pub archive_dir: Option<PathBuf>,
-    /// The same bound in entries.
+    /// Maximum number of WAL entries retained for lagging members.
     #[arg(long, value_name = "N", default_value_t = 50_000)]
+    #[arg(help_heading = "Replication")]
     pub log_retained_entries: u64,
-    /// Changes kept for change streams: whoever resumes from further back has to start again.
+    /// Maximum size of the change history; a change stream cannot resume from before its start.
     #[arg(long, value_name = "MIB", default_value_t = 1_024)]
+    #[arg(help_heading = "Storage")]
     pub change_history_mib: u64,
-    /// The same bound in hours.
+    /// Maximum age of the change history.
     #[arg(long, value_name = "HOURS", default_value_t = 72)]
+    #[arg(help_heading = "Storage")]
     pub change_history_hours: u32,
-    /// Length of the log's files.
+    /// Size of a WAL segment file.
     #[arg(long, value_name = "KIB", default_value_t = 16_384)]
+    #[arg(help_heading = "Storage")]
     pub log_segment_kib: u64,
-    /// Writes kept in memory before they go to a table; what a start after a crash replays
-    /// [default: 8192, less with a smaller --memory].
+    /// Memtable size: the writes buffered before a flush to an SSTable, which crash recovery
+    /// replays [default: 8192, less with a smaller --memory].
     #[arg(long, value_name = "KIB")]
+    #[arg(help_heading = "Resources")]
     pub memtable_kib: Option<u64>,
 }
 
@@ -179,9 +218,9 @@ pub(crate) enum TransactionLevel {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LogFormatOption {
-    /// Lines for people.
+    /// Human-readable text.
     Text,
-    /// Lines of JSON, in the shape of MongoDB's.
+    /// JSON Lines in MongoDB's structured log format.
     Json,
 }
 
@@ -189,11 +228,11 @@ pub(crate) enum LogFormatOption {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum TlsMode {
-    /// None.
+    /// Do not use TLS.
     Disabled,
-    /// Those whose other end wants it.
+    /// Accept both TLS and plaintext connections.
     Allow,
-    /// All.
+    /// Accept only TLS connections.
     Require,
 }
 

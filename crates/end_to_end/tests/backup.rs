@@ -209,9 +209,9 @@ async fn what_is_damaged_cut_off_or_in_use_is_refused_by_name() {
         (
             "damaged",
             damaged.as_slice(),
-            ["is damaged in chunk", "at offset"],
+            ["is corrupt in chunk", "at offset"],
         ),
-        ("cut", cut, ["cut off", "at offset"]),
+        ("cut", cut, ["truncated", "at offset"]),
         ("other", b"{}".as_slice(), ["not a backup", "other"]),
     ] {
         let path = scratch.path().join(name);
@@ -337,7 +337,7 @@ async fn a_cluster_is_restored_to_a_time_and_to_an_index() {
     let early = refuse(&["--to-time", "2020-01-01T00:00:00Z"]);
     assert!(early.contains("older backup"), "{early}");
     let far = refuse(&["--to-index", "99999999"]);
-    assert!(far.contains("to 99999999 are not in it"), "{far}");
+    assert!(far.contains("to 99999999 are missing"), "{far}");
     for path in archive_files(&archive) {
         // The first kilobyte: head and first block stay readable or not, the rest is gone.
         let bytes = std::fs::read(&path).expect("readable");
@@ -345,7 +345,7 @@ async fn a_cluster_is_restored_to_a_time_and_to_an_index() {
     }
     let gap = refuse(&["--to-index", &index]);
     assert!(
-        gap.contains("are not in it") || gap.contains("lacks the entries"),
+        gap.contains("are missing") || gap.contains("is missing entries"),
         "{gap}"
     );
     assert!(!new.exists(), "nothing was begun");

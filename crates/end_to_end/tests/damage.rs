@@ -56,7 +56,7 @@ fn end_of(bytes: &[u8]) -> usize {
     mark.or(last).expect("a segment with records")
 }
 
-const AS_NEW: &[&str] = &["comes back as member", "fetches everything from the others"];
+const AS_NEW: &[&str] = &["rejoins as member", "for a full resync"];
 
 const CASES: &[Case] = &[
     Case {
@@ -91,7 +91,7 @@ const CASES: &[Case] = &[
         name: "identity",
         clean: true,
         damage: |directory| flip(&directory.join("identity"), |bytes| bytes.len() / 2),
-        says: &["written again from identity.copy"],
+        says: &["restored from identity.copy"],
     },
     Case {
         name: "identity and its copy",
@@ -233,7 +233,7 @@ async fn a_table_that_goes_bad_is_met_while_running_and_repaired() {
         let ended = cluster.wait_for_end(member).await;
         assert!(!ended.success());
         let said = cluster.log(member).split_off(from);
-        for part in ["is damaged", "/engine/1/tables/", "start it again"] {
+        for part in ["is corrupt", "/engine/1/tables/", "restart it"] {
             assert!(said.contains(part), "{part} not in: {said}");
         }
         assert!(directory.join("damaged").exists());
@@ -243,7 +243,7 @@ async fn a_table_that_goes_bad_is_met_while_running_and_repaired() {
             }
             AS_NEW
         } else {
-            &["the engine is made anew from it"]
+            &["the storage engine is rebuilt from it"]
         };
         cluster.start_member(member);
         wait_for_words(&cluster, member, from, says).await;
@@ -294,7 +294,7 @@ async fn damage_below_the_durable_state_is_dropped() {
     assert!(segments.len() > 1, "{segments:?}");
     flip(&segments[0], |bytes| bytes.len() / 2);
     cluster.start_member(0);
-    let words = ["all that stood there is in the engine", "at offset"];
+    let words = ["already in the storage engine", "at offset"];
     wait_for_words(&cluster, 0, 0, &words).await;
     assert_eq!(cluster.hashes().await, before);
 }
@@ -387,7 +387,7 @@ async fn two_damaged_members_of_three_refuse_and_the_third_can_go_on_alone() {
     }
     let words = [
         "at offset",
-        "a majority of the members without it",
+        "a majority without it",
         "no leader",
         "cstore recover",
     ];

@@ -92,13 +92,13 @@ async fn an_open_cluster_is_closed_while_it_works() {
 
     // Neither somebody who has nothing gets in, nor who has a certificate like the members' but not their secret.
     let stranger = cluster.add_member_through(&[0, 1, 2]);
-    wait_for_log(&cluster, stranger, "members of this cluster speak TLS").await;
+    wait_for_log(&cluster, stranger, "this cluster requires TLS").await;
     cluster.kill(stranger);
     let mut arguments = protected("require").swap_remove(0);
     arguments.drain(..2);
     cluster.set_member_arguments(stranger, &arguments);
     cluster.start_member(stranger);
-    wait_for_log(&cluster, stranger, "prove that they know its secret").await;
+    wait_for_log(&cluster, stranger, "requires keyfile authentication").await;
     cluster.kill(stranger);
     let status = cluster.command(0, doc! { "cstoreStatus": 1 }).await;
     let status = status.expect("it is served");

@@ -143,7 +143,7 @@ async fn insert_until_refused(things: &Collection<Document>) -> i32 {
             Ok(()) => inserted += 1,
             Err(error) if code(&error) == Some(OUT_OF_DISK_SPACE) => {
                 let said = error.to_string();
-                assert!(said.contains("make room"), "{said}");
+                assert!(said.contains("space is freed"), "{said}");
                 return inserted;
             }
             // The lead went from one to another as they filled up.

@@ -159,7 +159,7 @@ async fn what_cannot_be_done_is_explained() {
     let said = cluster.cstore_refuses(&["member", "remove", &id]).await;
     assert!(said.contains("is the last voter"), "{said}");
     let said = cluster.cstore_refuses(&["member", "transfer-leader"]).await;
-    assert!(said.contains("no other member votes"), "{said}");
+    assert!(said.contains("no other voter"), "{said}");
 }
 
 /// A machine whose disk was replaced comes back under its address with nothing on it: it takes the place of the member it

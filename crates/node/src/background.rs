@@ -164,7 +164,7 @@ impl<D: Disk> BackgroundWorker<D> {
         let core = self.core.clone();
         let source: SnapshotSource = Box::new(move |progress| {
             let progress = Progress::decode(position.index.0, progress)
-                .map_err(|error| format!("the receiver's word on its progress: {error}"))?;
+                .map_err(|error| format!("invalid progress report from the receiver: {error}"))?;
             let chunks = export.after(progress).map(move |chunk| {
                 chunk.map_err(|fault| {
                     let said = fault.to_string();

@@ -330,7 +330,7 @@ impl<C: Clock> CoreWorker<C> {
         match (before, self.core.disk_full()) {
             (None, Some(what)) => {
                 let sentence = format!(
-                    "the disk is full ({what}): this member takes no writes until there is free space, and looks for it"
+                    "the disk is full ({what}): this member rejects writes until space is freed"
                 );
                 self.notices.warn(Part::Storage, sentence);
             }

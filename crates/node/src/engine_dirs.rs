@@ -59,7 +59,7 @@ fn refuse_generations<D: Disk>(disk: &D, root: &Path) -> Result<(), StartError> 
         None => Ok(()),
         Some(name) => Err(StartError::Inconsistent {
             path: root.join(CURRENT),
-            what: format!("it is missing, though there is a generation {name} beside it"),
+            what: format!("the file is missing, but generation {name} exists"),
         }),
     }
 }
@@ -187,7 +187,7 @@ fn read_current<D: Disk>(disk: &D, root: &Path) -> Result<Option<u64>, StartErro
         Ok(generation) => Ok(Some(generation)),
         Err(_) => Err(StartError::Inconsistent {
             path,
-            what: format!("it should hold a number, it holds {text:?}"),
+            what: format!("expected a number, found {text:?}"),
         }),
     }
 }

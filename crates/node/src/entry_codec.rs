@@ -21,7 +21,7 @@ pub const HEADER_BYTES: usize = 10;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// Fewer bytes than the layout needs.
-    #[error("the record ends early")]
+    #[error("the record is truncated")]
     Short,
     /// Written by a newer version.
     #[error("record version {0} is newer than this program")]

@@ -19,9 +19,7 @@ pub enum StartError {
         source: std::io::Error,
     },
     /// Another process has the directory.
-    #[error(
-        "{path} is in use by another process; stop that one first or choose another --data-dir"
-    )]
+    #[error("{path} is in use by another process; stop that process or choose another --data-dir")]
     Locked {
         /// The data directory.
         path: PathBuf,
@@ -38,7 +36,8 @@ pub enum StartError {
     },
     /// The directory holds something that is not a data directory.
     #[error(
-        "{path} is not empty and holds no identity file: it is not a Collection Store directory; choose another --data-dir"
+        "{path} is not empty and has no identity file: it is not a Collection Store directory; \
+         choose another --data-dir"
     )]
     Foreign {
         /// The data directory.
@@ -46,8 +45,9 @@ pub enum StartError {
     },
     /// The log or the engine is a link to a disk that is probably not mounted.
     #[error(
-        "{path} is a link, and what it names {what}: is that disk mounted? Nothing was changed; mount it and start again. If \
-         what was there is lost for good, remove the link: then the other members take this one in anew"
+        "{path} is a symbolic link whose target {what}: is that disk mounted? Nothing was \
+         changed; mount it and restart. If the disk is permanently lost, remove the link and this \
+         member resyncs from the others"
     )]
     NotMounted {
         /// The link.
@@ -57,7 +57,7 @@ pub enum StartError {
     },
     /// A restore into the directory was interrupted.
     #[error(
-        "{path} holds a restore that was not finished: delete the directory and run `cstore restore` again"
+        "{path} contains an incomplete restore: delete the directory and run `cstore restore` again"
     )]
     NotRestored {
         /// The data directory.
@@ -70,7 +70,7 @@ pub enum StartError {
     #[error(transparent)]
     Engine(#[from] StorageFault),
     /// Log and engine do not belong together.
-    #[error("{path} is damaged: {what}")]
+    #[error("{path} is corrupt: {what}")]
     Inconsistent {
         /// The data directory.
         path: PathBuf,
@@ -78,9 +78,7 @@ pub enum StartError {
         what: String,
     },
     /// A newer program wrote it.
-    #[error(
-        "{path} was written by a newer version of this program: {what}; start that version on it"
-    )]
+    #[error("{path} was written by a newer version of cstore: {what}; upgrade to open it")]
     NewerFormat {
         /// The data directory.
         path: PathBuf,
@@ -96,9 +94,10 @@ pub enum StartError {
     /// What this member may have acknowledged is not certain any more, and the others have not
     /// taken it in anew yet.
     #[error(
-        "{path} is damaged: {cause}. This member may have lost what it acknowledged, so it does not vote again: it asks \
-         the others ({asked}) to take it in anew and to send it everything, which needs a majority of the members without \
-         it. Not taken in yet: {last}. Nothing was changed; start the others. If they are lost for good, see `cstore recover --help`"
+        "{path} is corrupt: {cause}. This member may have lost acknowledged writes, so it must \
+         rejoin and resync from the others ({asked}), which requires a majority without it. Not \
+         admitted yet: {last}. Nothing was changed; start the others. If they are permanently \
+         lost, see `cstore recover --help`"
     )]
     AwaitingRepair {
         /// The data directory.
@@ -112,8 +111,9 @@ pub enum StartError {
     },
     /// The directory is damaged, and nobody can or will help.
     #[error(
-        "{path} is damaged: {cause}. It cannot be repaired from other members: {why}. Nothing was changed. Restore a backup; \
-         or keep what can still be read, and lose the rest, with `cstore recover` (see `cstore recover --help`)"
+        "{path} is corrupt: {cause}. It cannot be repaired from other members: {why}. Nothing was \
+         changed. Restore a backup, or salvage the readable data and discard the rest with \
+         `cstore recover` (see `cstore recover --help`)"
     )]
     Unrepairable {
         /// The data directory.
@@ -124,7 +124,7 @@ pub enum StartError {
         why: String,
     },
     /// The last resort was not taken, and why.
-    #[error("{path} was left as it is: {why}")]
+    #[error("{path} was not changed: {why}")]
     NotRecovered {
         /// The data directory.
         path: PathBuf,
@@ -235,15 +235,16 @@ impl std::fmt::Display for ExitReason {
         match self {
             ExitReason::Stopped => f.write_str("stopped"),
             ExitReason::StorageFault(what) => {
-                write!(f, "storage failed: {what}; mend the disk, then start again")
+                write!(f, "storage failed: {what}; repair the disk, then restart")
             }
             ExitReason::NewerFormat(what) => write!(
                 f,
-                "this program is older than what the cluster uses: {what}; start a newer version of it on the same directory"
+                "this version of cstore is too old for the cluster: {what}; start a newer version \
+                 on the same directory"
             ),
             ExitReason::Damaged(what) => write!(
                 f,
-                "this member's data is damaged: {what}; start it again, and the other members repair it"
+                "this member's data is corrupt: {what}; restart it to resync from the other members"
             ),
         }
     }

@@ -44,8 +44,7 @@ pub fn found<D: Disk>(
     if under_way {
         return Err(StartError::Inconsistent {
             path: config.data_dir.clone(),
-            what: "the other members are about to repair it; start it, they still have its data"
-                .to_owned(),
+            what: "a repair is pending; start the member to resync from the others".to_owned(),
         });
     }
     let identity = found_cluster(disk, config, entropy)?;
@@ -65,8 +64,8 @@ pub(crate) fn say_if_alone(node: &Node, config: &NodeConfig) {
         config.notices.warn(
             Part::Replication,
             format!(
-                "this member is the only one of its cluster. {} can join it. If they have a cluster already that this member \
-                 is to join, stop it, delete {} and start it again",
+                "this is a single-member cluster. {} can join it. To join their existing cluster \
+                 instead, stop this member, delete {} and restart it",
                 others.join(", "),
                 config.data_dir.display()
             ),
@@ -122,6 +121,6 @@ mod tests {
         std::fs::write(directory.path().join(repair::REPAIRING), "").expect("written");
         let refused = found(&OsDisk, &OsEntropy, &config(directory.path(), &[]));
         let error = refused.expect_err("a member's directory").to_string();
-        assert!(error.contains("about to repair it"), "{error}");
+        assert!(error.contains("repair is pending"), "{error}");
     }
 }

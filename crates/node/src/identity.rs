@@ -77,22 +77,24 @@ impl Identity {
             what,
         };
         let mended = |bad: &str, good: &str, what: &str| {
-            Some(format!("{bad}: {what}; it was written again from {good}"))
+            Some(format!("{bad}: {what}; restored from {good}"))
         };
         Ok(Some(match (read(FILE)?, read(COPY)?) {
             (None, None) => return Ok(None),
             (Some(Ok(identity)), Some(Ok(copy))) if identity == copy => (identity, None),
             (Some(Ok(_)), Some(Ok(_))) => {
-                return Err(damaged(format!("it and {COPY} name different members")));
+                return Err(damaged(format!(
+                    "this file and {COPY} identify different members"
+                )));
             }
             // A directory of the first format has no copy.
             (Some(Ok(identity)), None) => (identity, None),
             (Some(Ok(identity)), Some(Err(what))) => (identity, mended(COPY, FILE, &what)),
             (Some(Err(what)), Some(Ok(identity))) => (identity, mended(FILE, COPY, &what)),
-            (None, Some(Ok(identity))) => (identity, mended(FILE, COPY, "it is missing")),
+            (None, Some(Ok(identity))) => (identity, mended(FILE, COPY, "the file is missing")),
             (Some(Err(what)), None | Some(Err(_))) => return Err(damaged(what)),
             (None, Some(Err(what))) => {
-                return Err(damaged(format!("it is missing, and of {COPY}: {what}")));
+                return Err(damaged(format!("the file is missing; {COPY}: {what}")));
             }
         }))
     }
@@ -130,7 +132,7 @@ fn parse(text: &str) -> Result<Identity, IdentityError> {
         // A later format may be sealed in another way.
         Some(version) if version > FORMAT_VERSION && (sealed || !text.contains("checksum=")) => {
             return Err(IdentityError::Newer(format!(
-                "format version {version} is not one this program reads (it reads up to {FORMAT_VERSION})"
+                "unsupported format version {version} (this version supports up to {FORMAT_VERSION})"
             )));
         }
         Some(FORMAT_VERSION) if sealed => {}

@@ -61,7 +61,7 @@ impl<D: Disk> Handler for Inbound<D> {
         }
         answer
             .recv_timeout(JOIN_TIMEOUT)
-            .unwrap_or_else(|_| not_now("the cluster did not answer in time"))
+            .unwrap_or_else(|_| not_now("timed out waiting for the cluster"))
     }
 
     fn request(&self, kind: u8, body: &[u8]) -> Result<Vec<u8>, String> {
@@ -78,7 +78,7 @@ impl<D: Disk> Handler for Inbound<D> {
         meta: SnapshotMeta,
     ) -> Result<Box<dyn SnapshotSink>, String> {
         if group != GROUP {
-            return Err(format!("group {} is not here", group.0));
+            return Err(format!("unknown group {}", group.0));
         }
         if from != meta.leader {
             return Err(format!(

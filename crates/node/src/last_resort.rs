@@ -67,13 +67,13 @@ pub fn examine_directory_with<D: Disk>(
             identity.node_id,
             hex(&identity.cluster_id)
         )),
-        Ok(None) => report.damage.push("there is no identity".to_owned()),
+        Ok(None) => report.damage.push("no identity file".to_owned()),
         Err(error) => report.damage.push(error.to_string()),
     }
     if let Some(cause) = repair::marked(disk, data_dir)? {
         report
             .lines
-            .push(format!("a running node met damage: {cause}"));
+            .push(format!("corruption was detected at run time: {cause}"));
     }
     let found = Examination::of(disk.clone(), &log_dir(data_dir))?;
     describe_log(&found, &mut report);
@@ -84,7 +84,7 @@ pub fn examine_directory_with<D: Disk>(
             Ok(()) => {
                 report
                     .lines
-                    .push(format!("engine {}: whole", directory.display()));
+                    .push(format!("engine {}: intact", directory.display()));
                 if let Err(fault) = content::examine(&engines(), &directory, &mut report, progress)
                 {
                     report.damage.push(fault.to_string());
@@ -105,13 +105,13 @@ fn describe_log<D: Disk>(found: &Examination<D>, report: &mut DirectoryReport) {
     let damage = found.damage();
     if damage.is_empty() {
         report.lines.push(format!(
-            "log: {}, after entry {}",
+            "WAL: {}, after entry {}",
             span(&before.entries),
             before.start.index
         ));
         if let Some(torn) = found.torn_tail() {
             report.lines.push(format!(
-                "log: a write was cut short at offset {} of {}; the next start cuts it",
+                "WAL: torn write at offset {} of {}; it will be truncated at the next start",
                 torn.offset,
                 torn.segment.display()
             ));
@@ -124,22 +124,24 @@ fn describe_log<D: Disk>(found: &Examination<D>, report: &mut DirectoryReport) {
             .push(WalError::Damaged(damage.clone()).to_string());
     }
     report.lines.push(format!(
-        "log: readable before the damage: {}",
+        "WAL: readable before the corruption: {}",
         span(&before.entries)
     ));
     report.lines.push(match found.after() {
         Some(mut after) => {
             let after = after.remove(&GROUP.0).unwrap_or_default();
             let end = match after.end_known {
-                true => "with the end of the log",
-                false => "the end of the log is not certain",
+                true => "including the end of the WAL",
+                false => "the end of the WAL is uncertain",
             };
             format!(
-                "log: readable after the damage: {}, {end}; term and vote are certain",
+                "WAL: readable after the corruption: {}, {end}; term and vote are intact",
                 span(&after.entries)
             )
         }
-        None => "log: nothing is certain after the damage, term and vote neither".to_owned(),
+        None => {
+            "WAL: nothing after the corruption can be trusted, including term and vote".to_owned()
+        }
     });
 }
 
@@ -181,7 +183,7 @@ fn refuse_missing<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), StartError> 
     }
     Err(StartError::NotRecovered {
         path: data_dir.to_owned(),
-        why: "there is no such directory".to_owned(),
+        why: "no such directory".to_owned(),
     })
 }
 
@@ -214,11 +216,11 @@ impl<D: Disk> LastResort<D> {
         };
         if repair::is_admitted(&disk, data_dir)? {
             return Err(refuse(
-                "the other members have taken it in anew: start it, and it fetches everything from them".to_owned(),
+                "the member has been readmitted: start it to resync from the others".to_owned(),
             ));
         }
         let identity = match Identity::read(&disk, data_dir) {
-            Ok(identity) => identity.ok_or_else(|| refuse("it holds no identity".to_owned()))?,
+            Ok(identity) => identity.ok_or_else(|| refuse("it has no identity file".to_owned()))?,
             Err(error) => return Err(refuse(format!("{error}; restore a backup"))),
         };
         Ok(LastResort {
@@ -252,7 +254,7 @@ impl<D: Disk> LastResort<D> {
         let found = Examination::of(self.disk.clone(), &directory)?;
         if let Some(error) = found.damaged().filter(|_| !given_up.damaged_log) {
             return Err(refuse(format!(
-                "{error}; what stands before can be kept with --accept-data-loss, the rest is lost then"
+                "{error}; use --accept-data-loss to keep the earlier entries and discard the rest"
             )));
         }
         let machine = self.state().map_err(refuse)?;
@@ -266,15 +268,15 @@ impl<D: Disk> LastResort<D> {
         let others: Vec<String> = others.iter().map(|id| id.0.to_string()).collect();
         if !others.is_empty() && !given_up.other_members {
             return Err(refuse(format!(
-                "it is not the only member of its cluster (others: {}): start it, and they repair it; if they are lost \
-                 for good, add --force-new-cluster",
+                "the cluster has other members ({}): start this member to resync from them; if \
+                 they are permanently lost, add --force-new-cluster",
                 others.join(", ")
             )));
         }
         drop(found);
         let mut done = Vec::new();
         for file in cut_at_damage(&self.disk, &directory)? {
-            done.push(format!("put aside: {}", file.display()));
+            done.push(format!("quarantined: {}", file.display()));
         }
         if given_up.other_members {
             self.found_cluster(entropy, &mut done)?;
@@ -319,7 +321,7 @@ impl<D: Disk> LastResort<D> {
         };
         identity.store(&self.disk, &self.data_dir)?;
         done.push(format!(
-            "cluster {} is now cluster {}, and member {} its only member",
+            "cluster {} is now cluster {}, with member {} as its only member",
             self.cluster_id(),
             hex(&identity.cluster_id),
             identity.node_id
@@ -392,7 +394,7 @@ impl<D: Disk> LastResort<D> {
         log.sync()?;
         engine_dirs::installed(&self.disk, &engine_root(&self.data_dir), applied.index)?;
         done.push(format!(
-            "kept: the state as of entry {}, and the log up to entry {}; the new term is {term}",
+            "kept: the state as of entry {}, and the WAL up to entry {}; the new term is {term}",
             applied.index, last.index
         ));
         Ok(())

@@ -102,7 +102,7 @@ fn open_once<D: Disk, C: Clock>(
         config.notices.say(
             Part::Storage,
             format!(
-                "opened the engine, which holds the log up to {}, in {} ms; read the log up to {} in {} ms",
+                "opened the storage engine at entry {} in {} ms; read the WAL up to entry {} in {} ms",
                 recovered.applied.0,
                 state_opened.saturating_sub(began).as_millis(),
                 last_index(&recovered).0,
@@ -116,8 +116,8 @@ fn open_once<D: Disk, C: Clock>(
         config.notices.warn(
             Part::Storage,
             format!(
-                "{}: damage was met before ({cause}), but log and engine are as they were written: the disk or the memory of \
-                 this machine may be failing",
+                "{}: corruption was detected earlier ({cause}), but the WAL and storage engine \
+                 are intact: this machine's disk or memory may be failing",
                 config.data_dir.display()
             ),
         );
@@ -199,7 +199,8 @@ fn rebuild_engine<D: Disk>(
     config.notices.warn(
         Part::Storage,
         format!(
-            "{error}. The log holds everything since the first entry: the engine is made anew from it, the damaged one is in {}",
+            "{error}. The WAL is complete, so the storage engine is rebuilt from it; the corrupt \
+             files are quarantined in {}",
             aside.display()
         ),
     );

@@ -94,7 +94,7 @@ pub(crate) fn recover<D: Disk>(
     };
     let hard_state = judge(&found, needed).map_err(|problem| match problem {
         Problem::Log => found.damaged().map_or_else(
-            || broken(data_dir, "the log is damaged".to_owned()),
+            || broken(data_dir, "the WAL is corrupt".to_owned()),
             StartError::Log,
         ),
         Problem::Unreadable(what, error) => unreadable(data_dir, what, error),
@@ -107,10 +107,12 @@ pub(crate) fn recover<D: Disk>(
         config.notices.warn(
             Part::Storage,
             format!(
-                "{}: {}; all that stood there is in the engine, so the log now begins after entry {}; the damaged files are \
-                 kept: {:?}",
+                "{}: {}; the affected entries are already in the storage engine, so the WAL now \
+                 starts after entry {}; quarantined files: {:?}",
                 data_dir.display(),
-                StartError::Log(write_ahead_log::WalError::Damaged(dropped.damage[0].clone())),
+                StartError::Log(write_ahead_log::WalError::Damaged(
+                    dropped.damage[0].clone()
+                )),
                 applied.index,
                 dropped.set_aside
             ),
@@ -147,7 +149,7 @@ pub(crate) fn recover<D: Disk>(
             return Err(broken(
                 data_dir,
                 format!(
-                    "the log holds another entry {} than the one the engine's state was made from",
+                    "WAL entry {} differs from the entry that the storage engine applied",
                     applied.index
                 ),
             ));
@@ -156,7 +158,7 @@ pub(crate) fn recover<D: Disk>(
             return Err(broken(
                 data_dir,
                 format!(
-                    "the log starts after entry {} but the engine holds the state as of {}",
+                    "the WAL starts after entry {} but the storage engine is at entry {}",
                     log_start.index, applied.index
                 ),
             ));
@@ -218,8 +220,8 @@ fn judge<D: Disk>(found: &Examination<D>, needed: LogIndex) -> Result<HardState,
         return Err(match whole {
             false => Problem::Log,
             true => Problem::Other(
-                "the log holds nothing, though the directory was in use: wal/ was emptied or is on a disk that is not \
-                 mounted"
+                "the WAL is empty although the directory was in use: wal/ was emptied or is on a \
+                 disk that is not mounted"
                     .to_owned(),
             ),
         });
@@ -229,21 +231,21 @@ fn judge<D: Disk>(found: &Examination<D>, needed: LogIndex) -> Result<HardState,
     let last = last_of(&group);
     let torn = found.torn_tail().map_or_else(String::new, |torn| {
         format!(
-            "; a batch at offset {} of {} is not as written",
+            "; the batch at offset {} of {} is corrupt",
             torn.offset,
             torn.segment.display()
         )
     });
     if hard_state.commit.0 > last {
         return Err(Problem::Other(format!(
-            "the log ends with entry {last}, though it says that {} was committed here{torn}",
+            "the WAL ends at entry {last}, but records entry {} as committed{torn}",
             hard_state.commit
         )));
     }
     if needed.0 > last {
         return Err(Problem::Other(format!(
-            "the log ends with entry {last}, but the engine holds the state as of {needed}: the newest part of the log \
-             is lost{torn}"
+            "the WAL ends at entry {last}, but the storage engine is at entry {needed}: the end \
+             of the WAL is lost{torn}"
         )));
     }
     Ok(hard_state)
@@ -300,7 +302,7 @@ impl LogOnDisk<'_> {
     fn terms(&self, first: LogIndex, last: LogIndex) -> Result<Vec<(LogIndex, Term)>, StartError> {
         let term_at = |index| {
             let term = self.term_at(LogIndex(index))?;
-            term.ok_or_else(|| broken(self.data_dir, format!("the log lacks entry {index}")))
+            term.ok_or_else(|| broken(self.data_dir, format!("the WAL is missing entry {index}")))
         };
         let mut runs = Vec::new();
         let mut begin = first.0;

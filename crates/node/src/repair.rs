@@ -134,7 +134,7 @@ pub(crate) fn run<D: Disk>(
     config.notices.warn(
         Part::Storage,
         format!(
-            "{} is damaged: {}. The other members are asked to take it in anew",
+            "{} is corrupt: {}. Asking the other members to readmit this member",
             config.data_dir.display(),
             repair.cause
         ),
@@ -179,8 +179,8 @@ fn others<D: Disk>(
     let why = match known {
         Some(_) => "it is the only member of its cluster",
         None => {
-            "no other member is known: its file `peers` is missing or damaged; start it with --join and the peer \
-             address of another member, if there is one"
+            "no other member is known: the `peers` file is missing or corrupt; restart with \
+             --join and the peer address of another member, if there is one"
         }
     };
     Err(StartError::Unrepairable {
@@ -227,7 +227,7 @@ fn ask(
             }) => {
                 return match repair.was {
                     Some((_, ours)) if ours != cluster_id => Err(refused(format!(
-                        "the member asked belongs to cluster {}, this directory to cluster {}",
+                        "the contacted member belongs to cluster {}, this directory to cluster {}",
                         hex(&cluster_id),
                         hex(&ours)
                     ))),
@@ -284,8 +284,8 @@ fn finish<D: Disk>(disk: &D, config: &NodeConfig, repair: &Repair) -> Result<(),
     config.notices.warn(
         Part::Storage,
         format!(
-            "{}: {was} was damaged ({}) and comes back as member {node_id}, which fetches everything from the others; \
-             what was left of it is in {}",
+            "{}: {was} had corrupt data ({}) and rejoins as member {node_id} for a full resync; \
+             its old files are quarantined in {}",
             data_dir.display(),
             repair.cause,
             aside.display()
@@ -347,7 +347,7 @@ pub(crate) fn marked<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<String
     Ok(text.map(
         |text| match unseal(&text).and_then(|text| value(text, "cause")) {
             Some(cause) => cause.to_owned(),
-            None => "the file `damaged` says so".to_owned(),
+            None => "the marker file `damaged` exists".to_owned(),
         },
     ))
 }

@@ -36,7 +36,7 @@ impl Replay {
         let percent = done * 100 / all;
         self.notices.say(
             Part::Storage,
-            format!("applied {done} of the {all} entries that the engine lacked ({percent}%)"),
+            format!("WAL replay: applied {done} of {all} entries ({percent}%)"),
         );
         if index == self.until {
             self.next = u64::MAX;
@@ -70,6 +70,6 @@ mod tests {
         assert_eq!(said(STEP_ENTRIES - 1), [""; 0]);
         let said = said(2 * STEP_ENTRIES + 1);
         assert_eq!(said.len(), 3, "{said:?}");
-        assert!(said[0].contains("100000 of the 200001") && said[2].contains("(100%)"));
+        assert!(said[0].contains("100000 of 200001") && said[2].contains("(100%)"));
     }
 }

@@ -259,7 +259,7 @@ impl<D: Disk> Staging<D> {
         let mut state = self.state.lock();
         let receiving = match &mut *state {
             State::Receiving(receiving) if receiving.stream == stream => receiving,
-            _ => return Err("another stream took the place of this one".to_owned()),
+            _ => return Err("superseded by another snapshot transfer".to_owned()),
         };
         match receiving.take(bytes) {
             Ok(()) => {
@@ -288,7 +288,7 @@ impl<D: Disk> Staging<D> {
                 State::Receiving(receiving) if receiving.stream == stream => receiving,
                 other => {
                     *state = other;
-                    return Err("another stream took the place of this one".to_owned());
+                    return Err("superseded by another snapshot transfer".to_owned());
                 }
             }
         };
@@ -300,7 +300,7 @@ impl<D: Disk> Staging<D> {
                 Ok(())
             }
             Ok(applied) => Err(format!(
-                "the snapshot ends at {} where {} was announced",
+                "the snapshot ends at {}, expected {}",
                 applied.index, position.index
             )),
             // What is kept is sound as far as it goes.
@@ -389,7 +389,7 @@ impl<D: Disk> IncomingSnapshot<D> {
         });
         synced.map_err(|error| ChunkError {
             keep: false,
-            reason: format!("cannot keep the snapshot's chunks: {error}"),
+            reason: format!("cannot store snapshot chunks: {error}"),
         })
     }
 }

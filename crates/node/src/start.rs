@@ -214,7 +214,7 @@ pub(crate) fn identity_of<D: Disk>(
     let addresses: Vec<PeerAddress> = others_to_join(config).cloned().map(PeerAddress).collect();
     if addresses.is_empty() {
         return Err(StartError::NotAdmitted {
-            reason: "it was told to join nobody but itself; `cstore init` founds a cluster here"
+            reason: "--join lists only this node; run `cstore init` to initialize a new cluster"
                 .to_owned(),
         });
     }
@@ -261,7 +261,7 @@ fn refuse_used_log<D: Disk>(disk: &D, config: &NodeConfig) -> Result<(), StartEr
     if !is_fresh_log(disk, config)? {
         return Err(StartError::Inconsistent {
             path: config.data_dir.join(identity::FILE),
-            what: "it is missing, though wal/ holds a member's log".to_owned(),
+            what: "the file is missing, but wal/ contains a member's log".to_owned(),
         });
     }
     Ok(())
@@ -315,8 +315,8 @@ fn ask_to_join(
             config.notices.warn(
                 Part::Replication,
                 format!(
-                    "not admitted yet: {last}. Asking again for {seconds} s; --join takes the peer addresses of several members, \
-                     separated by commas"
+                    "not admitted yet: {last}. Retrying for {seconds} s; --join accepts a \
+                     comma-separated list of peer addresses"
                 ),
             );
             joiner(addresses, request, JOIN_TIMEOUT)
@@ -409,10 +409,10 @@ fn demand_proof_once_all_can(node: &Node, transport: Weak<Transport>, config: &N
         if said.lock().replace(all_can) != Some(all_can) {
             let sentence = match all_can {
                 true => {
-                    "all members have a key file: from now on nobody is heard without the secret"
+                    "all members have a key file: keyfile authentication is now enforced"
                 }
                 false => {
-                    "some members have no key file yet: they are heard until the last one has it"
+                    "some members have no key file yet: keyfile authentication is not enforced until all have one"
                 }
             };
             notices.say(Part::Access, sentence);

@@ -47,7 +47,10 @@ impl Waiter {
         match self {
             Waiter::Client(done) => done(outcome),
             Waiter::Join { reply, .. } => {
-                say(&reply, not_now("leadership moved while joining".to_owned()));
+                say(
+                    &reply,
+                    not_now("the leader changed while joining".to_owned()),
+                );
             }
             Waiter::Change(done) => done(match outcome {
                 ProposeOutcome::NotLeader { leader } => MembershipOutcome::NotLeader { leader },
@@ -101,6 +104,6 @@ fn admission(directory: [u8; 16], membership: &Membership, cluster_id: [u8; 16])
             node_id: *id,
             context: encode_membership(membership),
         },
-        None => not_now("the member that was in its place is removed; ask again".to_owned()),
+        None => not_now("the replaced member has been removed; try again".to_owned()),
     }
 }

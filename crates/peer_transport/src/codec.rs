@@ -158,10 +158,7 @@ pub fn decode_join_reply(body: Bytes) -> Result<JoinReply, FrameError> {
         Some(wire::JoinOutcome::NotNow(reason)) => Ok(JoinReply::NotNow { reason }),
         Some(wire::JoinOutcome::Refused(reason)) => Ok(JoinReply::Refused { reason }),
         Some(wire::JoinOutcome::Removed(reason)) => Ok(JoinReply::Removed { reason }),
-        None => Err(malformed(
-            Kind::JoinReply,
-            "an outcome this build does not know",
-        )),
+        None => Err(malformed(Kind::JoinReply, "unknown outcome")),
     }
 }
 
@@ -259,7 +256,7 @@ fn message_to_wire(message: Message) -> wire::Message {
 fn envelope_from_wire(envelope: wire::Envelope) -> Result<Envelope, FrameError> {
     let message = envelope
         .message
-        .ok_or_else(|| malformed(Kind::Messages, "a message this build does not know"))?;
+        .ok_or_else(|| malformed(Kind::Messages, "unknown message type"))?;
     Ok(Envelope {
         from: NodeId(envelope.from),
         to: NodeId(envelope.to),

@@ -135,7 +135,7 @@ pub enum FrameError {
         found: u8,
     },
     /// The announced body is larger than this connection allows.
-    #[error("a frame announces {announced} bytes, more than the {allowed} allowed")]
+    #[error("a frame of {announced} bytes exceeds the limit of {allowed}")]
     TooLong {
         /// From the header.
         announced: usize,
@@ -143,7 +143,7 @@ pub enum FrameError {
         allowed: usize,
     },
     /// A log entry that only a newer build reads.
-    #[error("log entry {index} needs feature level {needed}, which this build does not know")]
+    #[error("log entry {index} needs feature level {needed}, which this version does not support")]
     NewerEntry {
         /// Its log index.
         index: u64,
@@ -151,7 +151,7 @@ pub enum FrameError {
         needed: u32,
     },
     /// The bytes were damaged on the way.
-    #[error("a frame's checksum does not match its bytes")]
+    #[error("frame checksum mismatch")]
     Checksum,
     /// The body is not what its kind promises.
     #[error("a {kind:?} frame's body is malformed: {detail}")]
@@ -162,7 +162,7 @@ pub enum FrameError {
         detail: String,
     },
     /// A known frame at the wrong moment.
-    #[error("a {found:?} frame came where {expected} was expected")]
+    #[error("expected {expected}, received a {found:?} frame")]
     Unexpected {
         /// The frame's kind.
         found: Kind,

@@ -59,7 +59,7 @@ pub fn dialler(
         Kind::Refused => Err(refusal(answer, address, identity)),
         found => Err(FrameError::Unexpected {
             found,
-            expected: "an answer to hello",
+            expected: "a hello response",
         }
         .into()),
     }
@@ -155,7 +155,7 @@ fn judge_hello(
     }
     if hello.node_id == identity.node_id.0 {
         return Err(refused(format!(
-            "node id {} is mine; was its data directory copied to another machine?",
+            "duplicate node id {}; was its data directory copied to another machine?",
             hello.node_id
         )));
     }
@@ -169,9 +169,7 @@ fn judge_hello(
     }
     let purpose = match hello.purpose() {
         Purpose::Unknown => {
-            return Err(refused(
-                "a connection for a purpose this build does not know".to_owned(),
-            ));
+            return Err(refused("unknown connection purpose".to_owned()));
         }
         purpose => purpose,
     };

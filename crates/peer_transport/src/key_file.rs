@@ -41,8 +41,8 @@ pub enum KeyFileError {
     },
     /// Others than its owner may use it.
     #[error(
-        "the key file {path} is open to others than its owner (mode {mode:03o}): chmod 600 {path}; or, for a service, let it \
-         belong to root and the service's group: chmod 640 {path}"
+        "permissions on the key file {path} are too open (mode {mode:03o}): run chmod 600 {path}; \
+         for a service, make root and the service's group its owners and run chmod 640 {path}"
     )]
     OpenToOthers {
         /// As given.
@@ -51,7 +51,7 @@ pub enum KeyFileError {
         mode: u32,
     },
     /// It is not what a key file should be.
-    #[error("the key file {path} {reason}; this makes a good one: openssl rand -base64 48")]
+    #[error("the key file {path} {reason}; generate a key with: openssl rand -base64 48")]
     Malformed {
         /// As given.
         path: PathBuf,
@@ -184,14 +184,15 @@ fn parse(text: &[u8]) -> Result<Vec<Secret>, String> {
     };
     if secrets.len() > SECRETS_MAX {
         return Err(format!(
-            "holds {} secrets, more than {SECRETS_MAX}",
+            "contains {} secrets (limit {SECRETS_MAX})",
             secrets.len()
         ));
     }
     for Secret(secret) in &secrets {
         if !(SECRET_CHARACTERS_MIN..=SECRET_CHARACTERS_MAX).contains(&secret.len()) {
             return Err(format!(
-                "holds a secret of {} characters, which should have {SECRET_CHARACTERS_MIN} to {SECRET_CHARACTERS_MAX}",
+                "contains a secret of {} characters; the length must be {SECRET_CHARACTERS_MIN} \
+                 to {SECRET_CHARACTERS_MAX}",
                 secret.len()
             ));
         }

@@ -194,7 +194,7 @@ impl Lane {
                 && state.queued_bytes + bytes > self.limits.queue_bytes_max);
         if bytes > BODY_BYTES_MAX {
             state.last_error = Some(format!(
-                "a message of {bytes} bytes exceeds the frame bound and was dropped"
+                "dropped a message of {bytes} bytes that exceeds the frame size limit"
             ));
         }
         if full || bytes > BODY_BYTES_MAX {
@@ -352,7 +352,7 @@ impl Lane {
                 Ok(frame) => {
                     return FrameError::Unexpected {
                         found: frame.kind,
-                        expected: "the answer to a ping",
+                        expected: "a ping response",
                     }
                     .into();
                 }

@@ -289,7 +289,7 @@ pub enum TransportError {
         source: std::io::Error,
     },
     /// What answered does not speak the peer protocol, or sent damaged bytes.
-    #[error("{address} does not answer as a peer: {source}")]
+    #[error("{address} is not a peer port: {source}")]
     Protocol {
         /// As given.
         address: PeerAddress,
@@ -305,7 +305,7 @@ pub enum TransportError {
         reason: String,
     },
     /// No address led to a leader in time.
-    #[error("no member could admit this node within {seconds} s; last: {last}")]
+    #[error("no member could admit this node within {seconds} s; last error: {last}")]
     JoinTimedOut {
         /// How long was tried.
         seconds: u64,

@@ -30,7 +30,7 @@ use crate::key_file::{End, KeyFile, NONCE_BYTES, Occasion};
 use crate::security::Security;
 use crate::{PeerAddress, codec, wire};
 
-const NOT_OURS: &str = "the other side does not know this cluster's secret (--key-file)";
+const NOT_OURS: &str = "keyfile authentication failed: the keys do not match (--key-file)";
 
 /// A connection on which messages may begin.
 pub struct Opened {
@@ -70,7 +70,8 @@ pub fn dial(
             Err(Failed::Unanswered) if !encryption.is_required => {}
             Err(Failed::Unanswered) => {
                 return Err(ConnectionError::Refused(format!(
-                    "peer {address} takes no TLS, which --tls-mode require asks for; start it with --tls-mode allow first"
+                    "peer {address} does not accept TLS, but this member has --tls-mode require; \
+                     start it with --tls-mode allow first"
                 )));
             }
             Err(Failed::Ended(error)) => return Err(error),
@@ -86,7 +87,7 @@ pub fn dial(
     };
     let knows_nothing = || {
         ConnectionError::Refused(format!(
-            "peer {address} has no key file, which this member asks for; start it with --key-file"
+            "peer {address} has no key file, but this member requires one; start it with --key-file"
         ))
     };
     match prove_to(key_file, &mut opened, address, Instant::now() + timeout) {
@@ -118,7 +119,7 @@ fn encrypt_to(
 ) -> Result<Opened, Failed> {
     let loaded = encryption.credentials.current();
     let refused = |reason: String| {
-        ConnectionError::Refused(format!("no encrypted connection to {address}: {reason}"))
+        ConnectionError::Refused(format!("TLS handshake with {address} failed: {reason}"))
     };
     let host = address
         .0
@@ -180,7 +181,7 @@ fn check_group(channel: &Channel, own: &Loaded) -> Result<(), String> {
     match channel.certificate_subject() {
         Some(subject) if subject.is_of_group(&own.subject) => Ok(()),
         Some(subject) => Err(format!(
-            "its certificate, {}, is no member's: O, OU and DC differ from {}",
+            "its certificate, {}, is not a member certificate: O, OU and DC differ from {}",
             subject.as_str(),
             own.subject.as_str()
         )),
@@ -217,7 +218,9 @@ fn prove_to(
     match key_file.accepts(codes, End::Acceptor, &occasion) {
         true => Ok(true),
         false => {
-            let reason = format!("peer {address} does not know this cluster's secret (--key-file)");
+            let reason = format!(
+                "peer {address} failed keyfile authentication: the keys do not match (--key-file)"
+            );
             Err(ConnectionError::Refused(reason).into())
         }
     }
@@ -247,7 +250,7 @@ pub fn accept(
     if security.demands_proof() && !opened.channel.is_proven() {
         return Err(turn_away(
             &opened.channel,
-            "members of this cluster prove that they know its secret; start yours with --key-file",
+            "this cluster requires keyfile authentication; start the node with --key-file",
         ));
     }
     Ok((opened, opening))
@@ -273,7 +276,7 @@ fn encrypt_from(
             false => Ok(opened),
             true => Err(turn_away(
                 &opened.channel,
-                "members of this cluster speak TLS; start yours with --tls-mode allow or require",
+                "this cluster requires TLS; start the node with --tls-mode allow or require",
             )
             .into()),
         };
@@ -286,7 +289,7 @@ fn encrypt_from(
         Ok(()) => Ok(opened),
         Err(_) => Err(turn_away(
             &opened.channel,
-            "your certificate is no member's: its O, OU and DC are others",
+            "the presented certificate is not a member certificate: O, OU and DC differ",
         )
         .into()),
     }
@@ -342,7 +345,7 @@ fn decode<M: prost::Message + Default>(frame: Frame, kind: Kind) -> Result<M, Co
         }
         found => Err(FrameError::Unexpected {
             found,
-            expected: "a proof of knowing the secret",
+            expected: "a keyfile authentication proof",
         }
         .into()),
     }

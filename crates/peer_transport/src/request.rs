@@ -51,12 +51,12 @@ pub fn request_join(
                     redirects_left -= 1;
                     said.insert(
                         address.0.clone(),
-                        format!("{address} says that {leader} leads"),
+                        format!("{address} reports {leader} as the leader"),
                     );
                     to_ask.push_front(leader);
                 }
                 Ok(JoinReply::Redirect { leader }) => {
-                    let text = format!("{address} redirects in circles, last to {leader}");
+                    let text = format!("redirect loop at {address}, last to {leader}");
                     said.insert(address.0, text);
                 }
                 Ok(JoinReply::NotNow { reason }) => {
@@ -75,7 +75,7 @@ pub fn request_join(
             return Err(TransportError::JoinTimedOut {
                 seconds: timeout.as_secs(),
                 last: match all.is_empty() {
-                    true => "nobody was asked".to_owned(),
+                    true => "no member was contacted".to_owned(),
                     false => all.join("; "),
                 },
             });
@@ -142,7 +142,7 @@ pub fn answer(
                 }
                 Ok(reply) => handshake::refuse(
                     channel,
-                    format!("the answer is too long ({} bytes)", reply.len()),
+                    format!("the response is too long ({} bytes)", reply.len()),
                 )?,
                 Err(reason) => handshake::refuse(channel, reason)?,
             }
@@ -213,7 +213,7 @@ fn exchange(
         Ok(frame) => {
             let source = FrameError::Unexpected {
                 found: frame.kind,
-                expected: "the answer to a request",
+                expected: "a response",
             };
             Err(TransportError::Protocol {
                 address: address(),
@@ -237,7 +237,7 @@ fn exchange(
         Err(ConnectionError::Closed) => {
             let source = std::io::Error::new(
                 std::io::ErrorKind::UnexpectedEof,
-                "it closed the connection unanswered",
+                "the peer closed the connection without responding",
             );
             Err(TransportError::Unreachable {
                 address: address(),

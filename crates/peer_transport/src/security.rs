@@ -24,8 +24,8 @@ struct Inner {
 /// Certificates alone would not tell members from clients.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the certificate {subject} names neither O, OU nor DC, by which members are told from clients; add one that all members \
-     share and no client has, or give --key-file"
+    "the certificate {subject} has no O, OU or DC attribute to distinguish members from clients; \
+     add one that all members share and no client has, or use --key-file"
 )]
 pub struct NothingTellsMembers {
     subject: String,

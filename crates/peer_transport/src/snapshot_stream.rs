@@ -106,7 +106,7 @@ impl Sender<'_> {
         for chunk in chunks {
             let chunk = chunk.map_err(broken)?;
             if chunk.len() > CHUNK_BYTES_MAX {
-                let reason = format!("a chunk of {} bytes exceeds the bound", chunk.len());
+                let reason = format!("a chunk of {} bytes exceeds the size limit", chunk.len());
                 return Err(broken(reason));
             }
             self.wait_for_window(chunk.len() as u64)?;
@@ -167,7 +167,7 @@ impl Sender<'_> {
 fn unexpected(found: Kind) -> ConnectionError {
     FrameError::Unexpected {
         found,
-        expected: "the receiver's word on a snapshot",
+        expected: "a snapshot acknowledgement",
     }
     .into()
 }
@@ -210,7 +210,7 @@ pub fn receive(
     if begin.kind != Kind::SnapshotBegin {
         return Err(FrameError::Unexpected {
             found: begin.kind,
-            expected: "the beginning of a snapshot",
+            expected: "a snapshot header",
         }
         .into());
     }
@@ -289,7 +289,7 @@ impl Receiver<'_> {
                 found => {
                     return Err(FrameError::Unexpected {
                         found,
-                        expected: "a snapshot's chunk",
+                        expected: "a snapshot chunk",
                     }
                     .into());
                 }

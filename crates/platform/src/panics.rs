@@ -36,7 +36,7 @@ impl fmt::Display for Panic {
         write!(
             formatter,
             "a panic at {}",
-            place.unwrap_or("an unknown place")
+            place.unwrap_or("an unknown location")
         )?;
         match self.reason {
             Some(reason) => write!(formatter, ": {reason}"),

@@ -64,8 +64,8 @@ fn hint(port: u16, range: &str) -> String {
         .collect();
     match ends[..] {
         [first, last] if (first..=last).contains(&port) => format!(
-            ". It may also be an outgoing connection of any program, as the system gives those the ports {first} to {last}: then \
-             it is free again soon, and a port below {first} is safe from that"
+            ". The port is in the ephemeral range {first} to {last}, so an outgoing connection \
+             may be using it temporarily; a port below {first} avoids this"
         ),
         _ => String::new(),
     }
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn a_port_that_outgoing_connections_may_take_is_named() {
         let said = hint(37017, "32768\t60999\n");
-        assert!(said.contains("the ports 32768 to 60999"), "{said}");
+        assert!(said.contains("range 32768 to 60999"), "{said}");
         assert_eq!(hint(27017, "32768\t60999\n"), "");
         assert_eq!(hint(37017, ""), "");
     }

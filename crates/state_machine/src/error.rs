@@ -104,7 +104,7 @@ pub enum CommandError {
     },
     /// Others have changed what a transaction wrote to (MongoDB's 112).
     #[error(
-        "Write conflict in {namespace}: others have changed it since this transaction began; run the transaction again"
+        "Write conflict in {namespace}: it was modified after this transaction began; run the transaction again"
     )]
     WriteConflict {
         /// The collection.

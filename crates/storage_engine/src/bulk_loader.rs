@@ -67,7 +67,7 @@ impl BulkLoader {
         if key <= &self.last_key[..] {
             return Err(StorageFault::BulkLoad {
                 dir: self.dir.clone(),
-                detail: "keys do not ascend",
+                detail: "keys are not in ascending order",
             });
         }
         if !can_be_stored(key) {

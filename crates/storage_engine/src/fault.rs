@@ -18,7 +18,7 @@ pub enum StorageFault {
     },
     /// A file is missing or its content is wrong.
     #[error(
-        "storage engine in {} is damaged: {action} found {detail}", dir.display()
+        "storage engine in {} is corrupt: {action} found {detail}", dir.display()
     )]
     Damaged {
         /// The engine's directory.
@@ -167,13 +167,13 @@ fn plainly(error: &lsm_tree::Error) -> String {
         Error::Io(source) => source.to_string(),
         Error::Decompress(_) => "a block that cannot be decompressed".to_owned(),
         Error::InvalidVersion(version) => {
-            format!("format version {version}, which this program does not read")
+            format!("unsupported format version {version}")
         }
-        Error::Unrecoverable => "files missing, or not what the list of tables says".to_owned(),
+        Error::Unrecoverable => "files that are missing or do not match the manifest".to_owned(),
         Error::ChecksumMismatch { .. } => "content that does not match its checksum".to_owned(),
-        Error::InvalidTag((what, tag)) => format!("{what} {tag}, which there is not"),
-        Error::InvalidTrailer => "a block without its end".to_owned(),
-        Error::InvalidHeader(what) => format!("a wrong header ({what})"),
+        Error::InvalidTag((what, tag)) => format!("unknown {what} {tag}"),
+        Error::InvalidTrailer => "an invalid block trailer".to_owned(),
+        Error::InvalidHeader(what) => format!("an invalid header ({what})"),
         Error::Utf8(source) => source.to_string(),
         other => other.to_string(),
     }
@@ -194,7 +194,7 @@ mod tests {
         let fault = context.tree("reading a document", error);
         assert_eq!(
             fault.to_string(),
-            "storage engine in data/engine is damaged: reading a document found content that does not match its checksum"
+            "storage engine in data/engine is corrupt: reading a document found content that does not match its checksum"
         );
         assert!(fault.is_damage());
     }

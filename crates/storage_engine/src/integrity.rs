@@ -115,30 +115,27 @@ pub(crate) fn read_list(
     let damaged =
         |path: &Path, what: &str| context.damaged("open", format!("{}: {what}", path.display()));
     if named.len() != 25 || named[24] != 0 {
-        return Err(damaged(&current, "it does not name a list of tables"));
+        return Err(damaged(&current, "the file does not name a manifest"));
     }
     let list = dir.join(format!("v{}", u64_at(&named, 0)));
     let bytes = match std::fs::read(&list) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            let what = format!("it names the list {}, which is missing", list.display());
+            let what = format!("manifest {} is missing", list.display());
             return Err(damaged(&current, &what));
         }
         Err(error) => return Err(context.file("open", &list, error)),
     };
     if xxh3_128(&bytes) != u128_at(&named, 8) {
         let what = format!(
-            "the list of tables is not what {} says it is",
+            "the manifest does not match the checksum in {}",
             current.display()
         );
         return Err(damaged(&list, &what));
     }
-    parse_list(dir, &bytes).map(Some).ok_or_else(|| {
-        damaged(
-            &list,
-            "the list of tables is not in a form this program knows",
-        )
-    })
+    parse_list(dir, &bytes)
+        .map(Some)
+        .ok_or_else(|| damaged(&list, "unknown manifest format"))
 }
 
 /// The name of the list that is in force, which [`read_list`] has found sound.
@@ -157,9 +154,10 @@ fn refuse_tables(dir: &Path, context: &FaultContext) -> Result<(), StorageFault>
     };
     match entries {
         None => Ok(()),
-        Some(_) => {
-            Err(context.damaged("open", "tables but not the file `current` that lists them"))
-        }
+        Some(_) => Err(context.damaged(
+            "open",
+            "SSTables without the `current` file that lists them",
+        )),
     }
 }
 
@@ -214,17 +212,19 @@ fn section(contents: &[u8], name: &[u8]) -> Option<(u64, u64)> {
 fn read_contents(file: &File) -> std::io::Result<Result<Vec<u8>, String>> {
     let len = file.metadata()?.len();
     let Some(trailer_at) = len.checked_sub(TRAILER_BYTES as u64) else {
-        return Ok(Err(format!("it is cut off after {len} bytes")));
+        return Ok(Err(format!("the file is truncated after {len} bytes")));
     };
     let mut trailer = [0; TRAILER_BYTES];
     file.read_exact_at(&mut trailer, trailer_at)?;
     if &trailer[..4] != TRAILER_MAGIC {
-        return Ok(Err("its end is not a trailer".to_owned()));
+        return Ok(Err("invalid trailer".to_owned()));
     }
     let at = u64_at(&trailer, 22);
     let contents_bytes = trailer_at.checked_sub(at);
     let Some(count) = contents_bytes.filter(|bytes| *bytes <= CONTENTS_BYTES_MAX) else {
-        return Ok(Err("its trailer points to no table of contents".to_owned()));
+        return Ok(Err(
+            "invalid table of contents offset in the trailer".to_owned()
+        ));
     };
     let mut contents = vec![0; usize::try_from(count).expect("bounded just now")];
     file.read_exact_at(&mut contents, at)?;
@@ -262,7 +262,7 @@ pub(crate) fn verify_table(
     }
     if hasher.digest128() != table.checksum {
         return Err(named(format!(
-            "the {bytes} bytes of this table do not match its checksum"
+            "this SSTable of {bytes} bytes does not match its checksum"
         )));
     }
     Ok(bytes)

@@ -106,7 +106,8 @@ impl ClientTls {
             connection.complete_io(&mut socket).map_err(|error| {
                 refused(match error.kind() {
                     std::io::ErrorKind::UnexpectedEof | std::io::ErrorKind::ConnectionReset => {
-                        "it closed the connection; does it take TLS (--tls-mode)?".to_owned()
+                        "the server closed the connection; is TLS enabled on it (--tls-mode)?"
+                            .to_owned()
                     }
                     _ => explain(&error),
                 })

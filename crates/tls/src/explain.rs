@@ -18,23 +18,24 @@ pub(crate) fn explain_tls(error: &Error) -> String {
         Error::InvalidCertificate(error) => {
             format!("its certificate {}", certificate_fault(error))
         }
-        Error::NoCertificatesPresented => "it showed no certificate".to_owned(),
+        Error::NoCertificatesPresented => "the peer presented no certificate".to_owned(),
         Error::AlertReceived(alert) => format!(
-            "it refused: {}",
+            "rejected by the peer: {}",
             match alert {
                 AlertDescription::CertificateExpired =>
-                    "our certificate has expired, by its clock".to_owned(),
+                    "our certificate has expired according to its clock".to_owned(),
                 AlertDescription::UnknownCA =>
-                    "nobody in its CA file has signed our certificate".to_owned(),
-                AlertDescription::CertificateRequired => "it asks for a certificate".to_owned(),
+                    "our certificate is not signed by a CA that it trusts".to_owned(),
+                AlertDescription::CertificateRequired =>
+                    "a client certificate is required".to_owned(),
                 AlertDescription::BadCertificate
                 | AlertDescription::CertificateUnknown
                 | AlertDescription::UnsupportedCertificate =>
-                    format!("our certificate is not good enough for it ({alert:?})"),
+                    format!("our certificate was not accepted ({alert:?})"),
                 other => format!("{other:?}"),
             }
         ),
-        Error::InvalidMessage(_) => "it does not speak TLS".to_owned(),
+        Error::InvalidMessage(_) => "the peer is not using TLS".to_owned(),
         other => other.to_string(),
     }
 }
@@ -46,23 +47,23 @@ pub(crate) fn certificate_fault(error: &CertificateError) -> String {
             "has expired".to_owned()
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "is not valid yet; are both clocks right?".to_owned()
+            "is not valid yet; check both clocks".to_owned()
         }
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "was signed by nobody in the CA file".to_owned()
+            "is not signed by a trusted CA".to_owned()
         }
         CertificateError::NotValidForNameContext {
             expected,
             presented,
         } => {
             let presented = match presented.is_empty() {
-                true => "nobody (it has no subjectAltName)".to_owned(),
+                true => "no host (it has no subjectAltName)".to_owned(),
                 false => presented.iter().map(|name| bare(name)).collect::<Vec<_>>().join(", "),
             };
             format!("is for {presented}, not for {}", expected.to_str())
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "is not for this use; members' need both serverAuth and clientAuth, or no extendedKeyUsage"
+            "has the wrong key usage; member certificates need both serverAuth and clientAuth, or no extendedKeyUsage"
                 .to_owned()
         }
         other => format!("is not valid: {other}"),

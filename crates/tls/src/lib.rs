@@ -48,9 +48,7 @@ pub enum TlsError {
         source: std::io::Error,
     },
     /// Its text is damaged, or another format.
-    #[error(
-        "{path} is not a PEM file ({reason}); it should hold blocks that begin with -----BEGIN"
-    )]
+    #[error("{path} is not a PEM file ({reason}); expected blocks that begin with -----BEGIN")]
     NotPem {
         /// As given.
         path: PathBuf,
@@ -58,14 +56,16 @@ pub enum TlsError {
         reason: String,
     },
     /// There is no certificate in it.
-    #[error("{path} holds no certificate (a block that begins with -----BEGIN CERTIFICATE-----)")]
+    #[error(
+        "{path} contains no certificate (a block that begins with -----BEGIN CERTIFICATE-----)"
+    )]
     NoCertificate {
         /// As given.
         path: PathBuf,
     },
     /// There is no private key in it.
     #[error(
-        "{path} holds no private key; write the certificate chain and its key into one file, one after the other"
+        "{path} contains no private key; concatenate the certificate chain and its key into one file"
     )]
     NoKey {
         /// As given.
@@ -73,7 +73,8 @@ pub enum TlsError {
     },
     /// The key is protected by a password.
     #[error(
-        "the private key in {path} is encrypted; store it decrypted (openssl pkey) in a file that only its owner reads"
+        "the private key in {path} is encrypted; store it decrypted (openssl pkey) in a file \
+         readable only by its owner"
     )]
     EncryptedKey {
         /// As given.
@@ -89,8 +90,8 @@ pub enum TlsError {
     },
     /// The key belongs to another certificate.
     #[error(
-        "the private key in {path} does not fit its first certificate, {subject}; the owner's certificate comes first, then \
-         those that signed it"
+        "the private key in {path} does not match its first certificate, {subject}; put the leaf \
+         certificate first, then the intermediates"
     )]
     ForeignKey {
         /// As given.
@@ -109,9 +110,7 @@ pub enum TlsError {
         reason: String,
     },
     /// Nothing says whom to trust.
-    #[error(
-        "no authority to check the server's certificate with: name the file of its CA (tlsCAFile)"
-    )]
+    #[error("no CA certificate configured; set tlsCAFile")]
     NoAuthority,
     /// Not a name that a certificate could be for.
     #[error("{host:?} is neither a host name nor an address")]
@@ -120,7 +119,7 @@ pub enum TlsError {
         host: String,
     },
     /// The other side and this one did not agree.
-    #[error("no encrypted connection to {host}: {reason}")]
+    #[error("TLS handshake with {host} failed: {reason}")]
     Refused {
         /// As dialled.
         host: String,

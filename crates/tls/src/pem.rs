@@ -47,7 +47,7 @@ fn certificates(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>
         true => TlsError::NoCertificate { path },
         false => TlsError::NotPem {
             path,
-            reason: "no block begins in it".to_owned(),
+            reason: "no PEM block found".to_owned(),
         },
     })
 }

@@ -142,7 +142,7 @@ fn who_is_refused_learns_why() {
     let refused = |one, other, host| members(one, other, host).err().expect("refused");
     assert_eq!(
         refused(&foreign, &right, "localhost"),
-        "its certificate was signed by nobody in the CA file"
+        "its certificate is not signed by a trusted CA"
     );
     assert_eq!(
         refused(&right, &right, "db1.example"),
@@ -158,7 +158,7 @@ fn who_is_refused_learns_why() {
     let mut member = Session::accept(right.current().members.clone()).expect("configured");
     assert_eq!(
         introduce(&mut client, &mut member).expect_err("refused"),
-        "it showed no certificate"
+        "the peer presented no certificate"
     );
 }
 
@@ -173,15 +173,15 @@ fn what_is_wrong_with_a_file_is_named() {
         (
             "hello",
             ca.pem(),
-            "own.pem is not a PEM file (no block begins in it)",
+            "own.pem is not a PEM file (no PEM block found)",
         ),
-        (key, ca.pem(), "own.pem holds no certificate"),
-        (certificate, ca.pem(), "own.pem holds no private key"),
+        (key, ca.pem(), "own.pem contains no certificate"),
+        (certificate, ca.pem(), "own.pem contains no private key"),
         (&certificate[..200], ca.pem(), "own.pem is not a PEM file"),
         (
             &format!("{other_certificate}{key}"),
             ca.pem(),
-            "does not fit its first certificate, CN=b,O=members",
+            "does not match its first certificate, CN=b,O=members",
         ),
         (
             &format!(
@@ -204,7 +204,7 @@ fn what_is_wrong_with_a_file_is_named() {
         (
             &own,
             Authority::new("another").pem(),
-            "own.pem cannot be used: it was signed by nobody in the CA file",
+            "own.pem cannot be used: it is not signed by a trusted CA",
         ),
         (&own, String::new(), "ca.pem is not a PEM file"),
     ] {
@@ -345,7 +345,7 @@ fn clients_check_the_server_as_their_options_say() {
     );
     assert_eq!(
         ask(checked.clone(), "127.0.0.1"),
-        Err("no encrypted connection to 127.0.0.1: its certificate is for localhost, not for 127.0.0.1".to_owned())
+        Err("TLS handshake with 127.0.0.1 failed: its certificate is for localhost, not for 127.0.0.1".to_owned())
     );
     let any_host = ClientOptions {
         allow_invalid_hostnames: true,
@@ -358,7 +358,7 @@ fn clients_check_the_server_as_their_options_say() {
     };
     let refused = ask(foreign.clone(), "localhost").expect_err("somebody else's");
     assert!(
-        refused.ends_with("was signed by nobody in the CA file"),
+        refused.ends_with("is not signed by a trusted CA"),
         "{refused}"
     );
     let anybody = ClientOptions {

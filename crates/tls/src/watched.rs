@@ -94,7 +94,7 @@ impl<T> Watched<T> {
                 }
                 Err(error) if held.trouble.as_ref() != Some(&error) => {
                     (self.tell)(&format!(
-                        "{error}; what was read before it changed stays in use"
+                        "{error}; the previously loaded version stays in use"
                     ));
                     held.trouble = Some(error);
                 }

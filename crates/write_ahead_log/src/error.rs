@@ -9,7 +9,7 @@ use crate::Damage;
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
     /// The disk failed.
-    #[error("log: {action} {} failed: {source}", path.display())]
+    #[error("WAL: {action} {} failed: {source}", path.display())]
     Io {
         /// What was being done.
         action: &'static str,
@@ -19,7 +19,7 @@ pub enum WalError {
         source: io::Error,
     },
     /// The disk is full. Nothing is lost: what was buffered stays buffered, and the call can be repeated.
-    #[error("log: no room to {action} {}: {source}", path.display())]
+    #[error("WAL: no space to {action} {}: {source}", path.display())]
     DiskFull {
         /// What was being done.
         action: &'static str,
@@ -30,18 +30,18 @@ pub enum WalError {
     },
     /// Bytes that had been synced are not what was written. Nothing was changed.
     #[error(
-        "log segment {} is damaged at offset {}: {}. These bytes had been synced and may have been \
-         acknowledged, so nothing was cut", .0.segment.display(), .0.offset, .0.detail
+        "WAL segment {} is corrupt at offset {}: {}. These bytes had been synced and may have \
+         been acknowledged, so nothing was truncated", .0.segment.display(), .0.offset, .0.detail
     )]
     Damaged(Damage),
     /// An earlier write or sync failed.
-    #[error("log stopped after an earlier failure ({first}); restart the process to recover")]
+    #[error("WAL stopped after an earlier failure ({first}); restart the process to recover")]
     Poisoned {
         /// The earlier failure.
         first: String,
     },
     /// The payload is longer than the limit.
-    #[error("log record of {bytes} bytes is over the limit of {limit}")]
+    #[error("WAL record of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge {
         /// Its length.
         bytes: usize,
@@ -50,8 +50,8 @@ pub enum WalError {
     },
     /// The log was begun for another directory. Nothing was changed.
     #[error(
-        "the log in {} belongs to another data directory (it is log {found:016x}, not {expected:016x}): put this \
-         directory's own log back", dir.display()
+        "the WAL in {} belongs to another data directory (id {found:016x}, expected \
+         {expected:016x}): restore this directory's own WAL", dir.display()
     )]
     Foreign {
         /// The log's directory.
@@ -62,7 +62,7 @@ pub enum WalError {
         expected: u64,
     },
     /// Written by a newer version of this program.
-    #[error("log segment {} has format version {found}; this program reads up to {known}: run a newer one", segment.display())]
+    #[error("WAL segment {} has format version {found}, but this version supports up to {known}: use a newer cstore", segment.display())]
     Version {
         /// The segment file.
         segment: PathBuf,

@@ -108,7 +108,7 @@ impl<D: Disk> Examination<D> {
             segment: tail.path.clone(),
             offset: self.offset as u64,
             detail: format!(
-                "batch {}, which was being written, is incomplete and was cut",
+                "torn write: incomplete batch {} was truncated",
                 self.next_batch
             ),
         });
@@ -117,8 +117,7 @@ impl<D: Disk> Examination<D> {
             begun.map(|waiting| TornTail {
                 segment: waiting.path.clone(),
                 offset: 0,
-                detail: "the first batch of the segment, which was being written, is incomplete \
-                         and was cut"
+                detail: "torn write: the incomplete first batch of the segment was truncated"
                     .to_owned(),
             })
         })
@@ -177,7 +176,7 @@ impl Replay {
     ) -> Result<(), WalError> {
         let header = segment.header();
         let Some(header) = header.filter(|header| header.first_batch >= FIRST_BATCH) else {
-            self.damaged(segment.damage(0, "the segment's header is not as written".to_owned()));
+            self.damaged(segment.damage(0, "the segment header is corrupt".to_owned()));
             return Ok(());
         };
         if header.version > FORMAT_VERSION {
@@ -190,7 +189,7 @@ impl Replay {
         let log_id = *self.log_id.get_or_insert(header.log_id);
         if header.log_id != log_id {
             let what = format!(
-                "the segment belongs to another log ({:016x}, not {log_id:016x})",
+                "the segment belongs to another WAL ({:016x}, not {log_id:016x})",
                 header.log_id
             );
             self.damaged(segment.damage(0, what));
@@ -227,7 +226,7 @@ impl Replay {
                 segment: path.clone(),
                 offset: *offset as u64,
                 detail: format!(
-                    "batch {number} is not as written, though a later segment begins with batch {}",
+                    "batch {number} is corrupt, and a later segment begins with batch {}",
                     header.first_batch
                 ),
             });
@@ -374,7 +373,7 @@ fn lost_batch<F: DiskFile>(
     waiting: Option<&Segment<F>>,
     next_batch: u64,
 ) -> Option<Damage> {
-    let detail = |later: String| format!("batch {next_batch} is not as written, though {later}");
+    let detail = |later: String| format!("batch {next_batch} is corrupt, and {later}");
     let stands = |segment: &Segment<F>, (at, what): (usize, &str)| {
         detail(format!(
             "{what} at offset {at} of {}",
@@ -408,7 +407,7 @@ fn lost_batch<F: DiskFile>(
         return Some(blamed.damage(at, stands(waiting, proof)));
     }
     if tail.is_none() && waiting.sequence != FIRST_SEQUENCE {
-        let detail = "it is not as written, and the segments before it are gone".to_owned();
+        let detail = "the segment is corrupt and the earlier segments have been deleted".to_owned();
         return Some(waiting.damage(0, detail));
     }
     // Its first write came after everything before it was synced.

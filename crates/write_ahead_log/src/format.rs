@@ -248,13 +248,13 @@ pub(crate) enum BadRecord {
 impl std::fmt::Display for BadRecord {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Short => f.write_str("a record that ends too early"),
+            Self::Short => f.write_str("a truncated record"),
             Self::Checksum => f.write_str("a record with a wrong checksum"),
             Self::Unknown { kind, version } => {
                 write!(f, "a record of unknown kind {kind} or version {version}")
             }
             Self::Compression => f.write_str("a record that cannot be decompressed"),
-            Self::Index(index) => write!(f, "a record of the impossible index {index}"),
+            Self::Index(index) => write!(f, "a record with invalid index {index}"),
         }
     }
 }

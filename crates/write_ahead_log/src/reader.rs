@@ -145,14 +145,14 @@ impl WalReader {
                 window
                     .insert(read)
                     .record(location)
-                    .ok_or_else(|| damaged("a record that ends too early".to_owned()))?
+                    .ok_or_else(|| damaged("a truncated record".to_owned()))?
             }
         };
         let (header, stored) = RecordHeader::decode(record, Seed::of(u64::from(location.segment)))
             .map_err(|bad| damaged(bad.to_string()))?;
         if (header.kind, header.group, header.index) != (RecordKind::Entry, group, index) {
             return Err(damaged(format!(
-                "another record than entry {index} of group {group}"
+                "a record that is not entry {index} of group {group}"
             )));
         }
         header

@@ -169,7 +169,7 @@ fn settle_tail<F: DiskFile>(
     Ok(torn.then(|| TornTail {
         segment: tail.path.clone(),
         offset: offset as u64,
-        detail: format!("batch {next_batch}, which was being written, is incomplete and was cut"),
+        detail: format!("torn write: incomplete batch {next_batch} was truncated"),
     }))
 }
 
@@ -184,9 +184,7 @@ fn settle_waiting<F: DiskFile>(waiting: &Segment<F>) -> Result<Option<TornTail>,
     Ok(torn.then(|| TornTail {
         segment: waiting.path.clone(),
         offset: 0,
-        detail:
-            "the first batch of the segment, which was being written, is incomplete and was cut"
-                .to_owned(),
+        detail: "torn write: the incomplete first batch of the segment was truncated".to_owned(),
     }))
 }
 

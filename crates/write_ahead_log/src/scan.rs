@@ -108,11 +108,11 @@ impl<F: DiskFile> Segment<F> {
             let bytes = &self.bytes[at..];
             if BatchHeader::decode(bytes, self.seed()).is_some_and(|header| header.number > number)
             {
-                return Some((at, "a later batch stands"));
+                return Some((at, "a later batch exists"));
             }
             Mark::decode(bytes, self.seed())
                 .is_some_and(|mark| mark.number >= number)
-                .then_some((at, "the mark that says it was synced stands"))
+                .then_some((at, "its sync marker exists"))
         })
     }
 

@@ -344,7 +344,10 @@ fn assert_damaged(disk: &SimulatedDisk, sequence: u64, offset: u64) {
     };
     assert_eq!(segment, &path);
     assert!(*found <= offset, "{found} for {offset}");
-    assert!(error.to_string().contains("nothing was cut"), "{error}");
+    assert!(
+        error.to_string().contains("nothing was truncated"),
+        "{error}"
+    );
     assert_eq!(bytes_of(disk, &path), before);
     disk.corrupt(&path, offset, 0x10);
     try_open(disk).expect("whole again");

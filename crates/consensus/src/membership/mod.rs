@@ -151,16 +151,16 @@ impl fmt::Display for MembershipRefusal {
                 f.write_str("the leader has not committed an entry of its term yet; try again")
             }
             Self::UnknownMember(id) => write!(f, "{id} is not a member"),
-            Self::AlreadyMember(id) => write!(f, "{id} is a member already"),
-            Self::AlreadyVoter(id) => write!(f, "{id} is a voter already"),
+            Self::AlreadyMember(id) => write!(f, "{id} is already a member"),
+            Self::AlreadyVoter(id) => write!(f, "{id} is already a voter"),
             Self::IdAlreadyUsed { id, lowest_free } => write!(
                 f,
-                "{id} was given out before and ids are never reused; the lowest free one is {lowest_free}"
+                "{id} was used before and ids are never reused; the lowest unused id is {lowest_free}"
             ),
             Self::LastVoter(id) => write!(f, "{id} is the last voter and cannot be removed"),
             Self::TooManyVoters => write!(
                 f,
-                "the cluster would have more than {VOTERS_MAX} voters, the most it can have"
+                "the cluster would exceed the limit of {VOTERS_MAX} voters"
             ),
             Self::NotCaughtUp(id) => write!(
                 f,
@@ -168,14 +168,14 @@ impl fmt::Display for MembershipRefusal {
             ),
             Self::WouldLoseQuorum { reachable, needed } => write!(
                 f,
-                "the new membership needs {needed} voters to decide but only {reachable} of its voters are reachable; \
-                 bring voters back, or remove the unreachable ones first"
+                "the new membership needs a quorum of {needed} but only {reachable} of its voters \
+                 are reachable; restart or remove the unreachable voters first"
             ),
             Self::PromotedAndRemoved(id) => {
                 write!(f, "{id} cannot be promoted and removed at once")
             }
             Self::NobodyCampaigns => f.write_str(
-                "no voter would have an election priority above 0, so nobody would ever lead",
+                "no voter would have an election priority above 0, so no leader could be elected",
             ),
             Self::NothingToChange => f.write_str("the change names no member"),
         }

@@ -376,7 +376,7 @@ fn what_does_not_protect_is_refused_by_cause() {
     for (flags, expected) in [
         (
             &["--key-file=FILES/open_secret"][..],
-            "open_secret is open to others than its owner (mode 644): chmod 600",
+            "open_secret are too open (mode 644): run chmod 600",
         ),
         (&["--key-file=FILES/none"], "cannot read the key file"),
         (
@@ -397,7 +397,7 @@ fn what_does_not_protect_is_refused_by_cause() {
                 "--tls-certificate-key-file=FILES/a.pem",
                 "--tls-ca-file=FILES/other.pem",
             ],
-            "it was signed by nobody in the CA file",
+            "it is not signed by a trusted CA",
         ),
         (
             &[
@@ -405,7 +405,7 @@ fn what_does_not_protect_is_refused_by_cause() {
                 "--tls-certificate-key-file=FILES/bare.pem",
                 "--tls-ca-file=FILES/ca.pem",
             ],
-            "CN=a names neither O, OU nor DC",
+            "CN=a has no O, OU or DC",
         ),
     ] {
         let flags = [&["--data-dir=d"], flags].concat();

@@ -220,7 +220,7 @@ impl<'d> Options<'d> {
                 "version" => {
                     if text(name, value)? != VERSION {
                         return Err(DocumentError::bad_value(format!(
-                            "Requested collation version is not available here, which has {VERSION}"
+                            "Requested collation version is not available; this server has {VERSION}"
                         )));
                     }
                 }

@@ -38,7 +38,7 @@ pub(super) fn walk(
                 ends.pop();
                 continue;
             }
-            (0, false) => return Err(malformed("document ends before its length says")),
+            (0, false) => return Err(malformed("document is shorter than its declared length")),
             (_, true) => return Err(malformed("document without its terminator")),
             (_, false) => {}
         }

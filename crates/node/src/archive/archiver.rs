@@ -61,7 +61,7 @@ impl ArchiveStatus {
     pub fn trouble(&self) -> Option<String> {
         let gap = self
             .gap
-            .map(|(from, to)| format!("it lacks the entries {from} to {to}"));
+            .map(|(from, to)| format!("entries {from} to {to} are missing"));
         self.failing.clone().or(gap)
     }
 }
@@ -151,15 +151,15 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
                 // Said once, however often it is tried.
                 if status.failing.replace(what.clone()).is_none() {
                     let said = format!(
-                        "the archive falls behind: {what}. It is tried again; writes go on, and the log is kept for it within \
-                         its bounds"
+                        "WAL archiving failed: {what}. Retrying; writes continue, and the WAL is \
+                         retained up to its size limit"
                     );
                     self.parts.notices.warn(Part::Storage, said);
                 }
             }
             Ok(true) if status.failing.take().is_some() => {
                 let said = format!(
-                    "the archive is written again, up to entry {} so far",
+                    "WAL archiving resumed, archived up to entry {}",
                     status.archived_index
                 );
                 self.parts.notices.say(Part::Storage, said);
@@ -219,8 +219,9 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
 
     fn note_gap(&mut self, from: u64, to: u64) {
         let said = format!(
-            "the archive of this member lacks the entries {from} to {to}: they came with a snapshot, or left the log before \
-             they could be archived. Unless another member's archive holds them, take a new backup: no restore leads over them"
+            "this member's archive is missing entries {from} to {to}: they arrived in a snapshot, \
+             or were removed from the WAL before being archived. A restore cannot cross this gap; \
+             take a new backup unless another member's archive has them"
         );
         self.parts.notices.warn(Part::Storage, said);
         self.status.lock().gap = Some((from, to));
@@ -270,7 +271,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
             FoundHead::Ours(head) if head.cluster_id == self.parts.cluster_id => {}
             FoundHead::Newer(found) => {
                 return Err(format!(
-                    "{} is of format {found}, which a newer program wrote: run that one, or give another --archive-dir",
+                    "{} has format {found}, written by a newer version: upgrade cstore, or use another --archive-dir",
                     path.display()
                 ));
             }
@@ -319,8 +320,8 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         match other {
             false => Ok(()),
             true => Err(format!(
-                "{} holds another entry {last} than the log: the log was cut since (cstore recover). Move that directory \
-                 away, and take a new backup",
+                "{} differs from the WAL at entry {last}: the WAL was truncated by cstore \
+                 recover. Move that directory away and take a new backup",
                 self.directory.display()
             )),
         }

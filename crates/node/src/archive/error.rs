@@ -15,7 +15,7 @@ pub enum ArchiveError {
         source: std::io::Error,
     },
     /// Nothing of the backup's cluster is there.
-    #[error("{path} holds no archive of cluster {cluster}, which the backup was taken from")]
+    #[error("{path} contains no archive of the backup's cluster {cluster}")]
     NoArchive {
         /// Where it was looked for.
         path: PathBuf,
@@ -24,7 +24,7 @@ pub enum ArchiveError {
     },
     /// Written by a newer program.
     #[error(
-        "{path} is an archive of format {found}, newer than this program reads ({reads}); use a newer cstore"
+        "{path} has archive format {found}, but this version supports up to {reads}; use a newer cstore"
     )]
     Newer {
         /// The file.
@@ -35,7 +35,8 @@ pub enum ArchiveError {
         reads: u32,
     },
     /// Entries are missing between what is there.
-    #[error("the archive lacks the entries {from} to {to}{notes}; restore up to entry {}, or add the files that hold them (another member's archive may)", .from - 1)]
+    #[error("the archive is missing entries {from} to {to}{notes}; restore up to entry {}, or add the \
+     missing files from another member's archive", .from - 1)]
     Gap {
         /// The first missing index.
         from: u64,
@@ -45,7 +46,7 @@ pub enum ArchiveError {
         notes: String,
     },
     /// The archive ends before the index asked for.
-    #[error("the archive ends with entry {last}: the entries {} to {asked} are not in it{notes}", .last + 1)]
+    #[error("the archive ends at entry {last}: entries {} to {asked} are missing{notes}", .last + 1)]
     Ends {
         /// The last entry of backup and archive.
         last: u64,
@@ -56,7 +57,7 @@ pub enum ArchiveError {
     },
     /// The index asked for is in the backup already.
     #[error(
-        "the backup holds everything up to entry {backup}, so the state as of entry {asked} cannot be made from it: use an older backup"
+        "the backup was taken at entry {backup}, after the requested entry {asked}: use an older backup"
     )]
     IndexBeforeBackup {
         /// The index asked for.
@@ -65,7 +66,7 @@ pub enum ArchiveError {
         backup: u64,
     },
     /// The time asked for is before the backup.
-    #[error("the backup was taken {} ms after the time asked for: use an older backup", .taken_ms - .asked_ms)]
+    #[error("the backup was taken {} ms after the requested time: use an older backup", .taken_ms - .asked_ms)]
     BeforeBackup {
         /// The time asked for.
         asked_ms: i64,

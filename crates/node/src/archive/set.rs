@@ -143,7 +143,7 @@ impl<D: Disk> Archive<D> {
             FoundHead::Unreadable => {
                 // A member that ended as it began the file has written nothing else.
                 if read == HEAD_BYTES {
-                    let note = format!("{} is damaged in its head", path.display());
+                    let note = format!("{} has a corrupt header", path.display());
                     self.notes.push(note);
                 }
                 return Ok(false);
@@ -163,7 +163,7 @@ impl<D: Disk> Archive<D> {
                 |head: &BlockHead| offset + BLOCK_HEAD_BYTES as u64 + u64::from(head.stored_bytes);
             let Some(head) = block.filter(|head| end(head) <= length) else {
                 self.notes.push(format!(
-                    "{} cannot be read from offset {offset} on: a block was cut short, or is damaged",
+                    "{} is unreadable from offset {offset}: a block is truncated or corrupt",
                     path.display()
                 ));
                 break;
@@ -280,7 +280,7 @@ impl<D: Disk> Archive<D> {
                     }
                     None => {
                         self.notes.push(format!(
-                            "{} is damaged in the block at offset {} (entries {} to {})",
+                            "{} has a corrupt block at offset {} (entries {} to {})",
                             self.files[block.file].display(),
                             block.offset - BLOCK_HEAD_BYTES as u64,
                             block.head.first,

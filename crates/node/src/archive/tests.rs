@@ -370,7 +370,7 @@ fn a_full_disk_is_said_and_the_archive_goes_on_without_a_gap() {
     disk.limit_capacity(None);
     rig.archive_all();
     assert_eq!(rig.archiver.status().lock().failing, None);
-    assert!(rig.said.lock()[1].contains("is written again"));
+    assert!(rig.said.lock()[1].contains("archiving resumed"));
     assert_eq!(
         open(&disk, 0)
             .expect("there")
@@ -395,7 +395,7 @@ fn another_history_is_not_appended_to_the_archive() {
         cut.write(time);
     }
     let said = cut.archiver.step().expect_err("refused");
-    assert!(said.contains("another entry 5"), "{said}");
+    assert!(said.contains("differs from the WAL at entry 5"), "{said}");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use state_machine::ImportError;
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// Reading failed.
-    #[error("cannot read it at offset {offset}: {source}")]
+    #[error("read failed at offset {offset}: {source}")]
     Read {
         /// Bytes read so far.
         offset: u64,
@@ -14,7 +14,7 @@ pub enum BackupError {
         source: std::io::Error,
     },
     /// Writing failed.
-    #[error("cannot write it at offset {offset}: {source}")]
+    #[error("write failed at offset {offset}: {source}")]
     Write {
         /// Bytes written so far.
         offset: u64,
@@ -22,10 +22,12 @@ pub enum BackupError {
         source: std::io::Error,
     },
     /// Another kind of file.
-    #[error("it is not a backup: it does not begin as one")]
+    #[error("not a backup file (wrong magic number)")]
     NotABackup,
     /// Written by a newer program.
-    #[error("it is of format {found}, newer than this program reads ({reads}); use a newer cstore")]
+    #[error(
+        "the file has format {found}, but this version supports up to {reads}; use a newer cstore"
+    )]
     Newer {
         /// What it says.
         found: String,
@@ -33,7 +35,7 @@ pub enum BackupError {
         reads: String,
     },
     /// The bytes are not those that were written.
-    #[error("it is damaged in {place} at offset {offset}: {what}")]
+    #[error("the file is corrupt in {place} at offset {offset}: {what}")]
     Damaged {
         /// Head, the number of a chunk, or trailer.
         place: String,
@@ -43,7 +45,7 @@ pub enum BackupError {
         what: String,
     },
     /// It ends early.
-    #[error("it is cut off: it ends at offset {offset}, within {place}")]
+    #[error("the file is truncated at offset {offset}, in {place}")]
     CutOff {
         /// Head, the number of a chunk, or trailer.
         place: String,

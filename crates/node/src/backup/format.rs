@@ -79,7 +79,7 @@ impl BackupHead {
         }
         if head_checksum(bytes) != u32_at(bytes, CHECKSUM_AT) {
             return Err(BackupError::Damaged {
-                place: "its head".to_owned(),
+                place: "the header".to_owned(),
                 offset: 0,
                 what: "the checksum does not match".to_owned(),
             });

@@ -41,7 +41,7 @@ impl<R: Read> BackupReader<R> {
         let read = reader.fill(&mut bytes)?;
         if read < HEAD_BYTES {
             return Err(match bytes.starts_with(super::format::MAGIC) {
-                true => reader.cut_off("its head".to_owned()),
+                true => reader.cut_off("the header".to_owned()),
                 false => BackupError::NotABackup,
             });
         }
@@ -81,8 +81,8 @@ impl<R: Read> BackupReader<R> {
             offset: start,
             what,
         };
-        let length = chunk_bytes(&header)
-            .ok_or_else(|| damaged("it does not begin as a chunk does".to_owned()))?;
+        let length =
+            chunk_bytes(&header).ok_or_else(|| damaged("wrong chunk magic number".to_owned()))?;
         let mut chunk = std::mem::take(&mut self.chunk);
         chunk.clear();
         chunk.extend_from_slice(&header);
@@ -109,7 +109,7 @@ impl<R: Read> BackupReader<R> {
 
     /// Reads the trailer, after the last chunk, and compares it with what came.
     pub fn finish(mut self) -> Result<BackupSummary, BackupError> {
-        let (place, start) = ("its trailer".to_owned(), self.offset);
+        let (place, start) = ("the trailer".to_owned(), self.offset);
         let damaged = |what: &str| BackupError::Damaged {
             place: place.clone(),
             offset: start,
@@ -119,8 +119,8 @@ impl<R: Read> BackupReader<R> {
         if self.fill(&mut head)? < head.len() {
             return Err(self.cut_off(place));
         }
-        let length = BackupSummary::body_bytes(&head)
-            .ok_or_else(|| damaged("it does not begin as one does"))?;
+        let length =
+            BackupSummary::body_bytes(&head).ok_or_else(|| damaged("wrong magic number"))?;
         let mut body = Vec::new();
         let read = (&mut self.input).take(length as u64).read_to_end(&mut body);
         read.map_err(|source| BackupError::Read {
@@ -132,22 +132,22 @@ impl<R: Read> BackupReader<R> {
             return Err(self.cut_off(place));
         }
         let announced = BackupSummary::decode(&head, &body)
-            .ok_or_else(|| damaged("its checksum does not match its bytes"))?;
+            .ok_or_else(|| damaged("the checksum does not match"))?;
         let found = BackupSummary {
             chunks: self.chunks,
             chunk_bytes: self.chunk_bytes,
             collections: std::mem::replace(&mut self.survey, Survey::new(0)).finish()?,
         };
         if announced != found {
-            return Err(damaged("it does not say what the chunks hold"));
+            return Err(damaged("the summary does not match the chunks"));
         }
         let end = self.offset;
         match self.fill(&mut [0; 1])? {
             0 => Ok(found),
             _ => Err(BackupError::Damaged {
-                place: "what follows its trailer".to_owned(),
+                place: "the data after the trailer".to_owned(),
                 offset: end,
-                what: "the file goes on".to_owned(),
+                what: "unexpected trailing bytes".to_owned(),
             }),
         }
     }

@@ -42,7 +42,7 @@ pub enum RestoreError {
     Archive(#[from] ArchiveError),
     /// There is something in the directory already.
     #[error(
-        "{path} is not empty (it holds {found:?}): a restore makes a new member and overwrites nothing; give another --data-dir"
+        "{path} is not empty (found {found:?}): a restore never overwrites data; use another --data-dir"
     )]
     NotEmpty {
         /// The data directory.
@@ -52,7 +52,8 @@ pub enum RestoreError {
     },
     /// What stands in the new engine is not what the backup says.
     #[error(
-        "{namespace} has another hash after the restore than in the backup: the disk or the memory of this machine may be failing"
+        "the hash of {namespace} after the restore differs from the backup: this machine's disk \
+         or memory may be failing"
     )]
     OtherContent {
         /// Which collection.
@@ -340,7 +341,7 @@ fn replay_into<D: Disk>(
         let entry =
             decode_entry(index, &archived.payload).map_err(|error| bad(error.to_string()))?;
         if entry.term.0 < machine.applied().term {
-            return Err(bad("its term is lower than that of the entry before: the archive is of another history".to_owned()));
+            return Err(bad("its term is lower than the previous entry's: the archive belongs to a different log history".to_owned()));
         }
         match entry.kind {
             EntryKind::Noop | EntryKind::Membership(_) => machine.apply_noop(index, entry.term.0),

@@ -99,7 +99,7 @@ fn damage_and_cuts_are_named_with_chunk_and_offset() {
     for end in (0..whole.len()).step_by(97) {
         let said = error(&whole[..end]);
         assert!(
-            said.contains("cut off") && said.contains(&format!("offset {end}"))
+            said.contains("truncated") && said.contains(&format!("offset {end}"))
                 || end < 8 && said.contains("not a backup"),
             "{end}: {said}"
         );
@@ -109,7 +109,7 @@ fn damage_and_cuts_are_named_with_chunk_and_offset() {
         damaged[at] ^= 4;
         let said = error(&damaged);
         assert!(
-            ["damaged in", "cut off", "not a backup"]
+            ["corrupt in", "truncated", "not a backup"]
                 .iter()
                 .any(|word| said.contains(word)),
             "{at}: {said}"
@@ -127,7 +127,7 @@ fn damage_and_cuts_are_named_with_chunk_and_offset() {
         "{said}"
     );
     let beyond = [whole.as_slice(), b"x"].concat();
-    assert!(error(&beyond).contains("goes on"));
+    assert!(error(&beyond).contains("trailing bytes"));
     let mut newer = whole.clone();
     newer[8] = 9;
     let checksum = crc32c::crc32c_append(crc32c::crc32c(&newer[..12]), &newer[16..64]);
@@ -170,8 +170,8 @@ fn a_failed_restore_leaves_nothing_behind() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let data_dir = directory.path().join("new");
     let cut = &bytes[..bytes.len() - 40];
-    let error = restore_into(&data_dir, cut, None).expect_err("cut off");
-    assert!(error.to_string().contains("cut off"), "{error}");
+    let error = restore_into(&data_dir, cut, None).expect_err("truncated");
+    assert!(error.to_string().contains("truncated"), "{error}");
     restore_into(&data_dir, &bytes, None).expect("the directory is free again");
 }
 

@@ -142,13 +142,15 @@ impl Core {
                 return Some(ProposeOutcome::NotLeader { leader: None });
             }
             Some(what) => format!(
-                "the disk of {directory} is full ({what}), and no other member can take over: make room on it; writes go \
-                 on by themselves then"
+                "the disk of {directory} is full ({what}) and no other member can take over; \
+                 writes resume automatically when space is freed"
             ),
             None if self.replica.quorum_has_disk_space() => return None,
-            None => "the disks of so many members are full that nothing can be committed: make room on them, \
-                     `cstore status` tells which; writes go on by themselves then"
-                .to_owned(),
+            None => {
+                "too many members have a full disk to commit writes (see `cstore status`); writes \
+             resume automatically when space is freed"
+                    .to_owned()
+            }
         };
         Some(ProposeOutcome::DiskFull { what })
     }

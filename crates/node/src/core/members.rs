@@ -232,7 +232,8 @@ impl Core {
         let (level, _) = self.feature_level();
         if context.feature_level < level {
             let reason = format!(
-                "this cluster uses features of level {level}, the joining program knows level {}; start a newer version of it",
+                "this cluster requires feature level {level}, but the joining node supports level \
+                 {}; upgrade it to a newer version",
                 context.feature_level
             );
             return Err(JoinReply::Refused { reason });
@@ -256,7 +257,7 @@ impl Core {
                 .is_some_and(|progress| progress.recently_active);
         if connected {
             let reason = format!(
-                "member {}, whose place it would take, was heard of a moment ago; stop that one if it still runs",
+                "member {}, which this node would replace, was recently reachable; stop it if it is still running",
                 removes.0
             );
             return Err(JoinReply::NotNow { reason });
@@ -404,14 +405,14 @@ fn peer_address(member: &Member) -> PeerAddress {
 fn unknown_directory(id: NodeId, id_in_use: bool) -> JoinReply {
     if id_in_use {
         let reason = format!(
-            "member {} has another data directory; was this one copied or restored from a copy? \
-             Start with an empty --data-dir and --join",
+            "member {} has a different data directory; was this one copied or restored from a \
+             copy? Start with an empty --data-dir and --join",
             id.0
         );
         return JoinReply::Refused { reason };
     }
     JoinReply::NotNow {
-        reason: format!("this member has not heard of a member {} yet", id.0),
+        reason: format!("member {} is not known to this member yet", id.0),
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) fn examine(
         let counts = snapshot.counts(namespace).unwrap_or_default();
         if (counts.documents, counts.bytes) != (found.documents, found.bytes) {
             report.damage.push(format!(
-                "{namespace}: it counts {} documents of {} bytes and holds {} of {}",
+                "{namespace}: the catalog records {} documents ({} bytes), found {} ({} bytes)",
                 counts.documents, counts.bytes, found.documents, found.bytes
             ));
         }
@@ -41,7 +41,7 @@ pub(super) fn examine(
     }
     report.damage.extend(snapshot.stray_data()?);
     report.lines.push(format!(
-        "state as of entry {}: {collections} collections, {documents} documents, {entries} index entries compared with them",
+        "state as of entry {}: {collections} collections, {documents} documents, {entries} index entries verified",
         snapshot.as_of()
     ));
     Ok(())

@@ -183,11 +183,11 @@ fn an_index_that_lacks_an_entry_is_found_in_a_stopped_directory() {
 
     let report = examine_directory(&OsDisk, &config.data_dir).expect("readable");
     assert!(
-        report.damage[0].contains("test.things: index 'by_text' lacks 1 entries"),
+        report.damage[0].contains("test.things: index 'by_text' is missing 1 entries"),
         "{report:?}"
     );
     assert!(
-        report.damage[1].contains("of the document with _id 0"),
+        report.damage[1].contains("for the document with _id 0"),
         "{report:?}"
     );
     assert_ne!(before, files_of(&config.data_dir), "the planting shows");

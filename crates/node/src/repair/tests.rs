@@ -241,7 +241,7 @@ fn a_damaged_identity_is_written_again_from_its_copy() {
         run.check(&nodes);
         nodes[0].stop();
         assert!(
-            run.said.lock()[0].contains("written again"),
+            run.said.lock()[0].contains("restored from"),
             "{:?}",
             run.said.lock()
         );
@@ -327,15 +327,11 @@ fn when_a_majority_is_damaged_nobody_is_taken_in() {
             .expect("it says what it waits for")
     };
     let text = hear();
-    for part in ["is damaged", "at offset", "are asked to take it in anew"] {
+    for part in ["is corrupt", "at offset", "to readmit this member"] {
         assert!(text.contains(part), "{part} in: {text}");
     }
     let text = hear();
-    for part in [
-        "at offset",
-        "no leader",
-        "a majority of the members without it",
-    ] {
+    for part in ["at offset", "no leader", "a majority without it"] {
         assert!(text.contains(part), "{part} in: {text}");
     }
     assert_eq!(content(&run.path(2, "wal")), before);

@@ -365,7 +365,7 @@ fn of_two_senders_the_newer_leader_wins_and_goes_on_where_the_other_was() {
         .begin(meta(3, 6, &applied))
         .expect("takes over");
     let error = first.chunk(&chunks[2]).expect_err("replaced");
-    assert!(error.contains("took the place"), "{error}");
+    assert!(error.contains("superseded"), "{error}");
     drop(first);
     let rest = sender.chunks(&second.progress());
     assert_eq!(rest.len(), chunks.len() - 2);

@@ -171,10 +171,7 @@ fn a_damaged_chunk_is_refused_and_named() {
     );
     let health = a.wait_for_health(2, "the reason", |health| health.last_error.is_some());
     let error = health.last_error.expect("checked");
-    assert!(
-        error.contains("a frame's checksum does not match"),
-        "{error}"
-    );
+    assert!(error.contains("frame checksum mismatch"), "{error}");
 }
 
 #[test]

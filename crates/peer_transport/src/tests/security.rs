@@ -128,18 +128,18 @@ fn members_with_one_secret_hear_each_other_and_nobody_else() {
     let other = node_with(&knowing(files.secrets("b")), 1);
     assert_eq!(
         refusal(&other, &three, 3),
-        "the other side does not know this cluster's secret (--key-file)"
+        "keyfile authentication failed: the keys do not match (--key-file)"
     );
     let without = node(1, 1);
     let refused = refusal(&without, &three, 3);
     assert!(
-        refused.contains("prove that they know its secret"),
+        refused.contains("requires keyfile authentication"),
         "{refused}"
     );
     let asked = peer_request(&Security::default(), &three.address, 1, b"abc", PATIENCE);
     let refused = asked.expect_err("refused").to_string();
     assert!(
-        refused.contains("prove that they know its secret"),
+        refused.contains("requires keyfile authentication"),
         "{refused}"
     );
     let request = JoinRequest::fresh([5; 16], Vec::new());
@@ -173,7 +173,7 @@ fn the_door_closes_with_the_last_key_file() {
     with.wait_for_health(2, "refused", |health| !health.connected);
     let health = without.wait_for_health(1, "refused", |health| {
         let error = health.last_error.as_ref();
-        !health.connected && error.is_some_and(|error| error.contains("prove that they know"))
+        !health.connected && error.is_some_and(|error| error.contains("requires keyfile"))
     });
     assert!(!health.connected);
     // Somebody with another secret is refused even before that.
@@ -185,7 +185,7 @@ fn the_door_closes_with_the_last_key_file() {
     assert!(
         health
             .last_error
-            .is_some_and(|error| error.contains("does not know"))
+            .is_some_and(|error| error.contains("keys do not match"))
     );
 }
 
@@ -231,26 +231,20 @@ fn members_encrypt_when_both_can_and_refuse_who_is_no_member() {
 
     let three = node_with(&required, 3);
     let refused = refusal(&plain, &three, 3);
-    assert!(
-        refused.contains("members of this cluster speak TLS"),
-        "{refused}"
-    );
+    assert!(refused.contains("this cluster requires TLS"), "{refused}");
     let four = node(1, 4);
     let refused = refusal(&three, &four, 4);
-    assert!(refused.contains("takes no TLS"), "{refused}");
+    assert!(refused.contains("does not accept TLS"), "{refused}");
     let client = node_with(&of("CN=ann,O=people", false), 1);
     let refused = refusal(&client, &three, 3);
     assert!(
-        refused.contains("is no member's: O, OU and DC differ"),
+        refused.contains("is not a member certificate: O, OU and DC differ"),
         "{refused}"
     );
     let another = Authority::new("another");
     let foreign = encrypting(files.certificate(&another, "CN=c,O=members", false));
     let refused = refusal(&node_with(&foreign, 1), &three, 3);
-    assert!(
-        refused.contains("signed by nobody in the CA file"),
-        "{refused}"
-    );
+    assert!(refused.contains("not signed by a trusted CA"), "{refused}");
     assert!(three.recorder.seen.lock().disconnected.is_empty());
 }
 
@@ -260,9 +254,7 @@ fn certificates_that_tell_nobody_apart_need_a_secret() {
     let encryption = files.certificate(&authority, "CN=a", true);
     let error = Security::new(Some(encryption.clone()), None).expect_err("refused");
     assert!(
-        error
-            .to_string()
-            .contains("CN=a names neither O, OU nor DC"),
+        error.to_string().contains("CN=a has no O, OU or DC"),
         "{error}"
     );
     let both = Security::new(Some(encryption), Some(files.secrets("a"))).expect("told by it");
@@ -329,7 +321,7 @@ fn key_files_that_others_can_read_are_refused() {
         let error = KeyFile::load(&path, Arc::new(|_| ())).expect_err("refused");
         let text = error.to_string();
         assert!(
-            text.contains(&format!("(mode {mode:03o}): chmod 600")),
+            text.contains(&format!("(mode {mode:03o}): run chmod 600")),
             "{text}"
         );
     }

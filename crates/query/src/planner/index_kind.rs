@@ -63,8 +63,8 @@ pub(crate) fn forms(
 pub(crate) fn no_plan() -> QueryError {
     DocumentError::new(
         ErrorKind::NoQueryExecutionPlans,
-        "error processing query: planner returned error :: caused by :: hinted index can not be used: no condition of the \
-         filter suits it",
+        "error processing query: planner returned error :: caused by :: hinted index can not be \
+         used: it supports no predicate of the filter",
     )
     .into()
 }

@@ -341,7 +341,7 @@ impl Change {
             array_filters,
         } = &self.action
         else {
-            return Err(DocumentError::bad_value("a delete puts nothing in"));
+            return Err(DocumentError::bad_value("a delete cannot upsert"));
         };
         if supplied && let Ok(new) = self.constants.get_document("new") {
             return Ok(new.to_owned());

@@ -63,7 +63,10 @@ impl Kind {
 
 /// Every accumulator that exists, and those that are refused by name.
 pub(crate) const REGISTRY: &[(&str, Kind)] = &[
-    ("$accumulator", Kind::Refused("there is no JavaScript here")),
+    (
+        "$accumulator",
+        Kind::Refused("server-side JavaScript is not available"),
+    ),
     ("$addToSet", Kind::Unary(add_to_set::start)),
     ("$avg", Kind::Unary(|_| average::start())),
     ("$bottom", Kind::Top(Which::Greatest)),

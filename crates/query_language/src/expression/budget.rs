@@ -29,7 +29,7 @@ pub(crate) fn round() -> Result<(), DocumentError> {
     ROUNDS.set(rounds);
     if rounds > ROUNDS_MAX {
         return Err(DocumentError::bad_value(format!(
-            "an expression takes more than {ROUNDS_MAX} rounds of $map, $filter and $reduce for one document"
+            "an expression exceeds {ROUNDS_MAX} iterations of $map, $filter and $reduce for one document"
         )));
     }
     interruption::count(1)

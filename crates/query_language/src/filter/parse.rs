@@ -65,7 +65,7 @@ fn unknown_operator(name: &str) -> DocumentError {
     if GEOSPATIAL.contains(&name) {
         return DocumentError::new(
             document::ErrorKind::CommandNotSupported,
-            format!("{name} is not supported: there are no geospatial operators here"),
+            format!("{name} is not supported: geospatial queries are not implemented"),
         );
     }
     DocumentError::bad_value(format!("unknown operator: {name}"))

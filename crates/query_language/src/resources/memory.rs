@@ -94,7 +94,8 @@ impl MemoryShare {
             )
         } else {
             format!(
-                "{stage} found no memory: other sorts and groups hold all that this node has for them. Try again, or allow the use of disk"
+                "{stage} ran out of memory: other sorts and groups are using this node's query \
+                 memory. Try again, or set allowDiskUse"
             )
         };
         DocumentError::new(ErrorKind::QueryExceededMemoryLimitNoDiskUseAllowed, why)

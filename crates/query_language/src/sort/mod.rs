@@ -278,8 +278,8 @@ fn score_of(
         )),
         TextScores::BehindChange => Err(DocumentError::new(
             ErrorKind::CommandNotSupported,
-            "$sort by the text score behind a stage that changes documents is not supported: put the score into a field in \
-             the first such stage",
+            "$sort by the text score after a stage that changes documents is not supported: store \
+             the score in a field in the first such stage",
         )),
     }
 }

@@ -29,8 +29,7 @@ impl KeyedDocument {
     }
 
     fn read(record: &[u8]) -> Result<KeyedDocument, DocumentError> {
-        let damaged =
-            || DocumentError::bad_value("what was put away on disk came back damaged: try again");
+        let damaged = || DocumentError::bad_value("a temporary spill file is corrupt: try again");
         let (length, rest) = record.split_first_chunk().ok_or_else(damaged)?;
         let length = u32::from_le_bytes(*length) as usize;
         let (key, document) = rest.split_at_checked(length).ok_or_else(damaged)?;

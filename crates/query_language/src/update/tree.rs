@@ -72,7 +72,7 @@ pub(super) fn parse_path(
         return Err(DocumentError::new(
             ErrorKind::Overflow,
             format!(
-                "An update path of {} names leads deeper than documents may be nested ({NESTING_MAX} levels)",
+                "An update path of {} components exceeds the maximum nesting depth ({NESTING_MAX} levels)",
                 components.len()
             ),
         ));

@@ -12,27 +12,27 @@ pub(super) fn render(server: &Server) -> String {
     for (name, help, value) in [
         (
             "cstore_requests_total",
-            "Messages from clients.",
+            "Requests received from clients.",
             &counters.requests,
         ),
         (
             "cstore_failures_total",
-            "Commands answered with an error.",
+            "Commands that returned an error.",
             &counters.failures,
         ),
         (
             "cstore_protocol_errors_total",
-            "Connections closed because of bytes that are not the protocol.",
+            "Connections closed because of a protocol error.",
             &counters.protocol_errors,
         ),
         (
             "cstore_received_bytes_total",
-            "Bytes of messages from clients.",
+            "Bytes received from clients.",
             &counters.bytes_in,
         ),
         (
             "cstore_sent_bytes_total",
-            "Bytes of replies to clients.",
+            "Bytes sent to clients.",
             &counters.bytes_out,
         ),
         (
@@ -42,17 +42,17 @@ pub(super) fn render(server: &Server) -> String {
         ),
         (
             "cstore_connections_refused_total",
-            "Client connections over the limit.",
+            "Client connections rejected at the connection limit.",
             &counters.connections_refused,
         ),
         (
             "cstore_expired_documents_total",
-            "Documents this member, leading, deleted because their time had passed.",
+            "Documents deleted by TTL indexes while this member was the leader.",
             &server.ttl.deleted,
         ),
         (
             "cstore_expiry_passes_total",
-            "Looks for expired documents.",
+            "Passes of the TTL monitor.",
             &server.ttl.passes,
         ),
     ] {
@@ -64,54 +64,58 @@ pub(super) fn render(server: &Server) -> String {
     for (name, help, value) in [
         (
             "cstore_connections",
-            "Client connections open.",
+            "Open client connections.",
             server.connections_open() as u64,
         ),
         (
             "cstore_cursors",
-            "Cursors open.",
+            "Open cursors.",
             server.cursors.count() as u64,
         ),
         (
             "cstore_change_streams",
-            "Cursors open that wait for changes.",
+            "Open change streams and tailable cursors.",
             server.changes.streams() as u64,
         ),
         (
             "cstore_is_primary",
-            "1 on the member that takes writes.",
+            "1 if this member is the leader.",
             u64::from(view.is_primary()),
         ),
         (
             "cstore_disk_full",
-            "1 while this member's disk has no room for more.",
+            "1 while this member's disk is full.",
             u64::from(server.node.status().disk_full.is_some()),
         ),
-        ("cstore_term", "The member's term.", view.term),
+        ("cstore_term", "Current Raft term.", view.term),
         (
             "cstore_members_voting",
-            "Voters in the membership.",
+            "Number of voting members.",
             view.hosts.len() as u64,
         ),
-        ("cstore_last_index", "Last entry in the log.", indices.last),
+        (
+            "cstore_last_index",
+            "Index of the last log entry.",
+            indices.last,
+        ),
         (
             "cstore_commit_index",
-            "Last entry known to be committed.",
+            "Index of the last entry known to be committed.",
             indices.commit,
         ),
         (
             "cstore_applied_index",
-            "Last entry applied.",
+            "Index of the last applied entry.",
             indices.applied,
         ),
         (
             "cstore_durable_index",
-            "Last entry on this member's disk.",
+            "Index of the last entry synced to this member's disk.",
             indices.durable,
         ),
         (
             "cstore_uptime_seconds",
-            "Time since the start.",
+            "Process uptime.",
             server.started.elapsed().as_secs(),
         ),
     ] {
@@ -120,7 +124,7 @@ pub(super) fn render(server: &Server) -> String {
     metric(
         &mut text,
         "cstore_topology_changes_total",
-        "Changes of role, leader or members that clients were told of.",
+        "Changes of role, leader or membership reported to clients.",
         "counter",
         server.topology.changes(),
     );
@@ -135,8 +139,7 @@ pub(super) fn render(server: &Server) -> String {
         // Writing to a string does not fail.
         let _ = write!(
             text,
-            "# HELP cstore_election_seconds From asking for votes to the first commit, the last time this member was elected.\n\
-             # TYPE cstore_election_seconds gauge\ncstore_election_seconds {}\n",
+            "# HELP cstore_election_seconds Duration of the last election that this member won, from vote request to first commit.\n# TYPE cstore_election_seconds gauge\ncstore_election_seconds {}\n",
             won.writable.as_secs_f64()
         );
     }
@@ -158,19 +161,19 @@ fn write_transactions(text: &mut String, server: &Server) {
     for (name, help, kind, value) in [
         (
             "cstore_transactions",
-            "Transactions open.",
+            "Open transactions.",
             "gauge",
             totals.open,
         ),
         (
             "cstore_transactions_active",
-            "Open transactions with a command under way; the others wait for their clients.",
+            "Open transactions that are running a command.",
             "gauge",
             totals.active,
         ),
         (
             "cstore_transactions_started_total",
-            "Transactions begun.",
+            "Transactions started.",
             "counter",
             totals.started,
         ),
@@ -182,7 +185,7 @@ fn write_transactions(text: &mut String, server: &Server) {
         ),
         (
             "cstore_transactions_aborted_total",
-            "Transactions that were not committed, or not for all that this member knows.",
+            "Transactions that aborted, or whose outcome is unknown to this member.",
             "counter",
             totals.aborted,
         ),
@@ -199,7 +202,7 @@ fn archive(text: &mut String, server: &Server, applied: u64) {
     for (name, help, value) in [
         (
             "cstore_archive_index",
-            "Last entry in the archive of this member.",
+            "Index of the last entry in this member's WAL archive.",
             archive.archived_index,
         ),
         (
@@ -214,7 +217,7 @@ fn archive(text: &mut String, server: &Server, applied: u64) {
         ),
         (
             "cstore_archive_gap",
-            "1 after entries left the log before they were archived.",
+            "1 if entries were removed from the WAL before being archived.",
             u64::from(archive.gap.is_some()),
         ),
     ] {
@@ -230,7 +233,7 @@ fn certificate(text: &mut String, server: &Server) {
     metric(
         text,
         "cstore_certificate_expires_seconds",
-        "When this member's certificate ends, since 1970.",
+        "Expiry of this member's certificate, as a Unix timestamp.",
         "gauge",
         encryption.credentials.current().valid_until_s,
     );
@@ -250,31 +253,31 @@ fn peers(text: &mut String, server: &Server) {
     let all: Vec<_> = health.values().collect();
     family(
         "cstore_peer_connected",
-        "1 while the connections to the member stand.",
+        "1 while the peer is connected.",
         "gauge",
         &|at| Some(f64::from(u8::from(all[at].connected))),
     );
     family(
         "cstore_peer_round_trip_seconds",
-        "How long the member took to answer the last ping.",
+        "Round-trip time of the last ping to the peer.",
         "gauge",
         &|at| all[at].round_trip.map(|time| time.as_secs_f64()),
     );
     family(
         "cstore_peer_silence_seconds",
-        "Time since the member was last heard from; pings go once a second.",
+        "Time since the last message from the peer; pings are sent every second.",
         "gauge",
         &|at| all[at].last_heard.map(|at| at.elapsed().as_secs_f64()),
     );
     family(
         "cstore_peer_sent_bytes_total",
-        "Bytes of messages to the member, snapshots aside.",
+        "Bytes sent to the peer, excluding snapshots.",
         "counter",
         &|at| Some(all[at].bytes_sent as f64),
     );
     family(
         "cstore_peer_messages_dropped_total",
-        "Messages to the member that found its queue full or its connection broken.",
+        "Messages to the peer dropped because of a full queue or a broken connection.",
         "counter",
         &|at| Some(all[at].messages_dropped as f64),
     );

@@ -13,111 +13,106 @@ pub(super) fn render(text: &mut String, server: &Server) {
     let (log, engine) = (metrics.log, metrics.engine);
     let history = server.node.change_history();
     for (name, help, kind, value) in [
-        (
-            "cstore_log_syncs_total",
-            "Syncs of the log.",
-            "counter",
-            log.syncs,
-        ),
+        ("cstore_log_syncs_total", "WAL syncs.", "counter", log.syncs),
         (
             "cstore_log_entries_total",
-            "Entries written to the log.",
+            "Entries written to the WAL.",
             "counter",
             log.entries,
         ),
         (
             "cstore_log_written_bytes_total",
-            "Bytes written to the log.",
+            "Bytes written to the WAL.",
             "counter",
             log.written_bytes,
         ),
         (
             "cstore_log_disk_bytes",
-            "Bytes of the log's files.",
+            "Size of the WAL segments.",
             "gauge",
             log.disk_bytes,
         ),
         (
             "cstore_log_segments",
-            "Files of the log that hold records.",
+            "WAL segments that contain records.",
             "gauge",
             log.segments,
         ),
         (
             "cstore_change_history_bytes",
-            "Bytes of the files that change streams can go back to.",
+            "Size of the change history retained for change streams.",
             "gauge",
             history.bytes,
         ),
         (
             "cstore_change_history_since_seconds",
-            "When the oldest change in them was made, since 1970; 0 if there is none.",
+            "Unix timestamp of the oldest retained change; 0 if there is none.",
             "gauge",
             u64::try_from(history.since_ms / 1_000).unwrap_or_default(),
         ),
         (
             "cstore_apply_prefetched_keys_total",
-            "Keys looked up ahead for entries that waited, because applying them waited for a disk.",
+            "Keys prefetched from disk for entries waiting to be applied.",
             "counter",
             metrics.prefetched_keys,
         ),
         (
             "cstore_engine_flushes_total",
-            "Memtables written to tables.",
+            "Memtables flushed to SSTables.",
             "counter",
             engine.flushes,
         ),
         (
             "cstore_engine_compactions_total",
-            "Steps of compaction.",
+            "Compaction steps.",
             "counter",
             engine.compactions,
         ),
         (
             "cstore_engine_flushed_bytes_total",
-            "Bytes of tables written by flushes.",
+            "SSTable bytes written by flushes.",
             "counter",
             engine.flushed_bytes,
         ),
         (
             "cstore_engine_compacted_bytes_total",
-            "Bytes of tables written by compaction.",
+            "SSTable bytes written by compaction.",
             "counter",
             engine.compacted_bytes,
         ),
         (
             "cstore_engine_disk_bytes",
-            "Bytes of the engine's tables.",
+            "Total size of the SSTables.",
             "gauge",
             engine.disk_bytes,
         ),
         (
             "cstore_engine_tables",
-            "Tables of the engine.",
+            "Number of SSTables.",
             "gauge",
             engine.tables,
         ),
         (
             "cstore_engine_level_0_runs",
-            "Sorted runs in level 0, which wait for compaction; above 20 of them writes stall.",
+            "Sorted runs in level 0 awaiting compaction; writes stall above 20.",
             "gauge",
             engine.level_0_runs,
         ),
         (
             "cstore_engine_sealed_memtables",
-            "Full memtables that wait to be flushed.",
+            "Full memtables waiting to be flushed.",
             "gauge",
             engine.sealed_memtables,
         ),
         (
             "cstore_engine_entries",
-            "Entries in tables.",
+            "Entries in SSTables.",
             "gauge",
             engine.entries,
         ),
         (
             "cstore_engine_garbage_entries",
-            "About how many entries in tables nobody can see any more.",
+            "Estimated number of obsolete entries in SSTables.",
             "gauge",
             engine.garbage_entries,
         ),
@@ -135,7 +130,7 @@ fn batches(text: &mut String, server: &Server) {
     histogram(
         text,
         "cstore_log_batch_entries",
-        "Entries that one sync of the log took along.",
+        "Entries per WAL sync (group commit size).",
         &BATCH_ENTRIES_BOUNDS.map(|bound| bound as f64),
         &log.batches,
         log.entries as f64,
@@ -148,7 +143,7 @@ fn replication(text: &mut String, server: &Server) {
     histogram(
         text,
         "cstore_replication_seconds",
-        "From taking an entry into the leader's log until a majority has it on disk.",
+        "Commit latency: from append on the leader until a majority has synced the entry.",
         &REPLICATION_MICROS_BOUNDS.map(|micros| micros as f64 / 1e6),
         &replication.entries,
         replication.total_micros as f64 / 1e6,
@@ -174,14 +169,14 @@ fn memory(text: &mut String, server: &Server) {
     metric(
         text,
         "cstore_memory_budget_bytes",
-        "What the node may take.",
+        "Memory budget of the node.",
         "gauge",
         budget.bytes(),
     );
     metric(
         text,
         "cstore_process_resident_bytes",
-        "What the process takes of the machine's memory.",
+        "Resident memory of the process.",
         "gauge",
         memory_use::resident_bytes(),
     );
@@ -193,12 +188,12 @@ fn memory(text: &mut String, server: &Server) {
     };
     family(
         "cstore_memory_limit_bytes",
-        "What a part of the node may take.",
+        "Memory budget by component.",
         &budget.parts(),
     );
     family(
         "cstore_memory_used_bytes",
-        "What a part of the node takes.",
+        "Memory use by component.",
         &memory_use::by_part(server),
     );
 }

@@ -52,7 +52,8 @@ impl Backups {
             return Err(Failure::new(
                 Code::ConflictingOperationInProgress,
                 format!(
-                    "{BACKUPS_MAX} backups are being taken from this member already; wait for one, or take it from another member"
+                    "{BACKUPS_MAX} backups are already running on this member; wait for one to \
+                     finish, or use another member"
                 ),
             ));
         }
@@ -159,7 +160,7 @@ fn unknown(id: i64) -> Failure {
     Failure::new(
         Code::CursorNotFound,
         format!(
-            "backup {id} is not under way here: it has ended, or was not asked for anything for {} s",
+            "backup {id} not found: it has finished, or expired after {} s of inactivity",
             IDLE_MAX.as_secs()
         ),
     )

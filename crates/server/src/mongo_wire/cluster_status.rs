@@ -105,7 +105,7 @@ pub(crate) fn answer_members(server: &Arc<Server>) {
             MEMBER_REPORT => answer(&hex(&server.node.status().cluster_id), &own(&server)),
             CHANGES => earlier::answer(&server.node, body),
             ACTIVITY => activity::answer(&server, body),
-            _ => Err(format!("a question of kind {kind} is not known here")),
+            _ => Err(format!("unknown request kind {kind}")),
         }
     }));
 }
@@ -123,12 +123,12 @@ fn answer(cluster: &str, own: &MemberStatus) -> Result<Vec<u8>, String> {
 /// What a member of `cluster` has said of itself, besides what is `recorded` of it; or why it
 /// cannot be believed.
 fn believe(recorded: &MemberStatus, answer: &[u8], cluster: &str) -> Result<MemberStatus, String> {
-    let malformed = |_| "its answer is malformed".to_owned();
+    let malformed = |_| "malformed response".to_owned();
     let answer = Document::from_reader(answer).map_err(malformed)?;
     let theirs = answer.get_str("cluster_id").unwrap_or_default();
     if theirs != cluster {
         return Err(format!(
-            "what answers at {} belongs to another cluster ({theirs})",
+            "the node at {} belongs to another cluster ({theirs})",
             recorded.peer_listen
         ));
     }
@@ -155,14 +155,14 @@ pub(crate) async fn collect(server: &Arc<Server>) -> Vec<MemberStatus> {
         if *id == status.id {
             let server = server.clone();
             let notices = server.notices.clone();
-            asked.push(blocking(&notices, "a report", move || own(&server)));
+            asked.push(blocking(&notices, "a status report", move || own(&server)));
             continue;
         }
         let recorded = recorded(&status, *id);
         let (node, cluster) = (server.node.clone(), hex(&status.cluster_id));
         asked.push(blocking(
             &server.notices,
-            "a question to a member",
+            "a peer status request",
             move || {
                 let peer = &recorded.peer_listen;
                 node.ask_peer(peer, MEMBER_REPORT, &[], ANSWER_TIMEOUT)
@@ -220,7 +220,7 @@ mod tests {
         };
         assert_eq!(heard, expected);
         let other = believe(&recorded, &answer, "d").expect_err("another cluster");
-        assert_eq!(other, "what answers at b:1 belongs to another cluster (c)");
+        assert_eq!(other, "the node at b:1 belongs to another cluster (c)");
     }
 
     /// Fields stand in the order in which programs print them; what the asker adds is not part of

@@ -16,7 +16,7 @@ use super::failure::{Code, Failure};
 /// Tells the log of work that a panic has ended.
 pub(crate) fn tell(notices: &Notices, what: &str, panic: &Panic) {
     notices.tell(&Notice::new(Severity::Error, Part::Control, format!(
-        "{what} ended by {panic}. This is a fault of the program: please report this line. The member goes on"
+        "{what} was aborted by {panic}. This is a bug: please report this line. The server keeps running"
     )));
 }
 
@@ -24,7 +24,7 @@ pub(crate) fn tell(notices: &Notices, what: &str, panic: &Panic) {
 pub(crate) fn failure() -> Failure {
     Failure::new(
         Code::InternalError,
-        "the command was ended by a fault of the program; the log of the member that ran it says where",
+        "the command failed with an internal error; see the server log for details",
     )
 }
 
@@ -61,5 +61,5 @@ pub(crate) fn name_of(body: &[u8]) -> String {
             _ => format!("{} on {database:?}", command.name),
         })
     });
-    command.unwrap_or_else(|| "a message that names no command".to_owned())
+    command.unwrap_or_else(|| "a message without a command".to_owned())
 }

@@ -89,12 +89,12 @@ impl FsyncLock {
             let writes = alone.map_err(|_| {
                 Failure::new(
                     Code::LockTimeout,
-                    "Fsync lock timed out: writes that were under way have not ended",
+                    "Fsync lock timed out waiting for running writes",
                 )
             })?;
             flush(server).await?;
             let node = server.node.clone();
-            let holding = containment::blocking(&server.notices, "the lock of fsync", move || {
+            let holding = containment::blocking(&server.notices, "the fsync lock", move || {
                 HeldFiles::hold(node)
             });
             *held = Some(Held {

@@ -132,9 +132,11 @@ pub(crate) fn check(command: &Command, request: &Request<'_>) -> Result<(), Fail
         return Ok(());
     };
     let shows = match collection {
-        PROFILE => "what the profiler has kept",
-        _ if is_configuration(request.database, collection) => "the members",
-        _ if oplog::is_name(request.database, collection) => "what the log says",
+        PROFILE => "the profiler's records",
+        _ if is_configuration(request.database, collection) => {
+            "Report the replica set configuration"
+        }
+        _ if oplog::is_name(request.database, collection) => "the replicated log",
         _ => return Ok(()),
     };
     let name = format!("{}.{collection}", request.database);
@@ -152,7 +154,7 @@ pub(crate) fn check(command: &Command, request: &Request<'_>) -> Result<(), Fail
         )),
         _ if command.access == Access::Write => Err(Failure::new(
             Code::InvalidNamespace,
-            format!("cannot write to {name}: it shows {shows}"),
+            format!("cannot write to {name}: it is a read-only view of {shows}"),
         )),
         _ => Ok(()),
     }

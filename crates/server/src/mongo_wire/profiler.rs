@@ -157,7 +157,7 @@ impl Profiler {
             return Err(Failure::new(
                 Code::NamespaceExists,
                 format!(
-                    "namespace '{database}.system.profile' already exists; drop it to give it another size"
+                    "namespace '{database}.system.profile' already exists; drop it to change its size"
                 ),
             ));
         }
@@ -269,8 +269,8 @@ fn make_profile(
         return Err(Failure::new(
             Code::InvalidOptions,
             format!(
-                "the profiles of all databases may take {ALL_PROFILES_BYTES_MAX} bytes of memory, {taken} are taken and \
-                 '{database}' would take {bytes_max} more{others}"
+                "profiler memory is limited to {ALL_PROFILES_BYTES_MAX} bytes; {taken} are in use \
+                 and '{database}' needs {bytes_max} more{others}"
             ),
         ));
     }

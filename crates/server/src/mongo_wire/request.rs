@@ -503,7 +503,7 @@ const FEATURES: &[(&str, &[&str])] = &[
         "time series collections",
         &["timeseries", "timeseriesBucketsMayHaveMixedSchemaData"],
     ),
-    ("collections that expire", &["expireAfterSeconds"]),
+    ("collection-level expiry", &["expireAfterSeconds"]),
     (
         "change streams",
         &["changeStreamPreAndPostImages", "recordPreImages"],

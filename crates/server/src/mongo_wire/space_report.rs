@@ -47,7 +47,7 @@ pub(crate) fn files(server: &Server) -> Vec<Gauge> {
     let mut numbers = of_space(&space);
     numbers.push(gauge(
         "spilled_bytes",
-        "What sorts and groups that do not fit in memory have on disk.",
+        "Size of the spill files of sorts and groups.",
         server.spill.used_bytes(),
     ));
     // The log may be a link to another disk.
@@ -55,7 +55,7 @@ pub(crate) fn files(server: &Server) -> Vec<Gauge> {
     if let Ok(file_system) = platform::file_system_space(&log) {
         numbers.push(gauge(
             "log_disk_free_bytes",
-            "Free space on the file system that holds the log.",
+            "Free space on the file system that holds the WAL.",
             file_system.available_bytes,
         ));
     }
@@ -68,7 +68,7 @@ pub(crate) fn files(server: &Server) -> Vec<Gauge> {
         ));
         numbers.push(gauge(
             "disk_free_bytes",
-            "Room left there for this process.",
+            "Free space on the file system that holds the data directory.",
             file_system.available_bytes,
         ));
     }
@@ -83,38 +83,42 @@ fn of_space(space: &Space) -> Vec<Gauge> {
     vec![
         gauge(
             "log_bytes",
-            "Segments of the log in use, the next one included.",
+            "Size of active WAL segments, including the preallocated one.",
             space.log_bytes,
         ),
         gauge(
             "log_spare_bytes",
-            "Segments of the log kept for reuse.",
+            "Size of WAL segments kept for reuse.",
             space.log_spare_bytes,
         ),
-        gauge("engine_bytes", "Files of the engine.", space.engine_bytes),
+        gauge(
+            "engine_bytes",
+            "Size of the storage engine's files.",
+            space.engine_bytes,
+        ),
         gauge(
             "staging_bytes",
-            "A snapshot on its way in, or a state that one has replaced.",
+            "Size of an incoming snapshot, or of the data that it replaced.",
             space.staging_bytes,
         ),
         gauge(
             "damaged_bytes",
-            "What was put aside because it was damaged.",
+            "Size of quarantined corrupt files.",
             space.damaged_bytes,
         ),
         gauge(
             "other_bytes",
-            "Other files of the data directory.",
+            "Size of other files in the data directory.",
             space.other_bytes,
         ),
         gauge(
             "snapshots_held",
-            "States kept readable for cursors, backups and members that catch up.",
+            "Snapshots pinned by cursors, backups and snapshot transfers.",
             space.snapshots_held,
         ),
         gauge(
             "oldest_version_age",
-            "Log entries applied since the oldest state that is kept readable.",
+            "Log entries applied since the oldest pinned snapshot.",
             space.oldest_version_age,
         ),
     ]

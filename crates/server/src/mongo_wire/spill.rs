@@ -67,7 +67,7 @@ impl Spill {
     fn look_at_free_space(&self) -> Result<(), DocumentError> {
         match platform::file_system_space(&self.dir) {
             Ok(space) if space.available_bytes < self.left_free_bytes => Err(no_space(format!(
-                "the file system of {} has less than {} MiB left, which are for writes",
+                "the file system of {} has less than the {} MiB reserved for writes",
                 self.dir.display(),
                 self.left_free_bytes >> 20
             ))),
@@ -81,7 +81,8 @@ fn no_space(why: String) -> DocumentError {
     DocumentError::new(
         ErrorKind::OutOfDiskSpace,
         format!(
-            "a sort or a group that does not fit in memory found no room on disk: {why}. Make room, use an index, or ask for less"
+            "not enough disk space to spill a sort or group: {why}. Free disk space, use an \
+             index, or narrow the query"
         ),
     )
 }
@@ -111,7 +112,7 @@ impl DiskShare {
         self.bytes += bytes;
         if before + bytes > self.spill.bytes_max {
             return Err(no_space(format!(
-                "those of this node together have {} MiB there already",
+                "this node's spill files already use {} MiB",
                 self.spill.bytes_max >> 20
             )));
         }

@@ -150,17 +150,13 @@ async fn find(
     after: Option<Vec<u8>>,
 ) -> Result<Option<ExpiredBatch>, Failure> {
     let reader = server.node.reader();
-    let searching = containment::blocking(
-        &server.notices,
-        "a search for what has expired",
-        move || {
-            let snapshot = reader.snapshot();
-            let Some(index) = snapshot.expiring_index(index_id) else {
-                return Ok(None);
-            };
-            snapshot.find_expired(&index, after.as_deref(), wall_ms(), BATCH_ENTRIES)
-        },
-    );
+    let searching = containment::blocking(&server.notices, "a TTL pass", move || {
+        let snapshot = reader.snapshot();
+        let Some(index) = snapshot.expiring_index(index_id) else {
+            return Ok(None);
+        };
+        snapshot.find_expired(&index, after.as_deref(), wall_ms(), BATCH_ENTRIES)
+    });
     match searching.await {
         Ok(found) => Ok(found?),
         // A search that panicked has told so.

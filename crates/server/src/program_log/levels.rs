@@ -76,12 +76,14 @@ pub struct LevelOption {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadLevel {
     /// The level is unknown.
-    #[error("{0:?} is no level; there are error, warning, info, debug, and 0 to 5 as with MongoDB")]
+    #[error(
+        "unknown log level {0:?}; expected error, warning, info, debug, or a verbosity from 0 to 5"
+    )]
     Level(String),
     /// The part is.
     #[error(
-        "{0:?} is no part of the program; there are control, election, replication, storage, network, access, command and \
-         transaction"
+        "unknown log component {0:?}; expected control, election, replication, storage, network, \
+         access, command or transaction"
     )]
     Part(String),
 }

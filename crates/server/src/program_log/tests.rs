@@ -67,9 +67,9 @@ fn levels_are_those_of_the_part_or_of_all() {
 #[test]
 fn what_is_no_level_is_named() {
     let said = |text: &str| text.parse::<LevelOption>().expect_err("wrong").to_string();
-    assert!(said("loud").starts_with("\"loud\" is no level; there are error"));
-    assert!(said("6").starts_with("\"6\" is no level"));
-    assert!(said("disk=debug").starts_with("\"disk\" is no part of the program"));
+    assert!(said("loud").starts_with("unknown log level \"loud\"; expected error"));
+    assert!(said("6").starts_with("unknown log level \"6\""));
+    assert!(said("disk=debug").starts_with("unknown log component \"disk\""));
 }
 
 #[test]

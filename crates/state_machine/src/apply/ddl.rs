@@ -101,7 +101,7 @@ pub(super) fn modify_collection(
         let view = Rules::of(&options).view;
         if view.is_some() != collection.is_view() {
             return Err(CommandError::InvalidOptions {
-                message: format!("{namespace} cannot become a view, nor stop being one"),
+                message: format!("{namespace} cannot be converted between a collection and a view"),
             }
             .into());
         }

@@ -41,7 +41,7 @@ pub(super) fn run(
             continue;
         };
         let parts = keyspace::index_entry_parts(index.unique, &key, &value)
-            .ok_or_else(|| Stop::Fault(damaged("expiring documents", "no entry of an index")))?;
+            .ok_or_else(|| Stop::Fault(damaged("expiring documents", "an invalid index entry")))?;
         let document_key = keyspace::document_key_from_id_part(collection.id, parts.id);
         let Some(stored) = overlay.get(&document_key).or_fault()? else {
             continue;

@@ -26,7 +26,7 @@ pub(super) fn run(overlay: &mut Overlay<'_>, limit: u32) -> Result<Reply, Stop> 
     for entry in dropped {
         let (key, resume) = entry.or_fault()?;
         let space = keyspace::dropped_of_key(&key).ok_or_else(|| {
-            Stop::Fault(damaged("reclaiming dropped data", "a key of no known kind"))
+            Stop::Fault(damaged("reclaiming dropped data", "a key of unknown kind"))
         })?;
         if let Some(last) = reclaim_space(overlay, space, &resume, &mut left)? {
             overlay.put(key.to_vec(), last);

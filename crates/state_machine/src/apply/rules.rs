@@ -133,7 +133,7 @@ pub(super) fn numbered(
         Some(RawBsonRef::Null) | None => None,
         Some(_) => {
             return Err(CommandError::from(DocumentError::type_mismatch(format!(
-                "the field '{}' of this collection counts up: it holds whole numbers only",
+                "the auto-increment field '{}' must be an integer",
                 sequence.field
             )))
             .into());
@@ -180,7 +180,10 @@ fn advance(
     let next = next.ok_or_else(|| {
         DocumentError::new(
             document::ErrorKind::Overflow,
-            format!("the field '{}' has no further number", sequence.field),
+            format!(
+                "the auto-increment field '{}' has reached its maximum value",
+                sequence.field
+            ),
         )
     })?;
     overlay.put(keyspace::sequence_key(collection_id), encode_next(next));

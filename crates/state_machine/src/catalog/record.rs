@@ -180,8 +180,8 @@ pub(crate) fn load(engine: &dyn Engine, as_of: u64) -> Result<Catalog, StorageFa
     let to = [keyspace::CATALOG + 1];
     for entry in engine.range(Bound::Included(&from), Bound::Excluded(&to), as_of) {
         let (key, value) = entry?;
-        let id = keyspace::catalog_id(&key)
-            .ok_or_else(|| damaged(ACTION, "a key that is none of the catalog's"))?;
+        let id =
+            keyspace::catalog_id(&key).ok_or_else(|| damaged(ACTION, "an invalid catalog key"))?;
         let counts = match engine.get(&keyspace::counters_key(id), as_of)? {
             Some(bytes) => decode_counts(&bytes).map_err(|error| damaged(ACTION, error))?,
             None => CollectionCounts::default(),

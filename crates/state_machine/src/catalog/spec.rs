@@ -285,7 +285,7 @@ fn direction(name: &str, value: RawBsonRef<'_>) -> Result<Direction, CommandErro
         }
         _ => {
             return Err(cannot_create(format!(
-                "Values in the index key pattern must be numbers, the one of '{name}' is not"
+                "Values in the index key pattern must be numbers (field '{name}')"
             )));
         }
     };
@@ -293,7 +293,7 @@ fn direction(name: &str, value: RawBsonRef<'_>) -> Result<Direction, CommandErro
         Some(Ordering::Greater) => Ok(Direction::Ascending),
         Some(Ordering::Less) => Ok(Direction::Descending),
         _ => Err(cannot_create(format!(
-            "Values in the index key pattern cannot be 0, the one of '{name}' is"
+            "Values in the index key pattern cannot be 0 (field '{name}')"
         ))),
     }
 }
@@ -395,8 +395,8 @@ impl IndexRequest {
         }
         if let (IndexKind::Text(_), Some(collation)) = (&self.kind, &self.collation) {
             return Err(cannot_create(format!(
-                "Index type 'text' does not support collation: {}; {{locale: \"simple\"}} has to be given in a \
-                 collection that has one",
+                "Index type 'text' does not support collation: {}; specify {{locale: \"simple\"}} \
+                 if the collection has a default collation",
                 describe(collation.document())
             )));
         }

@@ -101,7 +101,7 @@ impl TextIndex {
             return match names.find(|name| OPTIONS.contains(name)) {
                 None => Ok(None),
                 Some(option) => Err(CommandError::NotSupported {
-                    what: format!("the option '{option}' of an index that is no text index"),
+                    what: format!("the option '{option}' on a non-text index"),
                 }),
             };
         }
@@ -379,7 +379,7 @@ fn check_version(specification: &RawDocument) -> Result<(), CommandError> {
 
 fn name_of(name: &str) -> Result<CString, CommandError> {
     CString::try_from(name)
-        .map_err(|_| cannot_create("the name of a text field holds a null character"))
+        .map_err(|_| cannot_create("the name of a text field contains a null character"))
 }
 
 /// A collection has one text index, so that `$text` need not say which.

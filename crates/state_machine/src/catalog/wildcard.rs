@@ -210,7 +210,7 @@ fn below(above: &str, name: &str) -> String {
 
 fn mixed(projection: &RawDocument) -> CommandError {
     DocumentError::bad_value(format!(
-        "'{PROJECTION}' must only include or only exclude paths (but for _id): {}",
+        "'{PROJECTION}' cannot mix inclusion and exclusion (except for _id): {}",
         describe(projection)
     ))
     .into()

@@ -13,13 +13,13 @@ use crate::catalog::Namespace;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Written by a newer version.
-    #[error("format version {0} is newer than this member reads; upgrade it")]
+    #[error("format version {0} is newer than this member supports; upgrade it")]
     Version(u8),
     /// It holds what came only with a later version than its own.
-    #[error("format version {0} does not have what it holds")]
+    #[error("the content is not valid in format version {0}")]
     NewerContent(u8),
     /// The input ends inside a field.
-    #[error("ends inside {0}")]
+    #[error("truncated in {0}")]
     Truncated(&'static str),
     /// A field has a value that means nothing.
     #[error("{field} has the unknown value {value}")]
@@ -30,10 +30,10 @@ pub enum DecodeError {
         value: u8,
     },
     /// A field that should be BSON or text is not.
-    #[error("{0} is damaged")]
+    #[error("{0} is corrupt")]
     Damaged(&'static str),
     /// Bytes are left after the last field.
-    #[error("{0} bytes too many")]
+    #[error("{0} trailing bytes")]
     TrailingBytes(usize),
 }
 

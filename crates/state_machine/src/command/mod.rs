@@ -320,10 +320,10 @@ impl Command {
             Command::CreateIndexes { namespace, .. } => format!("createIndexes on {namespace}"),
             Command::DropIndexes { namespace, .. } => format!("dropIndexes on {namespace}"),
             Command::IndexBuildChunk { index_id, .. } => {
-                format!("a part of building index {index_id}")
+                format!("a build step of index {index_id}")
             }
             Command::IndexBuildFinish { index_id } => {
-                format!("the end of building index {index_id}")
+                format!("build completion of index {index_id}")
             }
             Command::ExpireDocuments { index_id, .. } => format!("expiry by index {index_id}"),
             Command::ExpireSessions { .. } => "expiry of sessions".to_owned(),
@@ -331,7 +331,9 @@ impl Command {
             Command::CommitTransaction(commit) => {
                 format!("a transaction on {} collections", commit.collections.len())
             }
-            Command::DrawNumbers { namespace, .. } => format!("numbers for {namespace}"),
+            Command::DrawNumbers { namespace, .. } => {
+                format!("sequence reservation for {namespace}")
+            }
         }
     }
 

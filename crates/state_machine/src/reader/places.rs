@@ -30,9 +30,9 @@ fn id_of(document: &RawDocument) -> String {
 
 /// Names a document that lacks an entry in an index.
 pub(super) fn missing(index: &IndexEntry, document: &RawDocument, places: &mut Vec<String>) {
-    let kind = format!("index '{}' lacks an entry", index.name);
+    let kind = format!("index '{}' is missing an entry", index.name);
     name(
-        format!("{kind} of the document with _id {}", id_of(document)),
+        format!("{kind} for the document with _id {}", id_of(document)),
         &kind,
         places,
     );
@@ -56,9 +56,9 @@ impl Snapshot {
                 .and_then(|document| validate::well_formed(document, REQUEST_NESTING_MAX).err());
             if let (Some(document), Some(error)) = (document, unsound) {
                 found.misfiled += 1;
-                let kind = "is no valid BSON";
+                let kind = "is not valid BSON";
                 let place = format!(
-                    "the document with _id {} {kind}: {error}; it stands under key {}",
+                    "the document with _id {} {kind}: {error}; it is stored under key {}",
                     id_of(document),
                     digits(&key)
                 );
@@ -70,10 +70,10 @@ impl Snapshot {
                 continue;
             }
             found.misfiled += 1;
-            let what = document.map_or("something that is no BSON".to_owned(), |document| {
+            let what = document.map_or("an invalid BSON value".to_owned(), |document| {
                 format!("the document with _id {}", id_of(document))
             });
-            let kind = "stands under a key that is not its own";
+            let kind = "is stored under the wrong key";
             name(
                 format!("{what} {kind}: {}", digits(&key)),
                 kind,
@@ -119,7 +119,7 @@ impl Snapshot {
         let document_key = keyspace::document_key_from_id_part(collection.id, parts.id);
         let Some(bytes) = self.get_key(&document_key)? else {
             return Ok(Some(format!(
-                "of a document that is not there: its _id is encoded as {}",
+                "for a missing document whose _id is encoded as {}",
                 digits(parts.id)
             )));
         };
@@ -130,7 +130,7 @@ impl Snapshot {
         let called_for = keys.iter().any(|fields| fields[..] == *parts.fields);
         Ok((!called_for).then(|| {
             let id = document.map_or(String::new(), id_of);
-            format!("that the document with _id {id} does not call for")
+            format!("that does not match the document with _id {id}")
         }))
     }
 
@@ -160,7 +160,7 @@ impl Snapshot {
         ] {
             for id in self.ids_in(space)? {
                 if !known.contains(&id) {
-                    strays.push(format!("there are {what} that nothing knows (id {id})"));
+                    strays.push(format!("found {what} that is not in the catalog (id {id})"));
                 }
             }
         }

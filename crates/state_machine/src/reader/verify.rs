@@ -46,23 +46,19 @@ impl IndexVerification {
         let mut errors = Vec::new();
         if self.misfiled > 0 {
             errors.push(format!(
-                "{} documents are no valid BSON or not what their keys say",
+                "{} documents are not valid BSON or do not match their keys",
                 self.misfiled
             ));
         }
         for (index, entries) in &self.missing {
-            errors.push(format!(
-                "index '{index}' lacks {entries} entries its documents call for"
-            ));
+            errors.push(format!("index '{index}' is missing {entries} entries"));
         }
         for (index, entries) in &self.superfluous {
-            errors.push(format!(
-                "index '{index}' has {entries} entries no document calls for"
-            ));
+            errors.push(format!("index '{index}' has {entries} extra entries"));
         }
         for index in &self.not_multikey {
             errors.push(format!(
-                "index '{index}' does not know that it indexes arrays"
+                "index '{index}' contains array values but is not marked multikey"
             ));
         }
         errors.extend(self.places.iter().cloned());

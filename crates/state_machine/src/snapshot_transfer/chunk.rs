@@ -37,9 +37,7 @@ const _: () = assert!(
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChunkError {
     /// Made by a newer version.
-    #[error(
-        "the snapshot's format version {0} is not one this member reads; upgrade the older member"
-    )]
+    #[error("unsupported snapshot format version {0}; upgrade the older member")]
     Version(u8),
     /// Shorter than it says, or longer.
     #[error("a chunk of the snapshot is {found} bytes long, not {announced}")]
@@ -50,10 +48,10 @@ pub enum ChunkError {
         found: usize,
     },
     /// Its bytes are not those that were written.
-    #[error("a chunk of the snapshot is damaged: its checksum does not match its bytes")]
+    #[error("a snapshot chunk is corrupt: the checksum does not match")]
     Checksum,
     /// Of another snapshot.
-    #[error("a chunk is of the snapshot at index {found}, not {expected}")]
+    #[error("a chunk belongs to the snapshot at index {found}, not {expected}")]
     Index {
         /// What it says.
         found: u64,
@@ -148,13 +146,11 @@ fn content(header: &[u8], stored: &[u8]) -> Result<Content, ChunkError> {
         COMPRESSED => lz4_flex::block::decompress(stored, plain_bytes)
             .map_err(|_| ChunkError::Malformed("it cannot be decompressed"))?,
         _ => {
-            return Err(ChunkError::Malformed(
-                "it has flags this member does not know",
-            ));
+            return Err(ChunkError::Malformed("unknown flags"));
         }
     };
     if plain.len() != plain_bytes {
-        return Err(ChunkError::Malformed("its body has another length"));
+        return Err(ChunkError::Malformed("wrong body length"));
     }
     if header[1] != LAST {
         let count = u32_at(header, ENTRIES_AT);
@@ -165,7 +161,7 @@ fn content(header: &[u8], stored: &[u8]) -> Result<Content, ChunkError> {
             entries: u64_at(&plain, 0),
             digest: u32_at(&plain, 8),
         }),
-        _ => Err(ChunkError::Malformed("its end is not one")),
+        _ => Err(ChunkError::Malformed("invalid end marker")),
     }
 }
 
@@ -194,13 +190,13 @@ pub(super) fn each_entry(
     let mut rest = plain;
     for _ in 0..count {
         let (key, value, after) =
-            split_entry(rest).ok_or(ImportError::Incomplete("an entry is cut off"))?;
+            split_entry(rest).ok_or(ImportError::Incomplete("an entry is truncated"))?;
         take(key, value, &rest[..rest.len() - after.len()])?;
         rest = after;
     }
     match rest.is_empty() {
         true => Ok(()),
-        false => Err(ImportError::Incomplete("a chunk goes on after its entries")),
+        false => Err(ImportError::Incomplete("trailing bytes after the entries")),
     }
 }
 

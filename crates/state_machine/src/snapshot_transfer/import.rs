@@ -29,7 +29,9 @@ pub enum ImportError {
     #[error("the snapshot is incomplete: {0}")]
     Incomplete(&'static str),
     /// The entries are not those the sender has.
-    #[error("the snapshot announces {announced} entries and holds {received}, or others")]
+    #[error(
+        "the snapshot's entries do not match its summary ({announced} declared, {received} received)"
+    )]
     Content {
         /// What the last chunk says.
         announced: u64,
@@ -83,7 +85,7 @@ impl SnapshotImport {
     pub fn chunk(&mut self, chunk: &[u8]) -> Result<(), ImportError> {
         let content = chunk::open(self.progress.index, chunk)?;
         if self.ended {
-            return Err(ImportError::Incomplete("it goes on after its end mark"));
+            return Err(ImportError::Incomplete("data follows the end marker"));
         }
         match content {
             Content::Entries { count, plain } => each_entry(count, &plain, |key, value, entry| {
@@ -105,7 +107,7 @@ impl SnapshotImport {
     /// Makes the engine durable. The state in it is applied as returned.
     pub fn finish(self) -> Result<AppliedPosition, ImportError> {
         if !self.ended {
-            return Err(ImportError::Incomplete("it ends before its end mark"));
+            return Err(ImportError::Incomplete("the end marker is missing"));
         }
         let applied = self.applied.ok_or(ImportError::Position)?;
         if applied.index != self.progress.index {

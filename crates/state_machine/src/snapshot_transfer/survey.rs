@@ -63,7 +63,7 @@ impl Survey {
     pub fn chunk(&mut self, chunk: &[u8]) -> Result<(), ImportError> {
         let content = chunk::open(self.progress.index, chunk)?;
         if self.ended {
-            return Err(ImportError::Incomplete("it goes on after its end mark"));
+            return Err(ImportError::Incomplete("data follows the end marker"));
         }
         match content {
             Content::Entries { count, plain } => each_entry(count, &plain, |key, value, entry| {
@@ -98,7 +98,7 @@ impl Survey {
     /// The collections, in order of name.
     pub fn finish(self) -> Result<Vec<CollectionSummary>, ImportError> {
         if !self.ended {
-            return Err(ImportError::Incomplete("it ends before its end mark"));
+            return Err(ImportError::Incomplete("the end marker is missing"));
         }
         let summaries = self
             .collections

@@ -73,7 +73,7 @@ fn a_document_that_is_no_valid_bson_is_named() {
     assert_eq!(found.misfiled, 1);
     let place = found.places.first().expect("it is named");
     assert!(
-        place.contains("the document with _id 7 is no valid BSON"),
+        place.contains("the document with _id 7 is not valid BSON"),
         "{place}"
     );
 }
@@ -90,7 +90,7 @@ fn a_missing_entry_is_named_with_its_document() {
     assert_eq!(found.missing.get("a"), Some(&1));
     assert_eq!(
         found.places,
-        ["index 'a' lacks an entry of the document with _id 3"]
+        ["index 'a' is missing an entry for the document with _id 3"]
     );
 }
 
@@ -119,7 +119,7 @@ fn a_superfluous_entry_is_named() {
     assert_eq!(found.superfluous.get("a"), Some(&1));
     assert_eq!(
         found.places,
-        ["index 'a' has an entry that the document with _id 5 does not call for"]
+        ["index 'a' has an entry that does not match the document with _id 5"]
     );
 }
 
@@ -137,7 +137,7 @@ fn entries_of_a_lost_document_are_named() {
         found
             .places
             .iter()
-            .all(|place| place.contains("a document that is not there")),
+            .all(|place| place.contains("a missing document")),
         "{found:?}"
     );
 }
@@ -158,6 +158,6 @@ fn a_document_under_a_foreign_key_and_stray_data_are_named() {
     let strays = host.snapshot().stray_data().expect("readable");
     assert_eq!(
         strays,
-        ["there are entries of an index that nothing knows (id 4711)"]
+        ["found entries of an index that is not in the catalog (id 4711)"]
     );
 }

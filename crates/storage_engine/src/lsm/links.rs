@@ -17,7 +17,7 @@ use crate::integrity::{current_list, read_list};
 /// engine that was never written to it is empty.
 pub(crate) fn links_to(dir: &Path, context: &FaultContext) -> Result<TempDir, StorageFault> {
     let place = tempfile::Builder::new().prefix("cstore-").tempdir();
-    let place = place.map_err(|error| context.io("make a temporary directory to read", error))?;
+    let place = place.map_err(|error| context.io("create a temporary directory to read", error))?;
     let Some(tables) = read_list(dir, context)? else {
         return Ok(place);
     };

@@ -266,7 +266,7 @@ fn a_segment_of_another_log_is_damage() {
         panic!("{error}")
     };
     assert_eq!((&damage.segment, damage.offset), (&path, 0));
-    assert!(damage.detail.contains("another log"), "{error}");
+    assert!(damage.detail.contains("another WAL"), "{error}");
     assert_eq!(bytes_of(&own, &path), before, "nothing was changed");
 }
 

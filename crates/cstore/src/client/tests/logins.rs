@@ -51,11 +51,8 @@ fn encrypted_connections_trust_whom_the_ca_file_names() {
         format!("tlsCAFile={}", files.path("other.pem")),
     );
     let text = foreign.expect_err("not trusted").to_string();
-    assert!(
-        text.contains("no encrypted connection to 127.0.0.1"),
-        "{text}"
-    );
-    assert!(text.contains("signed by nobody in the CA file"), "{text}");
+    assert!(text.contains("TLS handshake with 127.0.0.1"), "{text}");
+    assert!(text.contains("not signed by a trusted CA"), "{text}");
 }
 
 #[test]

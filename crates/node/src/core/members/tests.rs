@@ -198,7 +198,7 @@ fn a_directory_of_another_cluster_or_a_copied_one_is_refused() {
         member: Some(OTHER),
         ..fresh(&context(9, "c:1"))
     };
-    for (request, says) in [(stray, "cluster"), (copied, "another data directory")] {
+    for (request, says) in [(stray, "cluster"), (copied, "different data directory")] {
         let (answer, membership) = join(&mut core, request);
         assert!(
             matches!(&answer, Some(JoinReply::Refused { reason }) if reason.contains(says)),

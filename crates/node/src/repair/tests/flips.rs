@@ -109,7 +109,7 @@ fn a_flipped_byte_is_without_effect_or_is_told() {
                     served += 1;
                 }
                 Err(reason) => {
-                    assert!(reason.contains("damaged"), "{what}: {reason}");
+                    assert!(reason.contains("corrupt"), "{what}: {reason}");
                     refused += 1;
                 }
             }

@@ -130,7 +130,10 @@ fn a_full_disk_refuses_writes_serves_reads_and_goes_on_without_a_restart() {
                 other => panic!("{other:?}"),
             }
         };
-        assert!(what.contains(DIR) && what.contains("make room"), "{what}");
+        assert!(
+            what.contains(DIR) && what.contains("space is freed"),
+            "{what}"
+        );
         assert!(node.status().disk_full.is_some() && node.status().writable);
         let applied_index = node.indices().applied;
         assert!(read(&mut node, &clock).expect("reads go on") >= applied_index);

@@ -218,7 +218,7 @@ impl Inner {
         if bytes > MEMORY_BYTES_MAX {
             return Err(DocumentError::new(
                 ErrorKind::QueryExceededMemoryLimitNoDiskUseAllowed,
-                format!("$bucketAuto: a bucket alone holds more than {MEMORY_BYTES_MAX} bytes"),
+                format!("$bucketAuto: a single bucket exceeds {MEMORY_BYTES_MAX} bytes"),
             ));
         }
         Ok(())

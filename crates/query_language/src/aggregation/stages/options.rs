@@ -96,7 +96,7 @@ impl<'a> Options<'a> {
         };
         match number.as_whole().map(u64::try_from) {
             Some(Ok(count)) => Ok(Some(count)),
-            Some(Err(_)) => refused(negative, "not negative"),
+            Some(Err(_)) => refused(negative, "non-negative"),
             None => refused(no_whole, "a whole number"),
         }
     }

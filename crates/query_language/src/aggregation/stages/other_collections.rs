@@ -16,7 +16,7 @@ pub(super) fn collections(
     context.collections().cloned().ok_or_else(|| {
         DocumentError::new(
             ErrorKind::CommandNotSupported,
-            format!("{stage} is not supported here: no other collection can be read"),
+            format!("{stage} is not supported in this context: other collections cannot be read"),
         )
     })
 }

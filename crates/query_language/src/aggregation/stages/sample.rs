@@ -47,7 +47,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     let Some(draws) = context.random_numbers() else {
         return Err(DocumentError::new(
             ErrorKind::CommandNotSupported,
-            "$sample is not supported here: there are no random numbers",
+            "$sample is not supported in this context: random numbers are not available",
         ));
     };
     Ok(Stage::Other(Box::new(Sample {

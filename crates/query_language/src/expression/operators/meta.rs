@@ -57,8 +57,8 @@ pub(super) fn parse(
         TextScores::BehindChange => Err(DocumentError::new(
             ErrorKind::CommandNotSupported,
             format!(
-                "{name}: \"textScore\" behind a stage that changes documents is not supported: put the score into a field \
-                 in the first such stage"
+                "{name}: \"textScore\" after a stage that changes documents is not supported: \
+                 store the score in a field in the first such stage"
             ),
         )),
     }

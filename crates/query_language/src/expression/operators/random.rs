@@ -32,9 +32,7 @@ pub(super) fn parse(
         Some(draws) => Ok(Node::Prepared(Arc::new(Random(Arc::clone(draws)))).into()),
         None => Err(DocumentError::new(
             ErrorKind::CommandNotSupported,
-            format!(
-                "{name} is not supported here: the expression is evaluated more than once and must not change"
-            ),
+            format!("{name} is not supported here: the expression must be deterministic"),
         )),
     }
 }

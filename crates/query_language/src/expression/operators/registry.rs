@@ -30,7 +30,7 @@ pub(super) enum Entry {
     Refused(&'static str),
 }
 
-const NO_SCRIPTS: &str = "there is no JavaScript here; write it with other expressions";
+const NO_SCRIPTS: &str = "server-side JavaScript is not available; use aggregation expressions";
 
 /// Every operator that exists, and those that are refused by name.
 #[rustfmt::skip]

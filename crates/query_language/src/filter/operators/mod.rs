@@ -66,7 +66,10 @@ const TOP_LEVEL: &[(&str, ParseTopLevel)] = &[
     ("$sampleRate", expression::parse_sample_rate),
     ("$text", text::parse),
     ("$where", |_, _| {
-        refused("$where", "there is no JavaScript here; use $expr")
+        refused(
+            "$where",
+            "server-side JavaScript is not available; use $expr",
+        )
     }),
 ];
 

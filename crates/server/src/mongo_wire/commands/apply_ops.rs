@@ -327,7 +327,7 @@ async fn change_view(
     let named = operation.selector.unwrap_or(operation.object);
     let id = named.get_str("_id").unwrap_or_default();
     let Some((_, view)) = split(id) else {
-        return Err(Failure::bad_value(format!("no name of a view: '{id}'")));
+        return Err(Failure::bad_value(format!("invalid view name: '{id}'")));
     };
     if operation.kind == "d" {
         let command = rawdoc! { "drop": view };
@@ -366,7 +366,7 @@ async fn change_catalog(
     let (command, done_already) = match name.as_str() {
         "create" if operation.uuid.is_some() => {
             return Err(Failure::not_supported(
-                "a collection with a UUID of the client's choice (mongorestore --preserveUUID)",
+                "a client-specified collection UUID (mongorestore --preserveUUID)",
             ));
         }
         "create" => (object.to_owned(), Some(Code::NamespaceExists)),

@@ -97,7 +97,7 @@ fn read_images(request: &Request<'_>, images: &RawDocument) -> Result<RawDocumen
 fn for_collections_only() -> Failure {
     Failure::new(
         Code::InvalidOptions,
-        "a view has no validator and no other options of collections",
+        "a view cannot have a validator or other collection options",
     )
 }
 
@@ -217,7 +217,7 @@ fn read_sequence(given: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     }
     let Some(field) = field else {
         return Err(Failure::bad_value(
-            "cstore.autoIncrement needs 'field': the field that counts up",
+            "cstore.autoIncrement requires 'field', the name of the auto-increment field",
         ));
     };
     if step < 1 {
@@ -252,7 +252,7 @@ fn read_timestamps(given: &RawDocument) -> Result<RawDocumentBuf, Failure> {
 fn own_field<'a>(option: &str, value: RawBsonRef<'a>) -> Result<&'a str, Failure> {
     match field_name(option, value)? {
         "_id" => Err(Failure::bad_value(format!(
-            "{option} cannot be '_id': drivers give documents their _id before the server sees them"
+            "{option} cannot be '_id': drivers generate _id before sending a document"
         ))),
         name => Ok(name),
     }

@@ -37,7 +37,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if server.topology.view().is_primary() && !force {
             return Err(Failure::new(
                 Code::IllegalOperation,
-                "compact slows down what else this member does, and it is the primary: ask another member, or say force: true",
+                "compact slows down other operations and this member is the primary: run it on a \
+                 secondary, or pass force: true",
             ));
         }
         check_collection(server, &namespace)?;
@@ -80,8 +81,7 @@ async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
             reader.release_old_versions();
         }
         if is_held_up() && !has_said {
-            let sentence =
-                "compact waits for a cursor, transaction or backup that reads an older state";
+            let sentence = "compact is blocked by a cursor, transaction or backup that reads an older snapshot";
             server.notices.say(Part::Storage, sentence);
             has_said = true;
         }

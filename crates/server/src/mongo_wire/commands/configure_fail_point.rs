@@ -23,7 +23,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let Some(fail_points) = &invocation.server.fail_points else {
             return Err(Failure::new(
                 Code::CommandNotFound,
-                "no such command: 'configureFailPoint'; start with --enable-test-commands to have it",
+                "no such command: 'configureFailPoint'; it requires --enable-test-commands",
             ));
         };
         let request = &invocation.request;

@@ -114,7 +114,7 @@ fn check(request: &Request<'_>, collation: Option<&Collation>) -> Result<(), Fai
         .is_some_and(RawDocument::is_empty)
     {
         return Err(Failure::bad_value(
-            "'collation' cannot be an empty document: name a locale, or leave it out",
+            "'collation' cannot be an empty document: specify a locale, or omit the option",
         ));
     }
     let Some(index) = request.document("idIndex")? else {
@@ -161,7 +161,7 @@ fn check_id_index(index: &RawDocument, collation: Option<&Collation>) -> Result<
     });
     if !ascending || key.iter().count() != 1 {
         return Err(Failure::bad_value(
-            "the key of 'idIndex' must be {_id: 1}; make other indexes with createIndexes",
+            "the key of 'idIndex' must be {_id: 1}; use createIndexes for other indexes",
         ));
     }
     if given.is_some_and(|given| given.as_ref() != collation) {
@@ -194,13 +194,15 @@ pub fn refused_options(options: &RawDocument) -> Vec<RefusedOption> {
         let reason = match name {
             // Said of the cap itself.
             "size" | "max" if is_capped => String::new(),
-            "capped" if is_capped => "it is capped, and would grow without end here".to_owned(),
+            "capped" if is_capped => {
+                "it is capped, and would grow without limit on this server".to_owned()
+            }
             "capped" => continue,
             "timeseries" => "it is a time series".to_owned(),
             "validator" => match value.as_document().map(check_validator) {
                 Some(Ok(())) => continue,
                 Some(Err(failure)) => format!("its validator: {}", failure.message),
-                None => "its validator is no document".to_owned(),
+                None => "its validator is not a document".to_owned(),
             },
             name if fields.known.contains(&name) => continue,
             name if fields.refused.contains(&name) && says_nothing(value) => continue,

@@ -37,7 +37,7 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let export = Export::without_members(snapshot).ok_or_else(|| {
             Failure::new(
                 crate::mongo_wire::failure::Code::InternalError,
-                "the latest snapshot does not know its position",
+                "the latest snapshot has no log position",
             )
         })?;
         let (index, term) = (export.applied().index, export.applied().term);

@@ -40,7 +40,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 server.node.reader().snapshot_at(index)?.ok_or_else(|| {
                     Failure::new(
                         Code::SnapshotUnavailable,
-                        format!("the state as of log index {index} is no longer kept here; ask for a newer one"),
+                        format!("the snapshot at log index {index} is no longer retained; request a newer one"),
                     )
                 })?
             }

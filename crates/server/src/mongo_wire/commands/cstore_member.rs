@@ -131,7 +131,7 @@ fn run_transfer<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             Some(to) => require_successor(&status, to)?,
             None if status.membership.voters.len() < 2 => {
                 return Err(refused(
-                    "no other member votes, so that none could lead; add one with `cstore member add`",
+                    "there is no other voter to transfer leadership to; add one with `cstore member add`",
                 ));
             }
             None => {}
@@ -186,7 +186,7 @@ async fn settled(server: &Server) -> Result<Arc<NodeStatus>, Failure> {
         }
         if Instant::now() >= give_up {
             return Err(under_way(
-                "a change of the members is not finished, most likely because a majority cannot be reached",
+                "a membership change is still in progress, probably because a majority is unreachable",
             ));
         }
         sleep(RETRY_PERIOD).await;
@@ -226,13 +226,13 @@ fn require_successor(status: &NodeStatus, to: NodeId) -> Result<(), Failure> {
     require_member(status, to)?;
     if !status.membership.voters.contains(&to) {
         return Err(refused(format!(
-            "member {} does not vote yet, it is still catching up; see `cstore status`",
+            "member {} is not a voter yet: it is still catching up; see `cstore status`",
             to.0
         )));
     }
     if status.membership.members[&to].priority == 0 {
         return Err(refused(format!(
-            "member {} has election priority 0: it never leads; start it with another --priority first",
+            "member {} has election priority 0 and cannot become leader; restart it with a higher --priority first",
             to.0
         )));
     }
@@ -266,7 +266,7 @@ async fn give_up_lead(
             Err(explain(server, MembershipRefusal::LastVoter(status.id)))
         }
         None => Err(refused(format!(
-            "member {} leads and none of the voters that stay can be reached to take over; start one of them first",
+            "member {} is the leader and no remaining voter is reachable to take over; start one of them first",
             status.id.0
         ))),
     }
@@ -295,11 +295,11 @@ async fn hand_over(server: &Server, to: Option<NodeId>) -> Result<(), Failure> {
     match (timeout(ANSWER_TIMEOUT, moved).await, to) {
         (Ok(()), _) => Ok(()),
         (Err(_), Some(to)) => Err(under_way(format!(
-            "member {} has not taken over yet: it must be reachable and its log close to the leader's",
+            "member {} has not taken over yet: it must be reachable and caught up with the leader",
             to.0
         ))),
         (Err(_), None) => Err(under_way(
-            "no member has taken over yet: one must be reachable and its log close to the leader's",
+            "no member has taken over yet: one must be reachable and caught up with the leader",
         )),
     }
 }
@@ -364,25 +364,25 @@ fn explain(server: &Server, refusal: MembershipRefusal) -> Failure {
                 .unwrap_or_else(|| refused(format!("there is no member {}", id.0)));
         }
         MembershipRefusal::LastVoter(id) => format!(
-            "member {} is the last voter: without it there is no cluster. To give the data up, stop its process and \
-             delete its directory",
+            "member {} is the last voter and cannot be removed. To discard the cluster, stop its \
+             process and delete its data directory",
             id.0
         ),
         MembershipRefusal::TooManyVoters => format!(
-            "the cluster has {VOTERS_MAX} voters, the most it can have; remove one with `cstore member remove` first"
+            "the cluster already has the maximum of {VOTERS_MAX} voters; remove one with `cstore member remove` first"
         ),
         MembershipRefusal::NotCaughtUp(id) => format!(
-            "member {} is still catching up and cannot vote yet; it becomes a voter by itself once it has, and \
-             `cstore status` shows how far it is",
+            "member {} is still catching up and cannot vote yet; it will be promoted \
+             automatically, and `cstore status` shows its progress",
             id.0
         ),
         MembershipRefusal::WouldLoseQuorum { reachable, needed } => format!(
-            "the cluster would lose its quorum: of the voters that would be left, {needed} have to agree and only \
-             {reachable} can be reached. Bring the others back, or remove the unreachable ones first"
+            "the cluster would lose its quorum: {needed} of the remaining voters are required and \
+             only {reachable} can be reached. Restart or remove the unreachable members first"
         ),
         MembershipRefusal::NobodyCampaigns => {
-            "every voter that would be left has election priority 0, so that none would ever lead; start one with \
-             another --priority first"
+            "every remaining voter has election priority 0, so no leader could be elected; \
+             restart one with a higher --priority first"
                 .to_owned()
         }
         other => other.to_string(),

@@ -70,7 +70,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         fields.end();
         if invocation.server.fsync_lock.count() > 0 {
             fields.bool("fsyncLock", true);
-            fields.string("info", "writes wait until db.fsyncUnlock()");
+            fields.string("info", "writes are blocked until db.fsyncUnlock()");
         }
         Ok(fields.into())
     })

@@ -165,7 +165,7 @@ fn narrow(
         if names(bound)? != wanted {
             return Err(Failure::new(
                 Code::Location(16634),
-                format!("the fields of a bound are not those of the key pattern: {wanted:?}"),
+                format!("the fields of a bound do not match the key pattern: {wanted:?}"),
             ));
         }
     }

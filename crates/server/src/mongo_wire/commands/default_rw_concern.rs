@@ -142,7 +142,8 @@ fn changed_write_concern(
             None => Ok(None),
             Some(_) => Err(Failure::new(
                 Code::IllegalOperation,
-                "The global default write concern cannot be unset once it is set. {w: \"majority\"} is what holds without one.",
+                "The global default write concern cannot be unset once it is set. The implicit \
+                 default is {w: \"majority\"}.",
             )),
         };
     }
@@ -167,7 +168,8 @@ fn changed_write_concern(
             Err(Failure::new(
                 Code::UnsatisfiableWriteConcern,
                 format!(
-                    "Not enough data-bearing nodes: no write could be acknowledged by {wanted} members, there are {members}"
+                    "Not enough data-bearing nodes: the write concern requires {wanted} members, \
+                     but the cluster has {members}"
                 ),
             ))
         }

@@ -31,7 +31,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if matches!(database, "admin" | "local") {
             return Err(Failure::new(
                 Code::IllegalOperation,
-                format!("the database '{database}' belongs to the server and cannot be dropped"),
+                format!("the database '{database}' is internal and cannot be dropped"),
             ));
         }
         let command = Replicated::DropDatabase {

@@ -55,7 +55,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         let count = server.fsync_lock.lock(server, patience).await?;
         if count == 1 {
-            let text = "locked by fsync: writes of clients wait here until fsyncUnlock";
+            let text =
+                "locked by fsync: client writes on this member are blocked until fsyncUnlock";
             server.notices.say(Part::Storage, text.to_owned());
         }
         fields.string("info", "locked against writes until db.fsyncUnlock()");

@@ -56,10 +56,7 @@ impl Changes {
             let part = part_of_component(name)
                 .filter(|part| is_within(*part, of))
                 .ok_or_else(|| {
-                    Failure::new(
-                        Code::BadValue,
-                        format!("no log component {name:?} is known here"),
-                    )
+                    Failure::new(Code::BadValue, format!("unknown log component {name:?}"))
                 })?;
             match value {
                 RawBsonRef::Document(within) => self.read(within, Some(part))?,
@@ -90,7 +87,7 @@ fn level(verbosity: i64) -> Result<Option<Level>, Failure> {
     let level = Level::from_verbosity(verbosity);
     level.map(Some).ok_or_else(|| {
         Failure::bad_value(format!(
-            "verbosity {verbosity} must be from 0 to 5, or -1 to follow the component above"
+            "verbosity {verbosity} must be from 0 to 5, or -1 to inherit from the parent component"
         ))
     })
 }

@@ -52,7 +52,7 @@ pub(super) fn of_stage(
             }
             other => {
                 return Err(Failure::not_supported(format!(
-                    "'{other}' of $collStats on a collection that a member has for itself"
+                    "'{other}' of $collStats on a member-local collection"
                 )));
             }
         }

@@ -154,7 +154,7 @@ fn named(error: Failure, document: &RawDocument) -> Failure {
             code => code,
         },
         format!(
-            "the user or role {id} of the dump cannot be taken over: {}",
+            "cannot import user or role {id} from the dump: {}",
             error.message
         ),
     )

@@ -24,9 +24,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         match values::integer("replSetFreeze", invocation.request.target)? {
             0 => Ok(DocumentWriter::new().into()),
-            _ => Err(Failure::not_supported(
-                "keeping a member from elections for a time",
-            )),
+            _ => Err(Failure::not_supported("freezing a member")),
         }
     })
 }

@@ -35,7 +35,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             Ok(_) => Ok(DocumentWriter::new().into()),
             Err(_) => Err(Failure::new(
                 Code::ExceededTimeLimit,
-                "No electable secondaries caught up: this member still leads",
+                "No electable secondaries caught up: this member is still the primary",
             )),
         }
     })

@@ -359,7 +359,11 @@ impl Asked {
             number if values::integer("usersInfo", number)? == 1 => {
                 Asked::Of(request.database.to_owned())
             }
-            _ => return Err(Failure::bad_value("usersInfo takes 1, not another number")),
+            _ => {
+                return Err(Failure::bad_value(
+                    "a numeric argument to usersInfo must be 1",
+                ));
+            }
         })
     }
 

@@ -112,7 +112,7 @@ impl FailPoints {
             _ => {
                 return Err(Failure::new(
                     Code::Location(249), // FailPointSetFailed
-                    format!("the fail point '{name}' is not known here"),
+                    format!("unknown fail point '{name}'"),
                 ));
             }
         }
@@ -271,7 +271,7 @@ fn parse(mode: Mode, data: &RawDocument) -> Result<FailCommand, Failure> {
             | "failLocalClients" => {}
             other => {
                 return Err(Failure::bad_value(format!(
-                    "failCommand's data has no field '{other}' here"
+                    "unsupported field '{other}' in failCommand data"
                 )));
             }
         }

@@ -57,7 +57,7 @@ impl TransactionalWrite {
                 "failBeforeCommitExceptionCode" => point.before = true,
                 other => {
                     return Err(Failure::bad_value(format!(
-                        "onPrimaryTransactionalWrite's data has no field '{other}' here"
+                        "unsupported field '{other}' in onPrimaryTransactionalWrite data"
                     )));
                 }
             }

@@ -126,7 +126,7 @@ impl Failure {
             labels: vec![SYSTEM_OVERLOADED, RETRYABLE],
             ..Self::new(
                 Code::IngressRequestRateLimitExceeded,
-                "the server is overloaded: too many operations wait already; try again after a pause",
+                "the server is overloaded: too many queued operations; try again later",
             )
         }
     }

@@ -43,23 +43,23 @@ pub(crate) enum FrameError {
     Length(i32),
     #[error("unknown opcode {0}")]
     Opcode(i32),
-    #[error("the message ends inside its {0}")]
+    #[error("the message is truncated in its {0}")]
     Truncated(&'static str),
-    #[error("flag bits {0:#x} are required and not known")]
+    #[error("unknown required flag bits {0:#x}")]
     Flags(u32),
     #[error("unknown section kind {0}")]
     SectionKind(u8),
-    #[error("a message has one body, this one has {0}")]
+    #[error("a message must have exactly one body, found {0}")]
     Bodies(usize),
-    #[error("a length of {0} inside the message is not possible")]
+    #[error("invalid length {0} inside the message")]
     InnerLength(i32),
     #[error("a name is not UTF-8")]
     Name,
     #[error("the checksum is wrong")]
     Checksum,
-    #[error("compressed with an algorithm that was not agreed on: {0}")]
+    #[error("compression algorithm {0} was not negotiated")]
     Compressor(u8),
-    #[error("compressed data does not expand to the size it names")]
+    #[error("decompressed size does not match the declared size")]
     Compressed,
 }
 

@@ -51,7 +51,7 @@ async fn a_document_that_is_no_valid_bson_is_named_by_whoever_meets_it() {
     assert!(
         reply
             .to_string()
-            .contains("the document with _id 2 is no valid BSON"),
+            .contains("the document with _id 2 is not valid BSON"),
         "{reply}"
     );
 
@@ -215,7 +215,7 @@ async fn a_panic_ends_its_command_alone() {
     assert!(ended.is_err());
     let lines = server.slow_lines.lock().join("\n");
     assert!(
-        lines.contains("a question ended by a panic") && !lines.contains("secret"),
+        lines.contains("a question was aborted by a panic") && !lines.contains("secret"),
         "{lines}"
     );
     let command = rawdoc! { "find": "c", "filter": { "name": "a secret" }, "$db": "test" };
@@ -245,7 +245,7 @@ async fn a_panic_ends_its_command_alone() {
     );
     let lines = server.slow_lines.lock().join("\n");
     assert!(
-        lines.contains("find on \"test.c\" ended by a panic"),
+        lines.contains("find on \"test.c\" was aborted by a panic"),
         "{lines}"
     );
     assert!(!lines.contains("secret") && !reply.to_string().contains("secret"));

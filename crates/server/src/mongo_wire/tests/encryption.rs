@@ -144,12 +144,12 @@ async fn who_is_refused_is_named_and_the_others_go_on() {
     let foreign = Authority::new("other").issue("CN=ann", &[]);
     assert_eq!(
         refused(foreign).await,
-        "it refused: nobody in its CA file has signed our certificate"
+        "rejected by the peer: our certificate is not signed by a CA that it trusts"
     );
     let expired = files.authority.issue_expired("CN=ann", &[]);
     assert_eq!(
         refused(expired).await,
-        "it refused: our certificate has expired, by its clock"
+        "rejected by the peer: our certificate has expired according to its clock"
     );
     let known = files.authority.issue("CN=ann,OU=people", &[]);
     let replies = converse(&server.address, files.client(Some(&known)), vec![ping()]).await;

@@ -300,7 +300,7 @@ async fn compact_says_that_it_waits_for_a_cursor_and_goes_on_when_that_has_ended
         while !run(&mut client, log.clone())
             .await
             .to_string()
-            .contains("compact waits")
+            .contains("compact is blocked")
         {}
         let cursor = number(&opened, &["cursor", "id"]);
         run(

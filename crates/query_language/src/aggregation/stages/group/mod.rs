@@ -371,7 +371,7 @@ impl Groups {
                 return Err(DocumentError::new(
                     ErrorKind::QueryExceededMemoryLimitNoDiskUseAllowed,
                     format!(
-                        "Exceeded memory limit for $group: a group alone holds more than {} bytes",
+                        "Exceeded memory limit for $group: a single group exceeds {} bytes",
                         self.bytes_max
                     ),
                 ));

@@ -116,7 +116,7 @@ pub(super) fn checked(namespace: Namespace) -> Result<Namespace, Failure> {
     if namespace.collection.is_empty() {
         return Err(CommandError::InvalidNamespace {
             namespace,
-            reason: "the collection has no name",
+            reason: "the collection name is empty",
         }
         .into());
     }

@@ -12,7 +12,9 @@
 pub enum Edition {
     /// Command formats 1 to 3.
     First,
-    /// Command format 4.
-    #[default]
+    /// Command formats 4 and 5.
     Second,
+    /// Command format 6.
+    #[default]
+    Third,
 }

@@ -63,7 +63,7 @@ pub struct NodeConfig {
 }
 
 /// The newest formats that this program reads. A cluster uses what all of its members read.
-pub const FEATURE_LEVEL: u32 = 6;
+pub const FEATURE_LEVEL: u32 = 7;
 /// From this level on there are joint memberships, election priorities and replacements.
 pub const FEATURE_LEVEL_MEMBERSHIP: u32 = 2;
 /// The level of a member that says none: the first.

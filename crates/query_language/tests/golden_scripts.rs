@@ -87,7 +87,7 @@ impl Script {
         let document = &self.documents[0];
         let matched_element = match self.edition {
             Edition::First => matched_element_of_first_edition(&self.filter, document),
-            Edition::Second => {
+            Edition::Second | Edition::Third => {
                 let filter = Filter::parse_in(&self.filter, &self.rules()).expect("a valid filter");
                 filter.matched_element(document)
             }
@@ -203,7 +203,7 @@ fn replay(text: &str) -> String {
     let mut script = Script {
         documents: vec![RawDocumentBuf::new()],
         filter: RawDocumentBuf::new(),
-        edition: Edition::Second,
+        edition: Edition::default(),
         collation: None,
     };
     let mut replayed = String::new();
@@ -226,7 +226,8 @@ fn replay(text: &str) -> String {
             Some(("edition", name)) => {
                 script.edition = match name {
                     "First" => Edition::First,
-                    _ => Edition::Second,
+                    "Second" => Edition::Second,
+                    _ => Edition::default(),
                 };
                 replayed.push_str(line);
             }

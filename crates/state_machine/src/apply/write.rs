@@ -246,7 +246,7 @@ impl Candidates {
             }
             // No document has an `_id` that is too long for a key: there is nothing to find, and
             // nothing wrong.
-            Edition::Second => ids
+            Edition::Second | Edition::Third => ids
                 .filter_map(|id| documents::key_if_any(collection, id))
                 .collect(),
         };
@@ -403,7 +403,7 @@ impl UpdateStatement {
                     Edition::First => {
                         matched_element_of_first_edition(&self.filter_document, document)
                     }
-                    Edition::Second => self.filter.matched_element(document),
+                    Edition::Second | Edition::Third => self.filter.matched_element(document),
                 });
         UpdateContext {
             now_ms: self.circumstances.now_ms,

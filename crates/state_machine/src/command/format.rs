@@ -49,6 +49,12 @@ pub(super) const FORMATS: &[Format] = &[
         feature_level: 6,
         edition: Edition::Second,
     },
+    // The third rules.
+    Format {
+        version: 6,
+        feature_level: 7,
+        edition: Edition::Third,
+    },
 ];
 
 /// The newest format that this build reads and writes.

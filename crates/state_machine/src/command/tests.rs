@@ -225,12 +225,12 @@ fn command() -> impl Strategy<Value = Command> {
 proptest! {
     #[test]
     fn what_was_encoded_comes_back(command in command()) {
-        // Formats of the second rules hold what the first do not know.
-        let is_newer = FORMATS[usize::from(command.oldest_version()) - 1].edition > Edition::First;
-        for edition in [Edition::First, Edition::Second] {
+        // A command that an edition cannot express is written in the oldest one that can.
+        let oldest = FORMATS[usize::from(command.oldest_version()) - 1].edition;
+        for edition in [Edition::First, Edition::Second, Edition::Third] {
             let bytes = command.encode_in(edition);
             let decoded = Command::decode(&bytes);
-            let rules = if is_newer { Edition::Second } else { edition };
+            let rules = edition.max(oldest);
             prop_assert_eq!(Command::edition(&bytes), rules);
             prop_assert_eq!(decoded.as_ref(), Ok(&command));
         }
@@ -386,7 +386,8 @@ fn formats_stay_what_they_were() {
         (3, 4, Edition::First),
         (4, 5, Edition::Second),
         (5, 6, Edition::Second),
+        (6, 7, Edition::Third),
     ];
     assert_eq!(table[..known.len()], known);
-    assert_eq!(Command::Reclaim { limit: 1 }.encode()[0], 4);
+    assert_eq!(Command::Reclaim { limit: 1 }.encode()[0], 6);
 }

@@ -148,7 +148,7 @@ fn a_command_that_has_rewritten_much_leaves_the_rest_to_the_next() {
         // Each reads the document and writes it.
         let expected = match edition {
             Edition::First => count,
-            Edition::Second => count / 2,
+            Edition::Second | Edition::Third => count / 2,
         };
         assert_eq!(results, vec![updated(1, 1); expected]);
     }

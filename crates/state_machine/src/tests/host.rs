@@ -129,7 +129,7 @@ impl Host {
     }
 
     pub(super) fn apply(&mut self, command: &Command) -> Reply {
-        self.apply_in(Edition::Second, command)
+        self.apply_in(Edition::default(), command)
     }
 
     /// Under the rules of `edition`.

@@ -46,7 +46,7 @@ pub(super) fn parse(
     for (role, named) in [("source", path), ("destination", destination)] {
         let is_dynamic = match comparison.edition() {
             Edition::First => |part: &str| part.starts_with('$'),
-            Edition::Second => is_placeholder,
+            Edition::Second | Edition::Third => is_placeholder,
         };
         if named.split('.').any(is_dynamic) {
             return Err(DocumentError::bad_value(format!(

@@ -11,7 +11,9 @@ pub(super) fn key(value: RawBsonRef<'_>, edition: Edition) -> Vec<u8> {
     let mut key = Vec::new();
     let sorted = match (edition, value) {
         // The order of fields once counted.
-        (Edition::Second, RawBsonRef::Document(_) | RawBsonRef::Array(_)) => Some(sorted(value)),
+        (Edition::Second | Edition::Third, RawBsonRef::Document(_) | RawBsonRef::Array(_)) => {
+            Some(sorted(value))
+        }
         _ => None,
     };
     let value = sorted.as_ref().map_or(value, RawBson::as_raw_bson_ref);

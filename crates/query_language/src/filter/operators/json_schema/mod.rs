@@ -372,7 +372,7 @@ fn rule<'s>(
         "additionalItems" | "properties" | "patternProperties" | "additionalProperties" => {
             return Ok(None);
         }
-        "encrypt" if place.edition == Edition::Second => {
+        "encrypt" if place.edition >= Edition::Second => {
             if ["type", "bsonType", "encryptMetadata"]
                 .iter()
                 .any(|other| get(other).is_some())
@@ -383,7 +383,7 @@ fn rule<'s>(
             }
             Rule::Encrypted(EncryptionRule::parse(value)?)
         }
-        "encryptMetadata" if place.edition == Edition::Second => match value {
+        "encryptMetadata" if place.edition >= Edition::Second => match value {
             RawBsonRef::Document(_) => return Ok(None),
             _ => return mismatch(keyword, "an object"),
         },
@@ -427,7 +427,7 @@ fn items(
             Ok(Rule::Items {
                 first: match value {
                     RawBsonRef::Array(none)
-                        if none.is_empty() && place.edition == Edition::Second =>
+                        if none.is_empty() && place.edition >= Edition::Second =>
                     {
                         Vec::new()
                     }

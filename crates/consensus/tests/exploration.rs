@@ -1,16 +1,14 @@
 //! Bounded exhaustive exploration of small clusters: see `explorer/mod.rs` for what is explored, reduced and checked.
 //!
 //! Small scenarios are explored to the end, the others up to a number of states, nearest first, which `CONSENSUS_STATES=n`
-//! sets (`cargo test --release -p consensus --test exploration -- --nocapture`: some 100,000 a second). The number
+//! sets (`cargo test --release -p consensus --test main exploration:: -- --nocapture`: some 100,000 a second). The number
 //! explored, and whether that was all there is, is printed.
-
-mod explorer;
 
 use std::sync::Arc;
 
+use crate::explorer::node::{Event, Node};
+use crate::explorer::{Budget, Explorer, Scenario, World};
 use consensus::{Member, Membership, MembershipChange, NodeId, RoleName, Term};
-use explorer::node::{Event, Node};
-use explorer::{Budget, Explorer, Scenario, World};
 
 /// What a scenario that is too large to be explored to the end explores inside `cargo test`.
 const STATES_MAX: usize = 30_000;

@@ -2,17 +2,15 @@
 //!
 //! The first line is the claim. Commands follow; what they bring about stands after `---`, each command repeated before
 //! it. After each command everything under way is let happen, except where messages are cut or a disk is
-//! stalled. Accept changes with `CSTORE_ACCEPT=1 cargo test -p consensus --test golden` and review the diff.
-
-mod cluster;
+//! stalled. Accept changes with `CSTORE_ACCEPT=1 cargo test -p consensus --test main golden::` and review the diff.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cluster::host::Host;
-use cluster::{Cluster, render, voters};
+use crate::cluster::host::Host;
+use crate::cluster::{Cluster, render, voters};
 use consensus::{
     Entry, EntryKind, HardState, Input, LogIndex, Membership, MembershipChange, NodeId, Proposal,
     ProposalId, ReadTicket, RoleName, Term,

@@ -1,15 +1,12 @@
 //! The classic mistakes of Raft implementations in elections, each with a test that names it.
 
-mod cluster;
-mod single;
-
-use cluster::{Cluster, voters};
+use crate::cluster::{Cluster, voters};
+use crate::single::{
+    ONE, THREE, TWO, append, command, log, position, receive, replica_of, step, sync, win,
+};
 use consensus::{
     AppendOutcome, Config, Effects, Input, LogIndex, LogPosition, Message, NodeId, PersistPosition,
     Recovered, Replica, RoleName, Term,
-};
-use single::{
-    ONE, THREE, TWO, append, command, log, position, receive, replica_of, step, sync, win,
 };
 
 #[test]

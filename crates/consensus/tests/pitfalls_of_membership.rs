@@ -1,19 +1,18 @@
 //! The classic mistakes of Raft implementations when several members change at once, when a leader leaves, and in who
 //! should lead, each with a test that names it.
 
-mod cluster;
-mod single;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::voters;
+use crate::cluster::voters;
+use crate::single::{
+    ONE, THREE, TWO, accept, position, propose, receive, replica_of, step, sync, win,
+};
 use consensus::{
     Config, Effects, EntryKind, HardState, Input, LogIndex, Member, Membership, MembershipChange,
     Message, NodeId, ProposalId, ProposalResult, ReadTicket, Recovered, Replica, RoleName,
     SnapshotMeta, Term,
 };
-use single::{ONE, THREE, TWO, accept, position, propose, receive, replica_of, step, sync, win};
 
 const FOUR: NodeId = NodeId(4);
 

@@ -1,19 +1,18 @@
 //! The classic mistakes of Raft implementations in reads, membership and snapshots, each with
 //! a test that names it.
 
-mod cluster;
-mod single;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster::voters;
+use crate::cluster::voters;
+use crate::single::{
+    ONE, THREE, TWO, accept, append, position, receive, replica_of, step, sync, win,
+};
 use consensus::{
     AppendOutcome, Config, Effects, Entry, EntryKind, Input, LogIndex, Member, Membership,
     MembershipChange, MembershipRefusal, Message, NodeId, ProposalId, ProposalResult, ReadTicket,
     Recovered, Replica, SnapshotMeta, Term,
 };
-use single::{ONE, THREE, TWO, accept, append, position, receive, replica_of, step, sync, win};
 
 #[test]
 fn no_read_is_served_before_the_leader_has_committed_an_entry_of_its_own_term() {

@@ -1,18 +1,15 @@
 //! The classic mistakes of Raft implementations in replication, each with a test that names it.
 
-mod cluster;
-mod single;
-
 use std::sync::Arc;
 
-use cluster::voters;
+use crate::cluster::voters;
+use crate::single::{
+    ONE, THREE, TWO, accept, append, command, log, position, propose, receive, replica_of, step,
+    sync, win,
+};
 use consensus::{
     AppendOutcome, Config, Effects, Envelope, Input, LogIndex, LogPosition, Message, Proposal,
     ProposalId, ProposalResult, Recovered, Replica, RoleName, Term,
-};
-use single::{
-    ONE, THREE, TWO, accept, append, command, log, position, propose, receive, replica_of, step,
-    sync, win,
 };
 
 #[test]

@@ -4,14 +4,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
-mod cluster;
-
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
-use cluster::Cluster;
-use cluster::host::Host;
+use crate::cluster::Cluster;
+use crate::cluster::host::Host;
 use consensus::{
     Config, Input, LogIndex, Membership, MembershipChange, NodeId, Proposal, ProposalId,
     ReadTicket, Replica, RoleName,

@@ -47,26 +47,7 @@ pub struct Setup {
 
 /// The program under test, built by cargo in the profile of this program or test.
 pub fn program() -> PathBuf {
-    let mut directory = std::env::current_exe().expect("a program has a path");
-    directory.pop();
-    if directory.ends_with("deps") {
-        directory.pop();
-    }
-    let target = directory
-        .parent()
-        .expect("the profile's directory has a parent");
-    let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    build.args(["build", "--quiet", "--package", "cstore"]);
-    build.arg("--target-dir").arg(target);
-    if directory.ends_with("release") {
-        build.arg("--release");
-    }
-    build.current_dir(env!("CARGO_MANIFEST_DIR"));
-    assert!(
-        build.status().expect("cargo runs").success(),
-        "cstore builds"
-    );
-    directory.join("cstore")
+    test_support::cstore().to_owned()
 }
 
 impl Setup {

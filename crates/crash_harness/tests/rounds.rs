@@ -38,7 +38,7 @@ fn forgetful() -> Option<Storage> {
     match Storage::forgetful() {
         Ok(storage) => Some(storage),
         Err(error @ MountError::Refused(_)) => {
-            println!("skipped: {error}");
+            test_support::skip(error);
             None
         }
         Err(error) => panic!("{error}"),

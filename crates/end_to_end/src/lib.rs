@@ -10,7 +10,6 @@ pub mod network;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use bson::{Document, doc};
@@ -18,6 +17,7 @@ use mongodb::Client;
 use mongodb::options::{ClientOptions, Credential, ServerAddress, Tls, TlsOptions};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+pub use test_support::cstore;
 
 use network::Network;
 
@@ -30,35 +30,6 @@ const PEER_PORT: u16 = 37017;
 const ADMIN_PORT: u16 = 28017;
 /// What a member of a whole cluster may lack: writes go on while it is asked.
 const LAG_ENTRIES_MAX: i64 = 100;
-
-/// The program under test, built by cargo in the profile of this test.
-pub fn cstore() -> &'static Path {
-    static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    BINARY.get_or_init(|| {
-        let mut directory = std::env::current_exe().expect("a test has a path");
-        directory.pop();
-        if directory.ends_with("deps") {
-            directory.pop();
-        }
-        let release = directory.ends_with("release");
-        let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        build.args(["build", "--quiet", "--package", "cstore"]);
-        build.arg("--target-dir").arg(
-            directory
-                .parent()
-                .expect("the profile's directory has a parent"),
-        );
-        if release {
-            build.arg("--release");
-        }
-        build.current_dir(env!("CARGO_MANIFEST_DIR"));
-        assert!(
-            build.status().expect("cargo runs").success(),
-            "cstore builds"
-        );
-        directory.join("cstore")
-    })
-}
 
 /// One member's process and how to start it again.
 struct Member {

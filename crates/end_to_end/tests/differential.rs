@@ -1,5 +1,5 @@
 //! The `document` crate against mingo, an independent implementation of MongoDB's semantics from npm, over random
-//! documents. Installs mingo by itself, hence ignored: `cargo test -p end_to_end --test differential -- --ignored`.
+//! documents. Installs mingo by itself, hence ignored: `cargo test -p end_to_end --test main differential:: -- --ignored`.
 //!
 //! `DIFFERENTIAL_CASES` and `DIFFERENTIAL_SEED` say how many cases and which. mingo differs from MongoDB in known ways;
 //! those are in `excused`, each with what MongoDB's documentation says. Anything else fails the test.

@@ -98,7 +98,7 @@ async fn start(count: usize, small: usize) -> Option<(Cluster, Vec<SmallDisk>)> 
     match disks {
         Ok(disks) => Some((cluster, disks)),
         Err(reason) => {
-            writeln!(std::io::stderr(), "skipped: a full disk: {reason}").ok();
+            test_support::skip(reason);
             None
         }
     }

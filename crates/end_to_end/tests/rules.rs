@@ -87,7 +87,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     // It talks to processes, and knows of nobody's code that they run.
-    ("crash_harness", &["loopback_ports"]),
+    ("crash_harness", &["loopback_ports", "test_support"]),
     (
         "end_to_end",
         &[
@@ -98,11 +98,13 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "loopback_ports",
             "platform",
             "simulator",
+            "test_support",
         ],
     ),
     ("loopback_ports", &[]),
     ("tls", &[]),
     ("test_certificates", &[]),
+    ("test_support", &[]),
 ];
 /// Third-party crates of the deterministic parts; nothing else may come in.
 const THIRD_PARTY: &[(&str, &[&str])] = &[
@@ -489,6 +491,29 @@ fn every_dependency_says_why_it_is_there() {
             explained = false;
         } else if !line.contains("path =") {
             assert!(explained, "say why this dependency is there: {line}");
+        }
+    }
+}
+
+/// With `autotests = false`, Cargo silently ignores a test file that nothing lists.
+#[test]
+fn every_test_file_is_compiled() {
+    for name in crates() {
+        let root = crates_dir().join(&name);
+        let Ok(main) = std::fs::read_to_string(root.join("tests/main.rs")) else {
+            continue;
+        };
+        let manifest = std::fs::read_to_string(root.join("Cargo.toml")).expect("readable");
+        for entry in std::fs::read_dir(root.join("tests")).expect("readable") {
+            let path = entry.expect("readable").path();
+            if path.extension().is_some_and(|it| it == "rs") || path.join("mod.rs").exists() {
+                let module = path.file_stem().expect("a name").to_string_lossy();
+                assert!(
+                    main.contains(&format!("mod {module};"))
+                        || manifest.contains(&format!("name = \"{module}\"")),
+                    "{name}: add `mod {module};` to tests/main.rs"
+                );
+            }
         }
     }
 }

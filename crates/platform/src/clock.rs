@@ -118,7 +118,7 @@ mod tests {
         let clock = OsClock::new();
         let before = clock.processor_wait();
         if before == ProcessorWait::default() {
-            eprintln!("skipped: this system does not count them");
+            test_support::skip("the kernel keeps no scheduler statistics");
             return;
         }
         while clock.processor_wait().turns < before.turns + 3 {

@@ -2,8 +2,7 @@
 //! together into one command.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::{Database, namespace, raw, rows};
 use bson::{Bson, Document, RawBson, bson, doc};
 use proptest::prelude::*;
 use query::FindRequest;
@@ -11,7 +10,6 @@ use query::write::{
     BulkStatement, DeleteStatement, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner,
 };
 use state_machine::{CommandError, SessionStamp};
-use support::{Database, namespace, raw, rows};
 
 fn key() -> impl Strategy<Value = Bson> {
     prop_oneof![
@@ -93,7 +91,7 @@ fn statement(may_be_multi: bool) -> impl Strategy<Value = BulkStatement> {
             multi,
             upsert,
             sort: order.map(|order| raw(&doc! {"n": order, "_id": 1})),
-            ..support::update_one(&filter, modification)
+            ..crate::support::update_one(&filter, modification)
         };
         BulkStatement::Update(statement, Default::default())
     });
@@ -101,7 +99,7 @@ fn statement(may_be_multi: bool) -> impl Strategy<Value = BulkStatement> {
         let multi = may_be_multi && multi == 0;
         BulkStatement::Delete(DeleteStatement {
             multi,
-            ..support::delete(&filter, multi)
+            ..crate::support::delete(&filter, multi)
         })
     });
     prop_oneof![

@@ -3,8 +3,7 @@
 //! entries it reads no documents.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::{Database, namespace, raw, rows};
 use bson::oid::ObjectId;
 use bson::{Bson, DateTime, Document, bson, doc};
 use proptest::prelude::*;
@@ -13,7 +12,6 @@ use query::{
     AggregateRequest, ExplainRequest, ExplainedCommand, FindRequest, Hint, ScanDirection, Verbosity,
 };
 use state_machine::{Reader, Snapshot};
-use support::{Database, namespace, raw, rows};
 
 /// Values that an entry tells exactly.
 fn exact() -> impl Strategy<Value = Bson> {
@@ -195,7 +193,7 @@ fn pipeline(query: &Query, hint: Option<Hint>, last: &Document) -> AggregateRequ
     stages.push(last.clone());
     AggregateRequest {
         hint,
-        ..support::pipeline(&stages)
+        ..crate::support::pipeline(&stages)
     }
 }
 

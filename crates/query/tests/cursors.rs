@@ -1,15 +1,13 @@
 //! Cursors: what they show while writes go on, and how they stop.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use crate::support::{Database, namespace, raw, rows};
 use bson::{Document, doc};
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{AggregateRequest, CountRequest, FindRequest, Interrupt, InterruptReason, QueryError};
-use support::{Database, namespace, raw, rows};
 
 fn filled(count: i32) -> Database {
     let mut database = Database::new();
@@ -30,7 +28,7 @@ fn a_cursor_shows_the_state_it_was_opened_on() {
     let mut database = filled(300);
     let mut cursor = query::find(&database.reader().snapshot(), all()).unwrap();
     assert_eq!(cursor.by_ref().take(10).count(), 10);
-    let everything = support::delete(&doc! {}, true);
+    let everything = crate::support::delete(&doc! {}, true);
     let planner = WritePlanner::delete(WriteOptions::new(namespace()), vec![everything]);
     database.write(planner).unwrap();
     assert_eq!(cursor.count(), 290);

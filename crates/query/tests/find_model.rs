@@ -2,10 +2,9 @@
 //! gives.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::support::{Database, namespace, raw, rows};
 use bson::{Bson, Document, RawBsonRef, bson, doc};
 use document::path::{LeafArrays, Path};
 use document::{Collation, key_encoding};
@@ -16,7 +15,6 @@ use query_language::Context;
 use query_language::filter::Filter;
 use query_language::sort::SortSpec;
 use state_machine::{IndexKind, Snapshot};
-use support::{Database, namespace, raw, rows};
 
 fn scalar() -> impl Strategy<Value = Bson> {
     prop_oneof![

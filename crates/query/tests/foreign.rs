@@ -1,15 +1,13 @@
 //! Pipelines over several collections: all of them as of one state.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::{Database, namespace, raw, rows};
 use bson::raw::RawArrayBuf;
 use bson::{Document, doc};
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{AggregateRequest, Interrupt};
 use query_language::Context;
 use state_machine::Namespace;
-use support::{Database, namespace, raw, rows};
 
 fn other() -> Namespace {
     Namespace::new(&namespace().database, "other")

@@ -1,8 +1,7 @@
 //! Which operations count as uses of an index.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::{Database, delete, namespace, pipeline, raw, rows, update_one};
 use bson::{Document, RawBson, doc};
 use query::write::{InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
 use query::{
@@ -10,7 +9,6 @@ use query::{
     Interrupt, Verbosity,
 };
 use state_machine::Command;
-use support::{Database, delete, namespace, pipeline, raw, rows, update_one};
 
 /// Forty documents, with indexes on `a` and on `b`.
 fn indexed() -> Database {

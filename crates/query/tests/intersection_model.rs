@@ -2,18 +2,16 @@
 //! collection; and it happens.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::support::{Database, namespace, raw, rows};
 use bson::{Bson, Document, doc};
 use proptest::prelude::*;
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{
     self, FindRequest, Hint, Interrupt, InterruptReason, Owner, PlanSummary, ScanDirection,
 };
-use support::{Database, namespace, raw, rows};
 
 /// Documents in a row, and every how many of them `a` and `b` are 1.
 #[derive(Debug, Clone)]

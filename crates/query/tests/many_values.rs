@@ -2,12 +2,10 @@
 //! compared each with each, these would take hours.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::{Database, namespace, pipeline, raw, rows};
 use bson::{Bson, Document, doc};
 use query::write::{InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
 use query::{CountRequest, DistinctRequest, FindRequest, Interrupt};
-use support::{Database, namespace, pipeline, raw, rows};
 
 const SIZE: i32 = 20_000;
 
@@ -83,7 +81,7 @@ fn twenty_thousand_values_are_found_in_one_go() {
     assert_eq!(distinct.unwrap().into_iter().count(), half);
     let update = UpdateStatement {
         multi: true,
-        ..support::update_one(
+        ..crate::support::update_one(
             &branches(|value| doc! {"k": value}),
             raw(&doc! {"$inc": {"n": 1}}).into(),
         )

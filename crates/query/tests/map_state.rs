@@ -2,12 +2,11 @@
 //! queries.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
+use crate::support::{Database, namespace, pipeline, raw, rows, update_one};
 use bson::{Bson, Document, RawBson, doc};
 use query::write::{Environment, Step, WriteOptions, WritePlanner};
 use query::{
@@ -18,7 +17,6 @@ use state_machine::{
     Catalog, CollectionCounts, Command, EntryScan, Namespace, Operation, Slice, StorageFault,
     keyspace,
 };
-use support::{Database, namespace, pipeline, raw, rows, update_one};
 
 /// Keys and values, and a catalog that somebody else has made.
 #[derive(Clone)]

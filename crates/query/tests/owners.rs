@@ -1,11 +1,10 @@
 //! What the owner of a read hears of it.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::support::{Database, namespace, raw, rows};
 use bson::{Document, doc};
 use parking_lot::Mutex;
 use query::{
@@ -13,7 +12,6 @@ use query::{
     ReadSource,
 };
 use state_machine::{Command, IndexSelection, Namespace};
-use support::{Database, namespace, raw, rows};
 
 #[derive(Default)]
 struct Heard {

@@ -2,11 +2,10 @@
 //! without end.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::support::{Database, namespace, raw, rows};
 use bson::{Document, doc};
 use parking_lot::Mutex;
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
@@ -15,7 +14,6 @@ use query::{
     PLAN_CACHE_ENTRIES_MAX, PlanSummary, Verbosity,
 };
 use state_machine::{Command, IndexSelection};
-use support::{Database, namespace, raw, rows};
 
 #[derive(Default)]
 struct Heard {

@@ -3,12 +3,11 @@
 //! review it as a diff.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
+use crate::support::{Database, namespace, parse_json, raw, rows, to_json};
 use bson::{Bson, Document, RawBson, RawDocumentBuf};
 use query::write::{
     FindAndModifyOperation, FindAndModifyRequest, InsertRequest, StatementOutcome, WriteOptions,
@@ -19,7 +18,6 @@ use query::{
     Hint, Interrupt, QueryError, Verbosity,
 };
 use state_machine::{Operation, WriteCommand};
-use support::{Database, namespace, parse_json, raw, rows, to_json};
 
 #[test]
 fn golden_scripts() {
@@ -363,7 +361,7 @@ fn update(text: &str) -> WritePlanner {
     let (filter, rest) = parse_json(text);
     let (update, mut rest) = parse_json(rest);
     let update = RawBson::try_from(update).unwrap();
-    let mut statement = support::update_one(&document(filter), update);
+    let mut statement = crate::support::update_one(&document(filter), update);
     while !rest.is_empty() {
         let (word, tail) = rest.split_once(' ').unwrap_or((rest, ""));
         rest = tail;
@@ -388,7 +386,7 @@ fn update(text: &str) -> WritePlanner {
 /// A filter, then perhaps `multi`.
 fn delete(text: &str) -> WritePlanner {
     let (filter, rest) = parse_json(text);
-    let statement = support::delete(&document(filter), rest == "multi");
+    let statement = crate::support::delete(&document(filter), rest == "multi");
     WritePlanner::delete(options(), vec![statement])
 }
 

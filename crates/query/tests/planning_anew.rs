@@ -3,11 +3,10 @@
 //! had seen anything.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::ops::Bound;
 use std::sync::Arc;
 
+use crate::support::{Database, delete, namespace, raw, rows, update_one};
 use bson::{Document, RawBson, doc};
 use query::write::{
     BulkStatement, InsertRequest, StatementOutcome, Step, UpdateStatement, WriteOptions,
@@ -18,7 +17,6 @@ use state_machine::{
     Catalog, CollectionCounts, Command, EntryScan, Namespace, Reply, Slice, Snapshot, StorageFault,
     WriteReply,
 };
-use support::{Database, delete, namespace, raw, rows, update_one};
 
 fn options() -> WriteOptions {
     WriteOptions::new(namespace())

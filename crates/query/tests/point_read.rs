@@ -2,11 +2,9 @@
 //! `_id` are said to be.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::{Database, namespace, raw};
 use bson::{Bson, Document, doc};
 use query::{ExplainRequest, ExplainedCommand, FindRequest, Hint, Verbosity};
-use support::{Database, namespace, raw};
 
 fn find(filter: Document) -> FindRequest {
     FindRequest::new(namespace(), raw(&filter))

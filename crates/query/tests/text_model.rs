@@ -2,8 +2,7 @@
 //! documents finds, in the order of their scores.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::{Database, namespace, raw, rows};
 use bson::{Bson, Document, RawBson, doc};
 use proptest::prelude::*;
 use query::FindRequest;
@@ -11,7 +10,6 @@ use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query_language::Context;
 use query_language::filter::Filter;
 use state_machine::IndexKind;
-use support::{Database, namespace, raw, rows};
 
 const WORDS: &[&str] = &[
     "red",
@@ -185,11 +183,11 @@ proptest! {
         insert(&mut database, &after, 8);
         for (id, title) in changed {
             let update = RawBson::Document(raw(&doc! { "$set": { "title": title } }));
-            let statement = support::update_one(&doc! { "_id": id }, update);
+            let statement = crate::support::update_one(&doc! { "_id": id }, update);
             write(&mut database, WritePlanner::update(options(), vec![statement]));
         }
         for id in gone {
-            let statement = support::delete(&doc! { "_id": id }, false);
+            let statement = crate::support::delete(&doc! { "_id": id }, false);
             write(&mut database, WritePlanner::delete(options(), vec![statement]));
         }
         for search in &searches {

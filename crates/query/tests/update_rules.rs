@@ -1,8 +1,7 @@
 //! Updates as clients send them: what is refused before anything is written, and what
 //! `findAndModify` gives back.
 
-mod support;
-
+use crate::support::{Database, namespace, raw};
 use bson::{Document, RawBson, doc};
 use query::FindRequest;
 use query::write::{
@@ -10,7 +9,6 @@ use query::write::{
     WriteOptions, WritePlanner,
 };
 use state_machine::CommandError;
-use support::{Database, namespace, raw};
 
 fn statement(filter: Document, update: Document) -> UpdateStatement {
     UpdateStatement {
@@ -88,7 +86,7 @@ fn find_and_modify_and_its_projection_mean_the_same_member() {
     let value = database.write(planner).expect("a valid update").value;
     assert_eq!(value, Some(raw(&doc! { "_id": 1, "a": [6] })));
     let everything = FindRequest::new(namespace(), raw(&doc! {}));
-    let stored = support::rows(query::find(&database.reader().snapshot(), everything));
+    let stored = crate::support::rows(query::find(&database.reader().snapshot(), everything));
     let expected = doc! { "_id": 1, "a": [5, 7], "b": [9] };
     assert_eq!(stored.expect("it is readable"), [expected]);
 }

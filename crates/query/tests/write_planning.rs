@@ -1,8 +1,7 @@
 //! The planning loop against competing writes, retries, batches and chunks.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::{Database, namespace, raw, rows};
 use bson::{Bson, Document, RawBson, doc};
 use query::write::{
     BulkStatement, DeleteStatement, FindAndModifyOperation, FindAndModifyRequest, InsertRequest,
@@ -10,7 +9,6 @@ use query::write::{
 };
 use query::{FindRequest, QueryError};
 use state_machine::{CommandError, Operation, SessionStamp};
-use support::{Database, namespace, raw, rows};
 
 fn options() -> WriteOptions {
     WriteOptions::new(namespace())
@@ -32,11 +30,11 @@ fn insert(documents: &[Document]) -> WritePlanner {
 }
 
 fn update(filter: Document, update: Document) -> UpdateStatement {
-    support::update_one(&filter, RawBson::Document(raw(&update)))
+    crate::support::update_one(&filter, RawBson::Document(raw(&update)))
 }
 
 fn delete(filter: Document, multi: bool) -> DeleteStatement {
-    support::delete(&filter, multi)
+    crate::support::delete(&filter, multi)
 }
 
 fn find(database: &Database, filter: Document) -> Vec<Document> {

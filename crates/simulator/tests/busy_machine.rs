@@ -3,9 +3,7 @@
 //! A disk that others keep writing to holds up every sync, and processors that others use keep processes waiting. Each by itself is
 //! slow, and no reason for a new leader. Should one be needed all the same, one term has to do, however slow the disks are.
 
-mod clusters;
-
-use clusters::{SECOND, nothing};
+use crate::clusters::{SECOND, nothing};
 use simulator::Random;
 use simulator::clock::Micros;
 use simulator::faults::leader;
@@ -29,7 +27,7 @@ struct Busy {
 
 /// Terms that a minute on such a machine takes, and the time without a leader in it.
 fn minute(seed: u64, busy: Busy) -> (u64, Micros) {
-    let mut world = clusters::cluster(seed, MEMBERS, 2, 100);
+    let mut world = crate::clusters::cluster(seed, MEMBERS, 2, 100);
     let mut random = Random::new(seed).split("busy");
     let before = term(&world);
     let (end, mut without) = (world.now + 60 * SECOND, 0);

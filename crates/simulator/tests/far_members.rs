@@ -3,11 +3,9 @@
 //! More than one means that somebody gave up before the votes could be there, or that two campaigned at once: each such term
 //! is a round trip and more without a leader.
 
-mod clusters;
-
 use std::sync::Arc;
 
-use clusters::{SECOND, nothing, until};
+use crate::clusters::{SECOND, nothing, until};
 use parking_lot::Mutex;
 use simulator::clock::Micros;
 use simulator::faults::leader;
@@ -32,7 +30,7 @@ struct Election {
 
 /// Kills one leader after another of a cluster whose members' messages take `way` to arrive.
 fn elections(seed: u64, members: usize, way: Micros) -> Vec<Election> {
-    let mut world = clusters::cluster(seed, members, 1, 0);
+    let mut world = crate::clusters::cluster(seed, members, 1, 0);
     world.network.set_conditions(NetworkConditions {
         delay_min: way,
         delay_max: way + way / 10 + 100,
@@ -85,7 +83,7 @@ fn in_one_term(members: usize, way: Micros, seeds: u64) -> (usize, usize) {
 /// A far follower asks the leader, which asks the others: two round trips, which may be longer than an election timeout.
 #[test]
 fn a_read_at_a_far_member_is_answered_however_long_that_takes() {
-    let mut world = clusters::cluster(1, 3, 1, 0);
+    let mut world = crate::clusters::cluster(1, 3, 1, 0);
     for way in [80_000, 140_000] {
         world.network.set_conditions(NetworkConditions {
             delay_min: way,

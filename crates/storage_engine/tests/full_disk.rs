@@ -31,7 +31,7 @@ impl SmallDisk {
         match mount {
             Ok(mount) if mount.status.success() => Some(SmallDisk(directory.to_owned())),
             failed => {
-                writeln!(std::io::stderr(), "skipped: a full disk: {failed:?}").ok();
+                test_support::skip(format!("cannot mount a file system: {failed:?}"));
                 None
             }
         }

@@ -7,7 +7,6 @@
 mod clients;
 mod proxy;
 
-use std::io::Write;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -39,7 +38,7 @@ fn on_a_network(
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let network = match Network::make(MEMBERS + 1) {
         Ok(network) => network,
-        Err(reason) => return skip(name, &reason),
+        Err(reason) => return test_support::skip(format!("{name}: {reason}")),
     };
     // A thread of its own, since it stays on the machine that it enters.
     std::thread::scope(|scope| {
@@ -61,11 +60,6 @@ fn on_a_network(
             std::panic::resume_unwind(panic);
         }
     });
-}
-
-/// Past the harness's capture: a test that did nothing must not look like one that passed.
-fn skip(name: &str, reason: &str) {
-    writeln!(std::io::stderr(), "skipped: {name}: {reason}").ok();
 }
 
 fn unrelayed(_: &Network) -> bool {
@@ -171,10 +165,7 @@ fn every_path_is_slow_and_loses_packets() {
     let impair = move |network: &Network| {
         let done = network.impair(LOSS_PERCENT, delay.shortest, delay.jitter);
         if !done.loses {
-            skip(
-                "lost packets",
-                "this kernel has no queueing discipline that drops",
-            );
+            test_support::skip("the kernel has no queueing discipline that drops packets");
         }
         if !done.delays {
             for machine in 0..MEMBERS {

@@ -1,0 +1,13 @@
+//! The crate's integration tests, in one executable: they are linked once and run in parallel.
+
+mod cluster;
+mod exploration;
+mod explorer;
+mod golden;
+mod pitfalls_index;
+mod pitfalls_of_elections;
+mod pitfalls_of_membership;
+mod pitfalls_of_reads_and_membership;
+mod pitfalls_of_replication;
+mod random_schedules;
+mod single;

@@ -1,0 +1,20 @@
+//! The crate's integration tests, in one executable: they are linked once and run in parallel.
+
+mod bulk_model;
+mod covered_model;
+mod cursors;
+mod find_model;
+mod foreign;
+mod index_usage;
+mod intersection_model;
+mod many_values;
+mod map_state;
+mod owners;
+mod plan_cache;
+mod plan_golden;
+mod planning_anew;
+mod point_read;
+mod support;
+mod text_model;
+mod update_rules;
+mod write_planning;

@@ -1,0 +1,6 @@
+//! The crate's integration tests, in one executable: they are linked once and run in parallel.
+
+mod collation;
+mod golden_filter;
+mod golden_scripts;
+mod wrong_uses;

@@ -1,0 +1,7 @@
+//! The crate's integration tests, in one executable: they are linked once and run in parallel.
+
+mod busy_machine;
+mod clusters;
+mod far_members;
+mod rolling_upgrade;
+mod seeds;

@@ -156,6 +156,14 @@ pub(crate) enum CliError {
 pub fn main() -> ExitCode {
     platform::panics::end_process();
     let command_line = CommandLine::try_parse().unwrap_or_else(|error| uri_parser::exit(&error));
+    if !matches!(
+        command_line.command,
+        Command::Export(_) | Command::Bench(_) | Command::Man(_)
+    ) {
+        // Data directories, backups, archives and dumps hold password hashes. The mask also covers
+        // the files that libraries create.
+        rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+    }
     let outcome = match command_line.command {
         Command::Serve(flags) => {
             dev::stop_with_parent();

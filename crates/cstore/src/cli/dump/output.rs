@@ -230,7 +230,6 @@ impl Folder {
         let path = self.path;
         let mut written = self.temporary;
         let failed = |error: io::Error| named(&path, &error);
-        open_to_all(written.path()).map_err(failed)?;
         sync_tree(written.path()).map_err(failed)?;
         // An empty one may be there.
         fs::remove_dir(&path).ok();
@@ -254,15 +253,6 @@ fn sync_tree(path: &Path) -> io::Result<()> {
         }
     }
     File::open(path)?.sync_all()
-}
-
-/// Gives a folder, which was made for this process alone, the rights that any new one has.
-fn open_to_all(folder: &Path) -> io::Result<()> {
-    let like_others = folder.join(".rights");
-    fs::create_dir(&like_others)?;
-    let rights = fs::metadata(&like_others)?.permissions();
-    fs::remove_dir(&like_others)?;
-    fs::set_permissions(folder, rights)
 }
 
 /// An archive, written piece by piece.

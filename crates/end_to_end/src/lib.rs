@@ -276,6 +276,11 @@ impl Cluster {
         &self.members[member].peer_listen
     }
 
+    /// The address of a member's admin port.
+    pub fn admin_listen(&self, member: usize) -> &str {
+        &self.members[member].admin_listen
+    }
+
     /// Members whose process was started and not ended.
     pub fn running(&self) -> Vec<usize> {
         (0..self.size())

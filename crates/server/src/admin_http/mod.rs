@@ -6,6 +6,7 @@
 
 mod dashboard;
 mod metrics;
+mod readiness;
 mod storage_metrics;
 
 use std::borrow::Cow;
@@ -81,6 +82,9 @@ async fn answer(server: &Arc<Server>, mut stream: TcpStream) -> std::io::Result<
         words.next().unwrap_or_default(),
     );
     let with_body = method != "HEAD";
+    if matches!(method, "GET" | "HEAD") && path.split('?').next() == Some("/health/ready") {
+        return write(&mut stream, &readiness::check(server).await, with_body).await;
+    }
     if let Some(query) = dashboard::activity_query(method, path)
         && may_see_all
     {
@@ -152,7 +156,6 @@ fn respond(server: &Server, method: &str, path: &str, may_see_all: bool) -> Resp
     }
     match path.split('?').next().unwrap_or_default() {
         "/health/live" => Response::text(200, "live\n"),
-        "/health/ready" => ready(server),
         dashboard::ACTIVITY | "/metrics" if !may_see_all => Response::text(
             401,
             "this needs the token of --admin-token-file, as 'Authorization: Bearer TOKEN'\n",
@@ -168,24 +171,6 @@ fn respond(server: &Server, method: &str, path: &str, may_see_all: bool) -> Resp
                 "not found; there are / (the dashboard), /health/live, /health/ready and /metrics\n",
             )
         }),
-    }
-}
-
-/// Ready: a member that knows who leads, takes reads, and, if it leads, takes writes.
-fn ready(server: &Server) -> Response {
-    let view = server.topology.view();
-    if view.stopping {
-        return Response::text(503, "stopping\n");
-    }
-    if !server.node.status().caught_up {
-        return Response::text(
-            503,
-            "starting: what was committed before is not all applied yet\n",
-        );
-    }
-    match &view.primary {
-        Some(primary) => Response::text(200, format!("ready; the primary is {primary}\n")),
-        None => Response::text(503, "no primary is known\n"),
     }
 }
 

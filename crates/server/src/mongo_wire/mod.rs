@@ -54,8 +54,9 @@ mod write_concern;
 mod write_path;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub(crate) use cluster_status::answer_members;
 pub use commands::{RefusedOption, refused_options};
+pub(crate) use read_point::read_index;
 pub(crate) use server::{Counters, Server};

@@ -249,7 +249,8 @@ pub(crate) async fn await_live_leader(server: &Server) {
     }
 }
 
-async fn read_index(server: &Server) -> Result<u64, ReadError> {
+/// Asks the leader once for its commit index, and waits until that is applied here.
+pub(crate) async fn read_index(server: &Server) -> Result<u64, ReadError> {
     let (sender, receiver) = oneshot::channel();
     server.node.read_index(Box::new(move |result| {
         // The reader may have given up: its time limit passed or its client left.

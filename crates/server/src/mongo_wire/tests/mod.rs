@@ -26,7 +26,7 @@ mod wrong_uses;
 use node::{Membership, NodeId, NodeStatus, RoleName, Term};
 
 /// What a node of a cluster of one says.
-pub(super) fn status(role: RoleName, term: u64, writable: bool) -> NodeStatus {
+pub(crate) fn status(role: RoleName, term: u64, writable: bool) -> NodeStatus {
     NodeStatus {
         cluster_id: [0; 16],
         id: NodeId(1),

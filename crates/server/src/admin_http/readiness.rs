@@ -1,0 +1,80 @@
+//! `/health/ready`: whether this member counts towards the quorum, so that a rolling restart may
+//! proceed to the next one.
+//!
+//! A follower cannot tell from its own state how far behind it is: heartbeats report the commit
+//! index only up to the end of its log. So each probe asks the leader for a read index (Raft §8)
+//! and waits until that is applied here.
+
+use std::time::Duration;
+
+use node::NodeStatus;
+use tokio::time::timeout;
+
+use super::Response;
+use crate::mongo_wire::{Server, read_index};
+
+/// A member that needs longer to apply what the leader has committed is not ready.
+const LAG_MAX: Duration = Duration::from_secs(2);
+
+/// 200, or 503 with the reason.
+pub(super) async fn check(server: &Server) -> Response {
+    match confirmed_primary(server).await {
+        Ok(primary) => Response::text(200, format!("ready; the primary is {primary}\n")),
+        Err(reason) => Response::text(503, format!("{reason}\n")),
+    }
+}
+
+async fn confirmed_primary(server: &Server) -> Result<String, &'static str> {
+    known_primary(server)?;
+    match timeout(LAG_MAX, read_index(server)).await {
+        // The entries applied meanwhile may have changed the membership.
+        Ok(Ok(_)) => known_primary(server),
+        Ok(Err(_)) => Err("the leader did not confirm its commit index"),
+        Err(_) => Err("catching up with the leader"),
+    }
+}
+
+fn known_primary(server: &Server) -> Result<String, &'static str> {
+    let view = server.topology.view();
+    if view.stopping {
+        return Err("stopping");
+    }
+    check_vote(&server.node.status())?;
+    view.primary.clone().ok_or("no primary is known")
+}
+
+fn check_vote(status: &NodeStatus) -> Result<(), &'static str> {
+    if !status.caught_up {
+        Err("starting: replaying the WAL")
+    } else if !status.membership.voters.contains(&status.id) {
+        Err("not a voting member")
+    } else if !status.settled {
+        Err("a membership change is in progress")
+    } else if status.disk_full.is_some() {
+        Err("the disk is full")
+    } else {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_voter_that_can_acknowledge_writes_is_ready() {
+        let check = |change: fn(&mut NodeStatus)| {
+            let mut status = crate::mongo_wire::tests::status(node::RoleName::Follower, 1, false);
+            change(&mut status);
+            check_vote(&status)
+        };
+        assert_eq!(check(|_| {}), Ok(()));
+        assert_eq!(
+            check(|it| assert!(it.membership.voters.remove(&it.id))),
+            Err("not a voting member")
+        );
+        assert!(check(|it| it.caught_up = false).is_err());
+        assert!(check(|it| it.settled = false).is_err());
+        assert!(check(|it| it.disk_full = Some("WAL".into())).is_err());
+    }
+}

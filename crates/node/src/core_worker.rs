@@ -254,6 +254,18 @@ impl<C: Clock> CoreWorker<C> {
         let now = self.clock.monotonic();
         let out = self.core.process(events, ticks, now);
         self.hand_out(out);
+        if ticks > 0 {
+            self.measure_lag();
+        }
+    }
+
+    fn measure_lag(&self) {
+        let replica = self.core.replica();
+        let lag = replica.progress().into_iter().map(|(peer, progress)| {
+            let matched = progress.match_index.unwrap_or_default();
+            (peer, replica.commit().0.saturating_sub(matched.0))
+        });
+        *self.gauges.peer_lag.write() = lag.filter(|(peer, _)| *peer != replica.id()).collect();
     }
 
     /// Hands out what the core asks for.

@@ -352,6 +352,12 @@ impl Node {
         self.parts.peers.health()
     }
 
+    /// Committed entries that each other member has not acknowledged to this leader; empty on a
+    /// follower.
+    pub fn peer_lag(&self) -> Vec<(NodeId, u64)> {
+        self.parts.gauges.peer_lag.read().clone()
+    }
+
     /// Answers other processes' questions that come over the peer port; see [`Node::ask_peer`].
     pub fn set_request_handler(&self, handler: RequestHandler) {
         *self.parts.requests.write() = Some(handler);

@@ -92,6 +92,8 @@ pub(crate) struct Gauges {
     pub log: LogCounters,
     pub queues: QueueGauges,
     pub replication: ReplicationCounters,
+    /// On the leader: committed entries that each other member has not acknowledged.
+    pub peer_lag: RwLock<Vec<(NodeId, u64)>>,
     pub prefetched: AtomicU64,
     pub replicated: ReplicatedCounters,
     /// When the last applied command was planned that says so, milliseconds since 1970; 0: not

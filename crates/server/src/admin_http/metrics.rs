@@ -281,6 +281,17 @@ fn peers(text: &mut String, server: &Server) {
         "counter",
         &|at| Some(all[at].messages_dropped as f64),
     );
+    let lag = server.node.peer_lag();
+    family(
+        "cstore_peer_lag_entries",
+        "Committed entries that the member has not acknowledged; reported by the leader only.",
+        "gauge",
+        &|at| {
+            let id = health.keys().nth(at)?;
+            let found = lag.iter().find(|(peer, _)| peer == id);
+            found.map(|(_, entries)| *entries as f64)
+        },
+    );
 }
 
 pub(super) fn metric(text: &mut String, name: &str, help: &str, kind: &str, value: u64) {

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use consensus::{Entry, EntryKind, LogIndex, LogPosition};
 use parking_lot::RwLock;
 use platform::{Disk, panics};
-use state_machine::{Command, Reader, StateMachine, StorageFault};
+use state_machine::{Command, Reader, StateMachine, StorageFault, WriteSet};
 use storage_engine::Engine;
 
 use crate::applied_waiters::AppliedWaiters;
@@ -93,6 +93,7 @@ impl<D: Disk> ApplyWorker<D> {
     pub fn process(&mut self, work: &mut Vec<ApplyWork>) -> Result<(), ExitReason> {
         let mut last = None;
         let mut last_command = None;
+        let mut written = Vec::new();
         if let Some(look_ahead) = &mut self.look_ahead {
             look_ahead.begin(work);
         }
@@ -109,7 +110,11 @@ impl<D: Disk> ApplyWorker<D> {
                     }
                     // Whoever proposes a client's write waits for it.
                     let is_of_others = matches!(waiter, Waiter::Nobody);
+                    if self.gauges.has_open_transactions.load(Ordering::Relaxed) {
+                        self.machine.track_writes();
+                    }
                     self.apply(entry, waiter).map_err(Fault::from)?;
+                    written.extend(self.machine.take_written().map(|it| (LogIndex(index), it)));
                     if is_of_others {
                         self.gauges.replicated.add(self.machine.change_counts());
                     }
@@ -123,7 +128,7 @@ impl<D: Disk> ApplyWorker<D> {
                         self.seal(index);
                     }
                     if index.is_multiple_of(RELEASE_EVERY) {
-                        self.waiters.release(index);
+                        self.release(index, &mut written);
                     }
                     last = Some(index);
                 }
@@ -145,11 +150,21 @@ impl<D: Disk> ApplyWorker<D> {
         }
         if let Some(index) = last {
             self.history.applied(index);
-            self.waiters.release(index);
+            self.release(index, &mut written);
             // Nobody waits for the core to know it: those who wait for an index were told.
             self.core.push_patiently(Event::Applied(LogIndex(index)));
         }
         Ok(())
+    }
+
+    /// Releases the waiters up to `index`. The core learns first what the entries wrote, because a
+    /// waiting transaction asks it next.
+    fn release(&self, index: u64, written: &mut Vec<(LogIndex, WriteSet)>) {
+        if !written.is_empty() {
+            self.core
+                .push_patiently(Event::Written(std::mem::take(written)));
+        }
+        self.waiters.release(index);
     }
 
     /// Flushes everything, so that the next start has nothing to replay.

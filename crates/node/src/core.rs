@@ -31,7 +31,7 @@ use peer_transport::PeerAddress;
 
 use disk_space::DiskSpace;
 use entry_waiters::EntryWaiters;
-use transactions::Transactions;
+use transactions::{BlockedWrites, Transactions};
 
 use crate::backlog::Backlog;
 use crate::events::{Event, ProposeOutcome, ReadDone, ReadError, StagedSnapshot};
@@ -64,6 +64,7 @@ pub(crate) struct Core {
     /// Reads that wait for it, too: see [`Core::gathers_reads`].
     waiting_reads: Vec<ReadDone>,
     transactions: Transactions,
+    blocked_writes: BlockedWrites,
     durable: consensus::PersistPosition,
     /// Reported by the apply thread.
     applied: LogIndex,
@@ -124,6 +125,7 @@ impl Core {
             waiting_proposals: Vec::new(),
             waiting_reads: Vec::new(),
             transactions: Transactions::default(),
+            blocked_writes: BlockedWrites::default(),
             durable: consensus::PersistPosition(0),
             applied: flushed,
             backlog: Backlog::default(),
@@ -205,6 +207,10 @@ impl Core {
         let effects = self.replica.step_all(inputs);
         self.carry_out(effects, &mut out);
         self.end_transactions_of_a_lost_leadership();
+        if ticks > 0 {
+            self.resume_blocked_writes(&mut out);
+            self.blocked_writes.expire(now, &mut out);
+        }
         self.begin_round(now, &mut out);
         self.drop_waiters_of_a_lost_leadership(ticks, &mut out);
         self.note_changes(ticks, &mut out);
@@ -272,6 +278,7 @@ impl Core {
     /// Answers requests that will not be looked at; for the end of the node.
     pub fn turn_away(&mut self, events: &mut Vec<Event>) -> Vec<Answer> {
         let mut out = Outputs::default();
+        self.blocked_writes.stop(&mut out);
         for held in std::mem::take(&mut self.waiting_proposals) {
             if let Some(waiter) = self.proposed.remove(&held.id) {
                 out.not_applied(waiter, ProposeOutcome::Stopping);
@@ -296,6 +303,7 @@ impl Core {
         let joint = std::mem::replace(&mut self.joint, Waiter::Nobody);
         out.not_applied(joint, ProposeOutcome::Unknown);
         self.abandon_pending_changes(&mut out);
+        self.blocked_writes.stop(&mut out);
         for (_, done) in std::mem::take(&mut self.reads) {
             out.answer(done, Err(ReadError::Stopping));
         }

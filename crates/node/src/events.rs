@@ -9,7 +9,7 @@ use consensus::{
 };
 use crossbeam_channel::Sender;
 use peer_transport::{JoinReply, JoinRequest, PeerAddress};
-use state_machine::{Reply, TransactionReads, WriteSet};
+use state_machine::{NoOp, Reply, TransactionReads, WriteSet};
 
 use crate::background::RetiredEngine;
 use crate::error::{ExitReason, Fault};
@@ -141,12 +141,29 @@ pub enum HoldOutcome {
         /// The end of the log now: who reads from there on sees them as they stay.
         log_end: u64,
     },
+    /// They are locked, but an earlier write that names one of them is not applied yet and may or
+    /// may not change it. Ask again.
+    Pending {
+        /// The end of the log now, which is applied when [`crate::Node::hold_documents`] answers.
+        log_end: u64,
+    },
     /// Another transaction has written to one of them, and is still open.
     HeldBy(TransactionId),
     /// One of them was written since the transaction reads, or so much that nobody knows.
     Changed,
     /// The transaction is not open: this member's leadership ended.
     Ended,
+}
+
+/// A write that was answered with [`ProposeOutcome::HeldBy`] before.
+#[derive(Debug)]
+pub struct BlockedWrite {
+    /// What it names.
+    pub written: WriteSet,
+    /// Lets it pass the lock, if the proof is still valid.
+    pub no_op: Option<NoOp>,
+    /// How long it waits for the lock.
+    pub timeout: std::time::Duration,
 }
 
 /// Called once with a transaction's start, on a thread of the node: it must be quick.
@@ -166,6 +183,14 @@ pub(crate) enum Event {
         written: WriteSet,
         done: ProposeDone,
     },
+    ProposeBlocked {
+        payload: Payload,
+        write: Box<BlockedWrite>,
+        done: ProposeDone,
+    },
+    /// What applied entries wrote. Sent while transactions are open, before anything that waits
+    /// for those entries is released.
+    Written(Vec<(LogIndex, WriteSet)>),
     BeginTransaction {
         id: TransactionId,
         done: BeginDone,

@@ -17,8 +17,9 @@ use crate::config::MemberContext;
 use crate::core_worker::{Exit, Inboxes};
 use crate::error::ExitReason;
 use crate::events::{
-    BeginDone, Event, HoldDone, HoldOutcome, MembershipDone, MembershipOutcome, ProposeDone,
-    ProposeOutcome, ReadCondition, ReadDone, ReadError, TransactionId, TransactionStart,
+    BeginDone, BlockedWrite, Event, HoldDone, HoldOutcome, MembershipDone, MembershipOutcome,
+    ProposeDone, ProposeOutcome, ReadCondition, ReadDone, ReadError, TransactionId,
+    TransactionStart,
 };
 use crate::housekeeping::ClientDrivesBuild;
 use crate::inbound::RequestHandler;
@@ -105,6 +106,19 @@ impl Node {
         }
     }
 
+    /// [`Node::propose`] of a write that has met a lock. It gets its turn when the lock is
+    /// released, before any transaction; after its timeout the answer is [`ProposeOutcome::HeldBy`].
+    pub fn propose_blocked(&self, command: Vec<u8>, write: BlockedWrite, done: ProposeDone) {
+        let event = Event::ProposeBlocked {
+            payload: Payload::from(command),
+            write: Box::new(write),
+            done,
+        };
+        if let Err(Event::ProposeBlocked { done, .. }) = self.parts.inboxes.core.offer(event) {
+            done(self.refusal(ProposeOutcome::Overloaded, ProposeOutcome::Stopping));
+        }
+    }
+
     /// Whether transactions are open here, and writes should say what they write to.
     pub fn has_open_transactions(&self) -> bool {
         let gauge = &self.parts.gauges.has_open_transactions;
@@ -143,10 +157,7 @@ impl Node {
         written: WriteSet,
         done: HoldDone,
     ) {
-        let done = match read_index {
-            Some(_) => done,
-            None => self.once_applied(done),
-        };
+        let done = self.once_applied(read_index, done);
         let event = Event::HoldDocuments {
             id,
             read_index,
@@ -158,10 +169,10 @@ impl Node {
         }
     }
 
-    fn once_applied(&self, done: HoldDone) -> HoldDone {
+    fn once_applied(&self, read_index: Option<u64>, done: HoldDone) -> HoldDone {
         let waiters = Arc::clone(&self.parts.waiters);
-        Box::new(move |outcome| match outcome {
-            HoldOutcome::Held { log_end } => {
+        Box::new(move |outcome| match (outcome, read_index) {
+            (HoldOutcome::Held { log_end }, None) | (HoldOutcome::Pending { log_end }, _) => {
                 let applied = Box::new(move |applied: Result<u64, ReadError>| {
                     done(applied.map_or(HoldOutcome::Ended, |_| outcome));
                 });

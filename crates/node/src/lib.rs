@@ -83,7 +83,7 @@ pub use consensus::{
 pub use core::removed_text;
 pub use error::{ExitReason, StartError};
 pub use events::{
-    BeginDone, HoldDone, HoldOutcome, MembershipDone, MembershipOutcome, ProposeDone,
+    BeginDone, BlockedWrite, HoldDone, HoldOutcome, MembershipDone, MembershipOutcome, ProposeDone,
     ProposeOutcome, ReadCondition, ReadDone, ReadError, TransactionId, TransactionStart,
 };
 pub use founding::{Founding, found};

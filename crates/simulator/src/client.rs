@@ -51,7 +51,12 @@ pub enum Proceed {
     },
     /// This write becomes a part of the open transaction; `proceed` is called with its reply. Without one the transaction
     /// is over: others have written to the same.
-    Execute(Command),
+    Execute {
+        /// The write.
+        command: Command,
+        /// Whether an earlier statement of the same request has a result, which fixes the snapshot.
+        has_results: bool,
+    },
     /// The transaction is committed, or it is looked up whether it was; `proceed` is called with [`Reply::Committed`] or,
     /// if nothing of it will ever take effect, with [`Reply::Failed`].
     Commit(SessionStamp),

@@ -58,4 +58,6 @@ pub use snapshot_transfer::{
     Progress, SnapshotImport, Survey, chunk_bytes,
 };
 pub use storage_engine::{Slice, StorageFault};
-pub use transaction::{Executed, Transaction, TransactionReads, TransactionView, WriteSet};
+pub use transaction::{
+    Executed, NoOp, Split, Transaction, TransactionReads, TransactionView, WriteSet,
+};

@@ -19,6 +19,8 @@ pub const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const COMMAND_DOCUMENT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of documents that one transaction writes, at most: they go into one entry of the log.
 pub const TRANSACTION_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Bytes of pre-images that one transaction records, at most: they go into one history record.
+pub const TRANSACTION_PRE_IMAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Documents that one transaction changes, at most: nothing else is applied meanwhile.
 pub const TRANSACTION_DOCUMENTS_MAX: usize = 20_000;
 /// Index entries one document may have in one index (elements of an indexed array).

@@ -19,6 +19,7 @@ use crate::error::CommandError;
 use crate::keyspace;
 use crate::reader::{PublishedState, Reader, Shared};
 use crate::reply::Reply;
+use crate::transaction::WriteSet;
 
 /// Version of the applied record, and so of everything in the tree.
 const FORMAT_VERSION: u8 = 1;
@@ -51,6 +52,8 @@ pub struct StateMachine {
     change_counts: ChangeCounts,
     /// When the last command was planned that says it.
     planned_ms: i64,
+    /// What the last entry wrote, if [`StateMachine::track_writes`] asked for it.
+    written: Option<WriteSet>,
 }
 
 impl StateMachine {
@@ -87,6 +90,7 @@ impl StateMachine {
             changes: Vec::new(),
             change_counts: ChangeCounts::default(),
             planned_ms: 0,
+            written: None,
         })
     }
 
@@ -135,6 +139,11 @@ impl StateMachine {
         if !batch.is_empty() {
             self.engine.write(index, &batch);
         }
+        if let Some(written) = &mut self.written {
+            let before = &*self.applied.catalog;
+            let keys = batch.iter().map(|(key, _)| key.as_slice());
+            *written = WriteSet::of_applied(keys, before, catalog.as_ref().unwrap_or(before));
+        }
         if let Some(catalog) = catalog {
             self.applied.catalog = Arc::new(catalog);
             self.applied.catalog_since = index;
@@ -171,7 +180,17 @@ impl StateMachine {
         &self.changes
     }
 
-    /// How many of them there are.
+    /// Records what the next entry writes, for [`StateMachine::take_written`].
+    pub fn track_writes(&mut self) {
+        self.written = Some(WriteSet::default());
+    }
+
+    /// What the last entry wrote, if it was tracked. Stops tracking.
+    pub fn take_written(&mut self) -> Option<WriteSet> {
+        self.written.take()
+    }
+
+    /// How many changes the last entry made.
     pub fn change_counts(&self) -> ChangeCounts {
         self.change_counts
     }

@@ -12,6 +12,7 @@ mod prefetch;
 mod recovery;
 mod rules;
 mod sessions;
+mod transaction_limits;
 mod transaction_view;
 mod transactions;
 mod transfer;

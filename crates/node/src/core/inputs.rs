@@ -22,6 +22,11 @@ impl Core {
                 written,
                 done,
             } => return self.propose_write(payload, Some(written), done, out),
+            Event::ProposeBlocked {
+                payload,
+                write,
+                done,
+            } => return self.propose_blocked(payload, *write, done, out),
             Event::BeginTransaction { id, done } => {
                 return self.begin_transaction(id, done, inputs, out);
             }
@@ -36,8 +41,11 @@ impl Core {
                 payload,
                 condition,
                 done,
-            } => return self.propose_commit(id, payload, condition, done, out),
-            Event::EndTransaction { id } => return self.end_transaction(id),
+            } => {
+                self.propose_commit(id, payload, condition, done, out);
+                return self.resume_blocked_writes(out);
+            }
+            Event::EndTransaction { id } => return self.end_transaction(id, out),
             Event::Read { done } if self.gathers_reads() => return self.waiting_reads.push(done),
             Event::Read { done } => return self.read(done, inputs, out),
             Event::ChangeMembership { change, done } => {
@@ -65,6 +73,7 @@ impl Core {
             }
 
             // The state machine and its engine.
+            Event::Written(entries) => return self.transactions.reported(entries),
             Event::Applied(index) => self.applied(index),
             Event::Sealed(index) => return self.sealed(index),
             Event::Flushed(index) => return self.flushed(index, out),
@@ -120,6 +129,7 @@ impl Core {
     fn applied(&mut self, index: LogIndex) -> Input {
         self.applied = index;
         self.backlog.applied(index);
+        self.transactions.applied(index, self.replica.last().index);
         Input::Applied(index)
     }
 
@@ -181,6 +191,7 @@ pub(super) fn turn_away(event: Event) -> Option<Answer> {
     Some(match event {
         Event::Propose { done, .. }
         | Event::ProposeNamed { done, .. }
+        | Event::ProposeBlocked { done, .. }
         | Event::ProposeCommit { done, .. } => Box::new(move || done(ProposeOutcome::Stopping)),
         Event::BeginTransaction { done, .. } => Box::new(move || done(Err(ReadError::Stopping))),
         Event::HoldDocuments { done, .. } => Box::new(move || done(HoldOutcome::Ended)),

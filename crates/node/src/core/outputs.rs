@@ -100,13 +100,11 @@ impl Core {
             .expect("consensus answers each proposal once");
         if self.transactions.are_open() {
             let end = self.replica.last().index;
-            self.transactions.placed(
-                id,
-                match &result {
-                    ProposalResult::Accepted(position) => position.index,
-                    _ => end,
-                },
-            );
+            let index = match &result {
+                ProposalResult::Accepted(position) => Some(position.index),
+                _ => None,
+            };
+            self.transactions.placed(id, index, end);
         }
         match result {
             ProposalResult::Accepted(position) => self.entry_waiters.push(position, waiter),

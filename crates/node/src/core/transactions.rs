@@ -3,11 +3,18 @@
 //!
 //! Promises, for a transaction that reads the state as of one index: what it was given to hold has
 //! not been written since that index, and nobody else writes to it until the transaction's end has
-//! its place in the log. Nobody waits here: whoever meets a document that is held is told by whom,
-//! and comes back.
+//! its place in the log. A transaction never waits here: it is told which other
+//! transaction holds the lock, and asks again.
 //!
-//! Costs nothing while no transaction is open. While one is, all writes are noted, by the hashes of
-//! what they name; what is noted ends with the last transaction, and with the leadership.
+//! Only actual changes cause conflicts. A write outside a transaction is pending until apply
+//! reports what it changed; a transaction that depends on a pending write asks again after that. A
+//! commit counts as a change from its proposal on, even if its writes cancel each other.
+//!
+//! Costs nothing while no transaction is open. While one is, all writes are recorded by their
+//! hashes; the record ends with the last transaction, and with the leadership.
+
+mod blocked_writes;
+mod pending_writes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -20,6 +27,9 @@ use crate::events::{
     TransactionId, TransactionStart,
 };
 use crate::waiter::Waiter;
+
+pub(super) use blocked_writes::BlockedWrites;
+use pending_writes::PendingWrites;
 
 /// Writes that are noted in each of two generations. When both are full, the older one goes, and
 /// with it the transactions that read before it ended.
@@ -35,12 +45,19 @@ pub(super) struct Transactions {
     /// Who holds which document.
     held: HashMap<u64, TransactionId>,
     written: NotedWrites,
-    /// What proposals name that have no place in the log yet.
+    pending: PendingWrites,
+    /// The reads of strict transactions whose commit waits for pending writes. Further writes to
+    /// these wait for the commit, or it might never get its turn.
+    validating: BTreeMap<TransactionId, BTreeSet<u64>>,
+    /// What commits write that have no place in the log yet.
     on_their_way: BTreeMap<ProposalId, Vec<u64>>,
 }
 
 #[derive(Default)]
 struct OpenTransaction {
+    /// Its locks. A restarted first statement may lock documents that it then leaves unchanged.
+    locked: Vec<u64>,
+    /// The documents that it has written.
     documents: Vec<u64>,
     collections: BTreeSet<u64>,
     /// Where it has written.
@@ -63,6 +80,13 @@ struct NotedWrites {
 impl NotedWrites {
     fn note(&mut self, hash: u64, index: LogIndex) {
         self.young.insert(hash, index);
+    }
+
+    /// Records an applied write. A later commit may have been recorded before it.
+    fn note_applied(&mut self, hashes: Vec<u64>, index: LogIndex) {
+        for hash in hashes {
+            self.note(hash, self.last(hash).map_or(index, |last| last.max(index)));
+        }
     }
 
     fn last(&self, hash: u64) -> Option<LogIndex> {
@@ -99,6 +123,22 @@ impl Transactions {
         hashes.any(|hash| self.written.last(*hash).is_some_and(|index| index > than))
     }
 
+    /// The transaction that a write outside transactions has to wait for.
+    fn blocker(&self, written: &WriteSet) -> Option<TransactionId> {
+        let holder = self.holder(written.documents.iter(), None);
+        holder.or_else(|| self.validator(written))
+    }
+
+    /// A strict transaction that is validating reads which this write may affect.
+    fn validator(&self, written: &WriteSet) -> Option<TransactionId> {
+        self.holder(written.places.iter(), None).or_else(|| {
+            self.validating.iter().find_map(|(id, reads)| {
+                let mut all = written.documents.iter().chain(&written.places);
+                all.any(|hash| reads.contains(hash)).then_some(*id)
+            })
+        })
+    }
+
     fn hold(
         &mut self,
         id: TransactionId,
@@ -123,11 +163,19 @@ impl Transactions {
         };
         for document in &written.documents {
             if self.held.insert(*document, id).is_none() {
-                transaction.documents.push(*document);
+                transaction.locked.push(*document);
             }
         }
-        transaction.collections.extend(&written.collections);
-        transaction.places.extend(&written.places);
+        if read_index.is_some() {
+            // The locks keep new writes away, so the pending ones drain.
+            let all = written.documents.iter().chain(&written.collections);
+            if self.pending.name_any(all) {
+                return HoldOutcome::Pending { log_end: log_end.0 };
+            }
+            transaction.documents.extend(&written.documents);
+            transaction.collections.extend(&written.collections);
+            transaction.places.extend(&written.places);
+        }
         HoldOutcome::Held { log_end: log_end.0 }
     }
 
@@ -140,32 +188,58 @@ impl Transactions {
                 transaction.is_overtaken |= changed.any(|it| transaction.collections.contains(it));
             }
         }
-        let mut all = written.documents;
-        all.extend(written.collections);
-        all.extend(written.places);
+        self.pending.add(id, written.into_hashes());
+    }
+
+    /// A commit that writes this waits for its place in the log.
+    fn commit_proposed(&mut self, id: ProposalId, written: WriteSet) {
+        let all = written.into_hashes();
         for hash in &all {
             self.written.note(*hash, ON_ITS_WAY);
         }
         self.on_their_way.insert(id, all);
     }
 
-    /// A proposal has its place, or none. Without one, what it names counts as written there all
-    /// the same: that costs a transaction at most another try.
-    pub fn placed(&mut self, id: ProposalId, index: LogIndex) {
-        if let Some(written) = self.on_their_way.remove(&id) {
-            for hash in written {
-                self.written.note(hash, index);
+    /// A proposal got its log index, or was rejected. A rejected commit counts as written at the
+    /// end of the log: that costs another transaction at most a retry.
+    pub fn placed(&mut self, id: ProposalId, index: Option<LogIndex>, log_end: LogIndex) {
+        self.pending.place(id, index);
+        for hash in self.on_their_way.remove(&id).unwrap_or_default() {
+            self.written.note(hash, index.unwrap_or(log_end));
+        }
+        self.age(log_end);
+    }
+
+    /// Apply has reported what these entries changed.
+    pub fn reported(&mut self, entries: Vec<(LogIndex, WriteSet)>) {
+        if self.are_open() {
+            for (index, written) in entries {
+                self.pending.remove(index);
+                self.written.note_applied(written.into_hashes(), index);
             }
-            if self.on_their_way.is_empty() {
-                self.written.age(index);
-            }
+        }
+    }
+
+    /// The log is applied up to here. A write without a report counts as having changed all that it
+    /// named, so safety does not depend on when the apply thread learns of a first transaction.
+    pub fn applied(&mut self, applied: LogIndex, log_end: LogIndex) {
+        while let Some(index) = self.pending.first().filter(|first| *first <= applied) {
+            self.written.note_applied(self.pending.remove(index), index);
+        }
+        self.age(log_end);
+    }
+
+    fn age(&mut self, log_end: LogIndex) {
+        if self.on_their_way.is_empty() {
+            self.written.age(log_end);
         }
     }
 
     /// Takes a transaction out; `None` if it is not open.
     fn end(&mut self, id: TransactionId) -> Option<OpenTransaction> {
         let ended = self.open.remove(&id)?;
-        for document in &ended.documents {
+        self.validating.remove(&id);
+        for document in &ended.locked {
             self.held.remove(document);
         }
         if self.open.is_empty() {
@@ -236,8 +310,9 @@ impl Core {
         out.answer(done, outcome);
     }
 
-    pub(super) fn end_transaction(&mut self, id: TransactionId) {
+    pub(super) fn end_transaction(&mut self, id: TransactionId, out: &mut Outputs) {
         self.transactions.end(id);
+        self.resume_blocked_writes(out);
     }
 
     /// Proposes a write, or hands it back where a transaction holds what it writes to.
@@ -257,13 +332,17 @@ impl Core {
             return;
         }
         let written = written.unwrap_or_else(|| WriteSet::of_encoded(&payload));
-        let all = written.documents.iter().chain(&written.places);
-        match self.transactions.holder(all, None) {
+        match self.transactions.blocker(&written) {
             Some(holder) => out.answer(done, ProposeOutcome::HeldBy(holder)),
-            None => {
-                let id = self.wait_for_round(payload, done);
-                self.transactions.proposed(id, written);
-            }
+            None => self.admit_write(payload, written, done),
+        }
+    }
+
+    /// Proposes a write that no transaction blocks.
+    fn admit_write(&mut self, payload: Payload, written: WriteSet, done: ProposeDone) {
+        let id = self.wait_for_round(payload, done);
+        if self.transactions.are_open() {
+            self.transactions.proposed(id, written);
         }
     }
 
@@ -293,7 +372,7 @@ impl Core {
                         places: ended.places.into_iter().collect(),
                         ..WriteSet::default()
                     };
-                    self.transactions.proposed(id, written);
+                    self.transactions.commit_proposed(id, written);
                 }
             }
             _ => out.answer(done, ProposeOutcome::TransactionOvertaken),
@@ -327,10 +406,16 @@ impl Core {
             transactions.end(id);
             return Some(ProposeOutcome::TransactionOvertaken);
         }
-        let checked = LogIndex(condition.checked);
-        transactions
-            .is_newer(condition.reads.places.iter(), checked)
-            .then_some(ProposeOutcome::CheckAgain { log_end: log_end.0 })
+        let reads = &condition.reads;
+        let is_pending = transactions.pending.name_any(reads.documents.iter());
+        if is_pending {
+            let documents = reads.documents.iter().copied().collect();
+            transactions.validating.insert(id, documents);
+        }
+        let is_unchecked = is_pending
+            || transactions.pending.name_any(reads.places.iter())
+            || transactions.is_newer(reads.places.iter(), LogIndex(condition.checked));
+        is_unchecked.then_some(ProposeOutcome::CheckAgain { log_end: log_end.0 })
     }
 
     /// Where the log will end once what waits is in it.

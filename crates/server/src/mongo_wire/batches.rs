@@ -268,6 +268,10 @@ fn check_transaction(
 
 /// What the cursor reads that is no longer there.
 fn loss(invocation: &Invocation<'_>, cursor: &OpenCursor) -> Option<String> {
+    // A transaction has its own catalog, from which nothing is dropped.
+    if cursor.transaction.is_some() {
+        return None;
+    }
     let source = cursor.control.source()?;
     source.loss(invocation.server.node.reader().snapshot().catalog())
 }

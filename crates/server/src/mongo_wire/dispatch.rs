@@ -439,7 +439,7 @@ pub(crate) fn nested<'a>(
 async fn enter_transaction(
     invocation: &Invocation<'_>,
 ) -> Result<Arc<SessionTransaction>, Failure> {
-    let entering = transactions::enter(invocation.server, &invocation.request);
+    let entering = transactions::enter(invocation);
     match invocation.deadline {
         Some(deadline) => tokio::time::timeout_at(deadline, entering)
             .await

@@ -9,23 +9,25 @@
 //! Never reports a change of leadership that drivers cannot see: an answer that says "not primary"
 //! waits until `hello` says so too, or drivers would come straight back.
 
+mod parts;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bson::oid::ObjectId;
 use bson::{RawBson, RawDocumentBuf, Timestamp, rawdoc};
 use document::DocumentError;
-use node::ProposeOutcome;
+use node::{BlockedWrite, ProposeOutcome};
 use query::Interrupt;
 use query::write::{Environment, Step, WriteOutcome, WritePlanner};
 use state_machine::{
-    Command, FormatTooNew, Image, Namespace, Operation, Reply, Statement, StatementResult, Upsert,
-    WriteCommand, WriteSet, WriteTerms,
+    Command, FormatTooNew, Image, Namespace, NoOp, Operation, Reply, Statement, StatementResult,
+    Upsert, WriteCommand, WriteSet, WriteTerms,
 };
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::batches::remaining;
+use super::batches::{long, remaining};
 use super::dispatch::Invocation;
 use super::failure::{Code, Failure, RETRYABLE};
 use super::read_point;
@@ -33,6 +35,7 @@ use super::request::{Acknowledgement, WriteConcern};
 use super::server::{Counters, Server, wall_ms};
 use super::topology::{Topology, View};
 use super::transactions;
+use parts::Parts;
 
 /// How long a refused proposal waits for the topology to say why.
 const SETTLE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -47,7 +50,7 @@ const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const ANNOUNCEMENT_PERIOD: Duration = Duration::from_millis(5);
 /// How long a write waits for a transaction that holds a document, before it asks again whether it
 /// does.
-pub(super) const HOLDER_PATIENCE: Duration = Duration::from_millis(500);
+pub(super) const HOLDER_PATIENCE: Duration = Duration::from_millis(100);
 /// By how much the time in the log may be behind when a collection is changed.
 const TIME_AGE_MAX_MS: i64 = 1_000;
 /// How long a member that says it leads may refuse proposals.
@@ -140,6 +143,17 @@ pub(crate) async fn propose_for(
     invocation: &Invocation<'_>,
     command: &Command,
 ) -> Result<Reply, Failure> {
+    match try_propose_for(invocation, command).await? {
+        Some(reply) => Ok(reply),
+        None => propose_blocked(invocation.server, command, Some(invocation)).await,
+    }
+}
+
+/// [`propose_for`] without waiting for locks: `None` if a transaction blocks the command.
+async fn try_propose_for(
+    invocation: &Invocation<'_>,
+    command: &Command,
+) -> Result<Option<Reply>, Failure> {
     if command.is_about_access() {
         return Err(Failure::new(
             Code::Unauthorized,
@@ -151,15 +165,40 @@ pub(crate) async fn propose_for(
         // `killOp` has ended the transaction. The driver must not hear that it can run it again.
         return match invocation.session.operation.is_killed() {
             true => Err(Failure::interrupted()),
-            false => outcome,
+            false => outcome.map(Some),
         };
     }
-    propose_noting(invocation.server, command, Some(invocation)).await
+    propose_noting(invocation.server, command, Some(invocation), OnLock::Return).await
 }
 
 /// Proposes a command and returns the state machine's reply.
 pub(crate) async fn propose(server: &Server, command: &Command) -> Result<Reply, Failure> {
-    propose_noting(server, command, None).await
+    match propose_noting(server, command, None, OnLock::Return).await? {
+        Some(reply) => Ok(reply),
+        None => propose_blocked(server, command, None).await,
+    }
+}
+
+/// Proposes a command that a transaction has blocked, as soon as that is possible.
+async fn propose_blocked(
+    server: &Server,
+    command: &Command,
+    invocation: Option<&Invocation<'_>>,
+) -> Result<Reply, Failure> {
+    let _queued = server.queue.writer();
+    loop {
+        if let Some(reply) = propose_noting(server, command, invocation, OnLock::Wait).await? {
+            return Ok(reply);
+        }
+    }
+}
+
+/// What a proposal does when it names a locked document.
+#[derive(Clone, Copy)]
+enum OnLock {
+    Return,
+    /// Waits up to [`HOLDER_PATIENCE`], unless it changes nothing.
+    Wait,
 }
 
 /// Writes one document of the server's own, on behalf of a request.
@@ -204,11 +243,13 @@ pub(crate) fn replacement(id: &str, document: RawDocumentBuf) -> Operation {
     }
 }
 
+/// `None` if a transaction blocks the command.
 async fn propose_noting(
     server: &Server,
     command: &Command,
     invocation: Option<&Invocation<'_>>,
-) -> Result<Reply, Failure> {
+    on_lock: OnLock,
+) -> Result<Option<Reply>, Failure> {
     await_announcements(server).await;
     let feature_level = server.node.status().feature_level;
     let start = Instant::now();
@@ -223,14 +264,28 @@ async fn propose_noting(
         if changes_catalog(command) {
             mark_time(server).await;
         }
+        let blocked = match on_lock {
+            OnLock::Return => None,
+            OnLock::Wait => {
+                let (snapshot, edition) =
+                    (server.node.reader().snapshot(), Command::edition(&encoded));
+                let left = invocation.and_then(remaining).unwrap_or(Duration::MAX);
+                Some(BlockedWrite {
+                    written: WriteSet::of(command),
+                    no_op: long(true, || NoOp::prove(command, snapshot, edition))?,
+                    timeout: HOLDER_PATIENCE.min(left),
+                })
+            }
+        };
         let asked_in = server.topology.view();
+        let proposing = propose_once(server, command, encoded, blocked);
         let outcome = match invocation {
-            Some(invocation) => propose_in_time(invocation, command, encoded).await,
-            None => propose_once(server, command, encoded).await,
+            Some(invocation) => propose_in_time(invocation, proposing).await,
+            None => proposing.await,
         };
         drop(admitted);
         match outcome {
-            ProposeOutcome::Applied { reply, .. } => return Ok(reply),
+            ProposeOutcome::Applied { reply, .. } => return Ok(Some(reply)),
             ProposeOutcome::Stopping => return Err(Failure::shutting_down()),
             ProposeOutcome::Unknown => {
                 settle(&server.topology, &asked_in).await;
@@ -242,11 +297,7 @@ async fn propose_noting(
                     return Err(Failure::not_primary());
                 }
             }
-            ProposeOutcome::HeldBy(holder) => {
-                let _queued = server.queue.writer();
-                let transactions = &server.transactions;
-                transactions.await_end(holder, HOLDER_PATIENCE).await;
-            }
+            ProposeOutcome::HeldBy(_) => return Ok(None),
             ProposeOutcome::TransactionOvertaken | ProposeOutcome::CheckAgain { .. } => {
                 return Err(unexpected_outcome());
             }
@@ -288,7 +339,7 @@ async fn mark_time(server: &Server) {
     // Older members do without.
     if let Ok(encoded) = mark.encode_for(server.node.status().feature_level) {
         // The change itself is told what is in its way.
-        propose_once(server, &mark, encoded).await;
+        propose_once(server, &mark, encoded, None).await;
     }
 }
 
@@ -350,13 +401,12 @@ pub(super) fn upgrade_first(FormatTooNew { needed, present }: FormatTooNew) -> F
 /// Proposes for a request, which owes its client an answer from then on.
 async fn propose_in_time(
     invocation: &Invocation<'_>,
-    command: &Command,
-    encoded: Vec<u8>,
+    proposing: impl Future<Output = ProposeOutcome>,
 ) -> ProposeOutcome {
     let progress = &invocation.write;
     let owed_before = progress.owes_answer.swap(true, Ordering::Relaxed);
     let asked = Instant::now();
-    let outcome = propose_once(invocation.server, command, encoded).await;
+    let outcome = proposing.await;
     if let ProposeOutcome::Applied { .. } = outcome {
         progress.has_proposed.store(true, Ordering::Relaxed);
         let concern = &invocation.request.options.write_concern;
@@ -378,18 +428,24 @@ fn is_overdue(concern: &WriteConcern, taken: Duration) -> bool {
     }
 }
 
-async fn propose_once(server: &Server, command: &Command, encoded: Vec<u8>) -> ProposeOutcome {
+async fn propose_once(
+    server: &Server,
+    command: &Command,
+    encoded: Vec<u8>,
+    blocked: Option<BlockedWrite>,
+) -> ProposeOutcome {
     let (sender, receiver) = oneshot::channel();
     let done = Box::new(move |outcome| {
         // The writer may have given up: its time limit passed.
         let _ = sender.send(outcome);
     });
-    match server.node.has_open_transactions() {
-        true => {
+    match blocked {
+        Some(write) => server.node.propose_blocked(encoded, write, done),
+        None if server.node.has_open_transactions() => {
             let written = WriteSet::of(command);
             server.node.propose_named(encoded, written, done);
         }
-        false => server.node.propose(encoded, done),
+        None => server.node.propose(encoded, done),
     }
     receiver.await.unwrap_or(ProposeOutcome::Unknown)
 }
@@ -445,6 +501,11 @@ pub(crate) async fn run_after(
         } else {
             next_step(server, &mut planner)
         };
+        if let Some(transaction) = &invocation.transaction
+            && planner.has_results()
+        {
+            transaction.fix_snapshot();
+        }
         // A search that could not go on has not found all that it should.
         if searching && invocation.session.operation.is_cut_short() {
             return Err(match anything_applied {
@@ -469,17 +530,13 @@ pub(crate) async fn run_after(
                 view.map(|view| planner.snapshot(&*view))
             }
             Ok(Step::Propose(command)) => {
-                match propose_for(invocation, &Command::Write(command)).await {
-                    Ok(reply) => {
-                        if lasts {
-                            anything_applied = true;
-                            invocation.write.owes_answer.store(true, Ordering::Relaxed);
-                        }
-                        planner.applied(reply)?;
-                        Ok(())
-                    }
-                    Err(failure) => Err(failure),
+                let mut parts = Parts::default();
+                let proposed = parts.propose(invocation, command).await;
+                if let Some(reply) = parts.into_reply() {
+                    anything_applied |= lasts;
+                    planner.applied(reply)?;
                 }
+                proposed
             }
             Err(failure) => Err(failure),
         };
@@ -539,81 +596,4 @@ pub(crate) fn interrupt(invocation: &Invocation<'_>) -> Interrupt {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::pin::pin;
-    use std::task::{Context, Poll, Waker};
-
-    use node::RoleName;
-
-    use super::super::failure::SYSTEM_OVERLOADED;
-    use super::super::tests::status;
-    use super::*;
-
-    /// Whether nothing has to be waited for.
-    async fn is_settled(topology: &Topology, asked_in: &View) -> bool {
-        let settling = pin!(settle(topology, asked_in));
-        settling.poll(&mut Context::from_waker(Waker::noop())) == Poll::Ready(())
-    }
-
-    /// A write that a follower refused just before it was elected waited half a second for the new
-    /// primary to be deposed.
-    #[tokio::test]
-    async fn a_refusal_from_before_an_election_is_not_waited_on() {
-        let topology = Topology::new("127.0.0.1:1".to_owned());
-        topology.update(&status(RoleName::Candidate, 6, false));
-        let asked_in = topology.view();
-        topology.update(&status(RoleName::Leader, 6, true));
-        assert!(is_settled(&topology, &asked_in).await);
-        let asked_in = topology.view();
-        assert!(!is_settled(&topology, &asked_in).await);
-        topology.update(&status(RoleName::Leader, 8, true));
-        assert!(is_settled(&topology, &asked_in).await);
-    }
-
-    #[tokio::test]
-    async fn only_what_was_proposed_is_finished_after_its_time() {
-        let progress = WriteProgress::default();
-        let running = async { Ok(1) };
-        let failure = finish_late(&progress, running)
-            .await
-            .expect_err("nothing was written");
-        assert_eq!(failure.code, Code::MaxTimeMSExpired);
-        progress.owes_answer.store(true, Ordering::Relaxed);
-        let running = async { Ok(1) };
-        assert_eq!(finish_late(&progress, running).await.ok(), Some(1));
-    }
-
-    #[test]
-    fn a_majority_that_answers_after_wtimeout_is_told() {
-        let concern = |w, timeout_ms| WriteConcern { w, timeout_ms };
-        let taken = Duration::from_millis(20);
-        for (w, timeout_ms, expected) in [
-            (Acknowledgement::Majority, Some(10), true),
-            (Acknowledgement::Members(2), Some(10), true),
-            (Acknowledgement::Members(1), Some(10), false),
-            (Acknowledgement::Majority, Some(30), false),
-            (Acknowledgement::Majority, None, false),
-        ] {
-            assert_eq!(is_overdue(&concern(w, timeout_ms), taken), expected);
-        }
-    }
-
-    #[test]
-    fn timestamps_do_not_repeat() {
-        let timestamps = Timestamps::default();
-        let times = [5_000, 5_999, 4_000, 6_000].map(|now_ms| timestamps.next(now_ms));
-        let pairs = times.map(|time| (time.time, time.increment));
-        assert_eq!(pairs, [(5, 1), (5, 2), (5, 3), (6, 1)]);
-    }
-
-    /// The second chunk of an `updateMany` is turned away: running it again would repeat the first.
-    #[test]
-    fn an_overload_after_a_part_was_applied_does_not_invite_a_retry() {
-        let failure = after_a_part(Failure::overloaded(), false);
-        assert_eq!(failure.labels, [SYSTEM_OVERLOADED]);
-        assert!(!failure.nothing_written);
-        let remembered = after_a_part(Failure::overloaded(), true);
-        assert_eq!(remembered.labels, [SYSTEM_OVERLOADED, RETRYABLE]);
-        assert!(!remembered.nothing_written);
-    }
-}
+mod tests;

@@ -105,7 +105,13 @@ impl ClientTransaction {
                         .map_err(|error| format!("{change:?} in a transaction: {error}"))?;
                 }
                 match plan(planner, view, member.now_ms, ids)? {
-                    PlanStep::Command(command) => return Ok(Proceed::Execute(command)),
+                    PlanStep::Command(command) => {
+                        let has_results = planner.has_results();
+                        return Ok(Proceed::Execute {
+                            command,
+                            has_results,
+                        });
+                    }
                     PlanStep::MemberFailed => None,
                     PlanStep::Finished => {
                         let planner = self.planner.take();

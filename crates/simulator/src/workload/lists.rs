@@ -27,6 +27,8 @@ pub(super) struct Lists {
     keys: u64,
     /// The number that was appended last.
     value: i64,
+    /// The longest committed version of each list that a client has read, by name.
+    longest: BTreeMap<String, Vec<i64>>,
     jobs: u64,
     running: BTreeMap<u64, Running>,
     history: Vec<Transaction>,
@@ -55,6 +57,16 @@ enum Doing {
     ReadFrom(Place),
     /// All lists of a collection.
     ReadAll(u64),
+    /// An update that changes nothing, and matches only if the list is not `length` long. If it
+    /// matches nothing, it has read the list.
+    Probe {
+        place: Place,
+        length: usize,
+        /// Whether the planner searches for the list, and so needs no command if nothing matches.
+        searches: bool,
+        /// A value that a second statement of the same request appends.
+        appends: Option<i64>,
+    },
 }
 
 /// Where a list is.
@@ -94,6 +106,22 @@ impl Doing {
                 let change = find_and_modify(&place.filter(), &push(value), true);
                 write(place, Change::FindAndModify(change))
             }
+            Doing::Probe {
+                place,
+                length,
+                searches,
+                appends,
+            } => {
+                let mut filter = place.filter();
+                if searches {
+                    filter.insert("_id", doc! { "$gte": place.key, "$lte": place.key });
+                }
+                filter.insert("values", doc! { "$not": { "$size": length as i64 } });
+                let no_op = doc! { "$unset": { "absent": 1 } };
+                let mut statements = vec![update(&filter, &no_op, false)];
+                statements.extend(appends.map(|value| update(&place.filter(), &push(value), true)));
+                write(place, Change::Update(statements))
+            }
             Doing::Read(place) => read(&collection(place.collection), &place.filter()),
             Doing::ReadFrom(place) => {
                 let filter = doc! { "_id": { "$gte": place.key } };
@@ -108,12 +136,14 @@ impl Doing {
             Doing::Append { place, value } | Doing::AppendAndGet { place, value } => {
                 Some(Access::Append(place.name(), value))
             }
+            Doing::Probe { place, appends, .. } => Some(Access::Append(place.name(), appends?)),
             Doing::Read(_) | Doing::ReadFrom(_) | Doing::ReadAll(_) => None,
         }
     }
 
     /// What the answer says.
-    fn accesses(self, answer: Answer, keys: u64) -> Result<Vec<Access>, String> {
+    fn accesses(self, answer: Answer, lists: &Lists) -> Result<Vec<Access>, String> {
+        let keys = lists.keys;
         let written = |answer| match statement(answer)? {
             (
                 StatementOutcome::Updated {
@@ -133,6 +163,13 @@ impl Doing {
                     written(answer)?.ok_or_else(|| format!("{self:?} gave nothing back"))?;
                 accesses.push(Access::Read(place.name(), values(&image)?));
             }
+            Doing::Probe { place, length, .. } => {
+                if matched_nothing(&answer)? {
+                    // Lists only grow, so the length identifies the version.
+                    let seen = lists.longest(place)[..length].to_vec();
+                    accesses.insert(0, Access::Read(place.name(), seen));
+                }
+            }
             Doing::Read(place) => {
                 let found = documents(answer)?;
                 let values = found.first().map(|it| values(it)).transpose()?;
@@ -147,6 +184,21 @@ impl Doing {
         }
         Ok(accesses)
     }
+}
+
+/// Whether the first statement of a probe matched nothing.
+fn matched_nothing(answer: &Answer) -> Result<bool, String> {
+    if let Answer::Written(outcome) = answer
+        && outcome.errors().next().is_none()
+        && let Some(StatementOutcome::Updated {
+            matched,
+            modified: 0,
+            ..
+        }) = outcome.statements.first()
+    {
+        return Ok(*matched == 0);
+    }
+    Err(format!("a probe ended as {answer:?}"))
 }
 
 /// These lists of a collection; who is not among the documents is empty.
@@ -184,6 +236,7 @@ impl Lists {
             collections: random.within(1..4),
             keys: random.within(1..5),
             value: 0,
+            longest: BTreeMap::new(),
             jobs: 0,
             running: BTreeMap::new(),
             history: Vec::new(),
@@ -213,6 +266,23 @@ impl Lists {
             true if random.chance(1, 3) => Doing::ReadAll(place.collection),
             true => Doing::Read(place),
             false => self.append(place, random),
+        }
+    }
+
+    fn longest(&self, place: Place) -> &[i64] {
+        self.longest.get(&place.name()).map_or(&[], Vec::as_slice)
+    }
+
+    fn probe(&mut self, in_transaction: bool, random: &mut Random) -> Doing {
+        let place = self.place(random);
+        self.value += 1;
+        // Outside a transaction the simulator plans on a snapshot that may be stale, and two
+        // statements are not atomic.
+        Doing::Probe {
+            place,
+            length: self.longest(place).len(),
+            searches: in_transaction && random.chance(3, 4),
+            appends: (in_transaction && random.chance(1, 2)).then_some(self.value),
         }
     }
 
@@ -262,16 +332,17 @@ impl Activity for Lists {
     }
 
     fn next(&mut self, _: u32, random: &mut Random, order: u64) -> Option<Job> {
-        let single = match random.below(8) {
+        let single = match random.below(9) {
             0 => Some(self.any(true, random)),
             1 | 2 => Some(self.any(false, random)),
+            3 => Some(self.probe(false, random)),
             _ => None,
         };
         if let Some(doing) = single {
             return Some(self.job(order, vec![doing], doing.request()));
         }
         let is_strict = self.level == Level::Strict;
-        let statements = match is_strict && random.chance(2, 3) {
+        let mut statements = match is_strict && random.chance(2, 3) {
             true => self.skewed(random),
             false => {
                 let count = random.within(1..6);
@@ -282,6 +353,9 @@ impl Activity for Lists {
                 (0..count).map(&mut statement).collect()
             }
         };
+        if random.chance(1, 3) {
+            statements.insert(0, self.probe(true, random));
+        }
         let requests = statements.iter().map(|it| it.request());
         let request = transaction(requests, is_strict, random);
         Some(self.job(order, statements, request))
@@ -314,9 +388,17 @@ impl Activity for Lists {
         let unanswered: Vec<Access> = unanswered.filter_map(|it| it.append()).collect();
         let mut accesses = Vec::new();
         for (doing, answer) in statements.iter().zip(answers) {
-            accesses.extend(doing.accesses(answer, self.keys)?);
+            accesses.extend(doing.accesses(answer, self)?);
         }
         accesses.extend(unanswered);
+        for access in &accesses {
+            if let (Outcome::Done(()), Access::Read(name, values)) = (&outcome, access) {
+                let longest = self.longest.entry(name.clone()).or_default();
+                if values.len() > longest.len() {
+                    longest.clone_from(values);
+                }
+            }
+        }
         self.history.push(Transaction {
             invoked,
             returned: order,

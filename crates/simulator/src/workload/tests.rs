@@ -77,7 +77,10 @@ impl Lone {
     /// Makes a write a part of the client's transaction; ends that if others have written to the same.
     fn execute(&mut self, client: ClientId, command: Command) -> Option<Reply> {
         let mut open = self.transactions.remove(&client)?;
-        let executed = open.transaction.execute(command).unwrap();
+        let executed = open
+            .transaction
+            .execute(command, Default::default())
+            .unwrap();
         let written = executed.written.clone();
         let read_index = open.transaction.view().read_index();
         let mut documents = written.documents.iter();
@@ -181,7 +184,7 @@ impl Lone {
                     self.transactions.insert(client, open);
                     reply = None;
                 }
-                Proceed::Execute(command) => reply = self.execute(client, command),
+                Proceed::Execute { command, .. } => reply = self.execute(client, command),
                 Proceed::Commit(_) if self.random.chance(1, 20) => return Ok(End::Unknown),
                 Proceed::Commit(stamp) => reply = Some(self.commit(client, stamp)),
                 Proceed::Abort => {

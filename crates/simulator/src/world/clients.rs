@@ -255,7 +255,15 @@ impl World {
             Proceed::Begin { stamp, is_strict } => {
                 Box::pin(handle.begin(client, stamp, is_strict, committed))
             }
-            Proceed::Execute(command) => Box::pin(handle.execute(client, command)),
+            Proceed::Execute {
+                command,
+                has_results,
+            } => {
+                if has_results {
+                    handle.sessions.lock().settle(client);
+                }
+                Box::pin(handle.execute(client, command))
+            }
             Proceed::Commit(stamp) => Box::pin(handle.commit(client, stamp, committed)),
         };
         let working = PendingRequest::Transaction(working);

@@ -62,14 +62,14 @@ impl Reads {
                 HoldOutcome::Held { log_end: held_at } => log_end = held_at,
                 // The next look finds what that one has written.
                 HoldOutcome::HeldBy(holder) => member.await_end(holder).await,
-                HoldOutcome::Changed | HoldOutcome::Ended => return false,
+                _ => return false,
             }
         }
         let applied = ask(|done| member.node.wait_applied(log_end, done)).await;
         if applied.is_err() {
             return false;
         }
-        while self.checked < log_end {
+        while self.checked < log_end && !self.reads.places.is_empty() {
             let Ok(batch) = member.node.changes_after(self.checked, LOOK_BYTES) else {
                 return false;
             };

@@ -9,14 +9,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 
 use consensus::LogIndex;
-use node::{HoldOutcome, Node, ProposeOutcome, TransactionId};
+use node::{BlockedWrite, HoldOutcome, Node, ProposeOutcome, TransactionId};
 use parking_lot::Mutex;
 use platform::Clock;
 use state_machine::{
-    Command, CommandError, Reply, SessionStamp, Snapshot, Transaction, TransactionView, WriteReply,
-    WriteSet,
+    Command, CommandError, NoOp, Reply, SessionStamp, Snapshot, Transaction, TransactionView,
+    WriteReply, WriteSet,
 };
 
 use super::clients::ask;
@@ -178,26 +179,35 @@ pub(super) struct MemberHandle {
 
 impl MemberHandle {
     /// Proposes a single write, behind the transactions that hold what it writes to. Who makes one has given up the
-    /// transaction that it had.
+    /// transaction that it had. The server first splits a blocked command into smaller ones; here it stays whole, because
+    /// the workloads check that one log entry is atomic.
     pub async fn propose(self, client: ClientId, command: Command) -> ProposeOutcome {
         self.sessions.lock().abort(client, &self.node);
         let feature_level = self.node.status().feature_level;
         let encoded = command.encode_for(feature_level);
         let encoded = encoded.expect("workloads do with what every release reads");
-        loop {
-            let encoded = encoded.clone();
-            let outcome = match self.node.has_open_transactions() {
-                true => {
-                    let written = WriteSet::of(&command);
-                    ask(|done| self.node.propose_named(encoded, written, done)).await
-                }
-                false => ask(|done| self.node.propose(encoded, done)).await,
+        let written = WriteSet::of(&command);
+        let mut outcome = if self.node.has_open_transactions() {
+            ask(|done| {
+                self.node
+                    .propose_named(encoded.clone(), written.clone(), done)
+            })
+            .await
+        } else {
+            ask(|done| self.node.propose(encoded.clone(), done)).await
+        };
+        while let ProposeOutcome::HeldBy(_) = outcome {
+            let snapshot = self.node.reader().snapshot();
+            let no_op = NoOp::prove(&command, snapshot, Command::edition(&encoded));
+            let write = BlockedWrite {
+                written: written.clone(),
+                // After a storage fault the process is about to exit.
+                no_op: no_op.unwrap_or_default(),
+                timeout: Duration::from_micros(HOLDER_PATIENCE),
             };
-            match outcome {
-                ProposeOutcome::HeldBy(holder) => self.await_end(holder).await,
-                other => return other,
-            }
+            outcome = ask(|done| self.node.propose_blocked(encoded.clone(), write, done)).await;
         }
+        outcome
     }
 
     /// Returns when a transaction has ended, or after a while.
@@ -277,10 +287,11 @@ impl MemberHandle {
 
     /// `None`: the transaction cannot go on.
     async fn write(&self, latest: &SessionTransaction, command: Command) -> Option<Reply> {
+        let edition = Command::edition_for(self.node.status().feature_level);
         let (executed, read_index, is_settled) = latest.with_work(|work| {
             let read_index = work.transaction.view().read_index();
             (
-                work.transaction.execute(command),
+                work.transaction.execute(command, edition),
                 read_index,
                 work.is_settled,
             )
@@ -297,7 +308,7 @@ impl MemberHandle {
                 HoldOutcome::HeldBy(_) | HoldOutcome::Changed if !is_settled => {
                     return self.begin_anew(latest, written).await;
                 }
-                HoldOutcome::HeldBy(_) | HoldOutcome::Changed | HoldOutcome::Ended => return None,
+                _ => return None,
             }
         }
         latest.with_work(|work| {
@@ -320,7 +331,7 @@ impl MemberHandle {
                     return Some(Reply::Write(WriteReply::default()));
                 }
                 HoldOutcome::HeldBy(holder) => self.await_end(holder).await,
-                HoldOutcome::Changed | HoldOutcome::Ended => return None,
+                _ => return None,
             }
         }
         None
@@ -332,7 +343,13 @@ impl MemberHandle {
         read_index: Option<u64>,
         written: WriteSet,
     ) -> HoldOutcome {
-        ask(|done| self.node.hold_documents(id, read_index, written, done)).await
+        loop {
+            let written = written.clone();
+            match ask(|done| self.node.hold_documents(id, read_index, written, done)).await {
+                HoldOutcome::Pending { .. } => {}
+                outcome => return outcome,
+            }
+        }
     }
 
     /// Commits the client's transaction, or tells what became of it.

@@ -21,6 +21,10 @@ use crate::error::CommandError;
 use crate::keyspace;
 use crate::reply::Reply;
 
+/// Bytes of old documents that stay in memory between the passes of a commit. The others are read
+/// again: the size of an entry does not bound the size of the documents that it deletes.
+const CACHED_BYTES_MAX: usize = 1 << 20;
+
 pub(super) fn run(
     overlay: &mut Overlay<'_>,
     sessions: &mut SessionCache,
@@ -44,8 +48,26 @@ pub(super) fn run(
 struct Written {
     collection: Arc<CollectionEntry>,
     key: Vec<u8>,
-    old: Option<Slice>,
+    old: Old,
     new: Option<RawDocumentBuf>,
+}
+
+/// A document before the commit.
+enum Old {
+    Absent,
+    Cached(Slice),
+    Stored,
+}
+
+impl Old {
+    /// Valid until the commit writes to `key`, which it does once.
+    fn read(&self, overlay: &Overlay<'_>, key: &[u8]) -> Result<Option<Slice>, Stop> {
+        match self {
+            Old::Absent => Ok(None),
+            Old::Cached(old) => Ok(Some(old.clone())),
+            Old::Stored => overlay.get(key).or_fault(),
+        }
+    }
 }
 
 fn write(
@@ -54,10 +76,11 @@ fn write(
     order: &[u32],
 ) -> Result<(), Stop> {
     let mut documents = Vec::new();
+    let mut old_bytes = 0;
     for changes in collections {
         let collection = find(overlay, &changes.namespace, changes.collection)?;
         for change in changes.documents {
-            documents.push(look_up(overlay, &collection, change)?);
+            documents.push(look_up(overlay, &collection, change, &mut old_bytes)?);
         }
     }
     tell(overlay, &documents, order)?;
@@ -70,6 +93,7 @@ fn write(
         new,
     } in documents
     {
+        let old = old.read(overlay, &key)?;
         let old = old.as_deref().map(raw).transpose()?;
         let is_any_unique = || {
             let mut indexes = collection.indexes.iter();
@@ -101,6 +125,7 @@ fn look_up(
     overlay: &mut Overlay<'_>,
     collection: &Arc<CollectionEntry>,
     change: DocumentChange,
+    old_bytes: &mut usize,
 ) -> Result<Written, Stop> {
     let (key, new, was_there) = match change {
         DocumentChange::Insert(new) => (key_of(collection, &new)?, Some(new), false),
@@ -114,6 +139,13 @@ fn look_up(
     if old.is_some() != was_there {
         return Err(conflict(&collection.namespace));
     }
+    *old_bytes += old.as_ref().map_or(0, |old| old.len());
+    let old = match old {
+        None => Old::Absent,
+        // Copied, because a slice keeps its whole block in memory.
+        Some(old) if *old_bytes <= CACHED_BYTES_MAX => Old::Cached(Slice::from(&old[..])),
+        Some(_) => Old::Stored,
+    };
     Ok(Written {
         collection: collection.clone(),
         key,
@@ -132,8 +164,9 @@ fn tell(overlay: &mut Overlay<'_>, documents: &[Written], order: &[u32]) -> Resu
         let Some(written) = documents.get(*place as usize) else {
             continue;
         };
+        let old = written.old.read(overlay, &written.key)?;
         let (changes, collection) = (&mut overlay.changes, &written.collection);
-        let old = written.old.as_deref().map(raw).transpose()?;
+        let old = old.as_deref().map(raw).transpose()?;
         match (old, &written.new) {
             (None, Some(new)) => changes.insert(collection, new),
             (Some(old), Some(new)) => changes.replace(collection, old, new, false),

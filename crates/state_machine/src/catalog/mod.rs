@@ -190,21 +190,17 @@ pub struct Catalog {
     building: BTreeMap<u32, u32>,
     pub(crate) next_collection_id: u32,
     pub(crate) next_index_id: u32,
-    /// Where it is noted which names were asked for that are none, for a transaction that depends on
-    /// that.
-    pub(crate) missed: Option<Arc<Mutex<BTreeSet<Namespace>>>>,
+    /// Records the names that a strict transaction looks up, whether they exist or not.
+    pub(crate) looked_up: Option<Arc<Mutex<BTreeSet<Namespace>>>>,
 }
 
 impl Catalog {
     /// The collection of this name.
     pub fn collection(&self, namespace: &Namespace) -> Option<&Arc<CollectionEntry>> {
-        let found = self.collections.get(namespace);
-        if found.is_none()
-            && let Some(missed) = &self.missed
-        {
-            missed.lock().insert(namespace.clone());
+        if let Some(looked_up) = &self.looked_up {
+            looked_up.lock().insert(namespace.clone());
         }
-        found
+        self.collections.get(namespace)
     }
 
     /// Whether this name is a view's.

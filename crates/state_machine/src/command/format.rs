@@ -99,9 +99,7 @@ impl Command {
     /// The command's bytes for a cluster of this feature level: under the newest rules that every
     /// member knows.
     pub fn encode_for(&self, feature_level: u32) -> Result<Vec<u8>, FormatTooNew> {
-        let is_known = |format: &&Format| format.feature_level <= feature_level;
-        let newest_known = FORMATS.iter().rfind(is_known);
-        let edition = newest_known.map_or(Edition::First, |format| format.edition);
+        let edition = Command::edition_for(feature_level);
         let needed = format(self.version_in(edition)).feature_level;
         match needed <= feature_level {
             true => Ok(self.encode_in(edition)),
@@ -110,6 +108,13 @@ impl Command {
                 present: feature_level,
             }),
         }
+    }
+
+    /// The newest edition that every member of a cluster of this feature level knows.
+    pub fn edition_for(feature_level: u32) -> Edition {
+        let is_known = |format: &&Format| format.feature_level <= feature_level;
+        let newest_known = FORMATS.iter().rfind(is_known);
+        newest_known.map_or(Edition::First, |format| format.edition)
     }
 
     /// The version in which this is written under the rules of `edition`: the oldest that has these

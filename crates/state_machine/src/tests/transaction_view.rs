@@ -148,7 +148,9 @@ fn run(engine: Arc<dyn Engine>, before: &[Change], own: &[Vec<Change>], scans: &
         let earlier = (transaction.view().pin(), model.clone());
         let statements = changes.iter().map(|change| statement(&mut model, change));
         let command = Command::Write(write(statements.collect()));
-        let executed = transaction.execute(command).expect("sound");
+        let executed = transaction
+            .execute(command, crate::Edition::default())
+            .expect("sound");
         transaction.keep(executed);
         for (view, model) in [(transaction.view().pin(), &model), (earlier.0, &earlier.1)] {
             let collection = view

@@ -32,7 +32,9 @@ fn begin(host: &Host) -> Transaction {
 }
 
 fn execute(transaction: &Transaction, command: Command) -> Executed {
-    transaction.execute(command).expect("the engine is sound")
+    transaction
+        .execute(command, Edition::default())
+        .expect("the engine is sound")
 }
 
 /// Runs a command as a part of the transaction.
@@ -127,14 +129,17 @@ fn all_that_it_wrote_comes_under_one_index() {
 }
 
 #[test]
-fn what_comes_to_nothing_needs_no_entry() {
+fn writes_that_cancel_out_get_an_entry_without_documents() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1, "n": 1 }));
     let mut transaction = begin(&host);
+    change(&mut transaction, places(), vec![set(1, "n", 1)]);
+    let unchanged = transaction.commit(stamp(1), TERM, NOW_MS).expect("sound");
+    assert_eq!(unchanged, None);
     let there_and_back = vec![set(1, "n", 2), set(1, "n", 1)];
     change(&mut transaction, places(), there_and_back);
-    let commit = transaction.commit(stamp(1), TERM, NOW_MS).expect("sound");
-    assert_eq!(commit, None);
+    assert_eq!(written(&transaction, 1).collections[0].documents, []);
+    assert_eq!(commit(&mut host, &transaction), Reply::Committed);
 }
 
 /// What others did while a transaction ran that cannot stand beside it.

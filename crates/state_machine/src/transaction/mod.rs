@@ -3,7 +3,7 @@
 //! ```text
 //! let mut transaction = Transaction::new(snapshot);
 //! query::find(transaction.view(), …)                    its reads, which see its own writes
-//! let executed = transaction.execute(command)?;         a write, judged by the code that applies it
+//! let executed = transaction.execute(command, edition)?; a write, judged by the code that applies it
 //! transaction.keep(executed);                           once nobody else holds what it names
 //! transaction.commit(session, term, now_ms)?            what goes into the log
 //! ```
@@ -11,6 +11,7 @@
 //! Lives on the leader alone, in memory. Knows nothing of others' writes: `node` keeps them off the
 //! documents that [`Executed::written`] names.
 
+mod contended;
 mod key_ranges;
 mod merged_scan;
 mod read_set;
@@ -25,7 +26,7 @@ use document::Edition;
 use storage_engine::{Slice, StorageFault};
 
 use crate::apply::{self, Effect, SessionCache, encode_next};
-use crate::catalog::{CollectionEntry, Namespace};
+use crate::catalog::{Catalog, CollectionEntry, Namespace};
 use crate::changes::ChangeRecord;
 use crate::command::{
     CollectionChanges, Command, DocumentChange, KnownCollection, Operation, SessionStamp,
@@ -35,6 +36,7 @@ use crate::keyspace;
 use crate::reader::{ReadableState, Snapshot};
 use crate::reply::Reply;
 
+pub use contended::{NoOp, Split};
 pub use view::{TransactionReads, TransactionView};
 pub use write_set::WriteSet;
 
@@ -44,6 +46,7 @@ pub struct Transaction {
     view: TransactionView,
     bytes: usize,
     documents: usize,
+    pre_image_bytes: usize,
     /// When each document was first written, by key.
     order: BTreeMap<Vec<u8>, usize>,
 }
@@ -55,6 +58,7 @@ pub struct Executed {
     /// The documents that it changes.
     pub written: WriteSet,
     effect: Effect,
+    pre_image_bytes: usize,
 }
 
 impl Transaction {
@@ -68,6 +72,7 @@ impl Transaction {
             view,
             bytes: 0,
             documents: 0,
+            pre_image_bytes: 0,
             order: BTreeMap::new(),
         }
     }
@@ -102,13 +107,19 @@ impl Transaction {
         self.documents
     }
 
+    /// Bytes of the old documents that its commit will record in the change history.
+    pub fn pre_image_bytes(&self) -> usize {
+        self.pre_image_bytes
+    }
+
     /// Whether it has written anything.
     pub fn has_written(&self) -> bool {
         !self.view.writes().is_empty()
     }
 
     /// Evaluates a write, or the creation of collections and indexes. Nothing changes yet.
-    pub fn execute(&self, command: Command) -> Result<Executed, StorageFault> {
+    /// `edition` is the cluster's ([`Command::edition_for`]), as for a write outside a transaction.
+    pub fn execute(&self, command: Command, edition: Edition) -> Result<Executed, StorageFault> {
         let view = &self.view;
         let position = (view.as_of() + 1, 0);
         let effect = apply::run_on(
@@ -116,13 +127,20 @@ impl Transaction {
             view.catalog(),
             &mut SessionCache::default(),
             position,
-            Edition::default(),
+            edition,
             command,
             ChangeRecord::of_keys(),
         )?;
         let catalog = effect.catalog.as_ref().unwrap_or(view.catalog());
         let keys = effect.batch.iter().map(|(key, _)| key.as_slice());
+        let mut pre_image_bytes = 0;
+        for key in keys.clone() {
+            if keeps_pre_image(catalog, key) && !view.writes().contains_key(key) {
+                pre_image_bytes += view.before(key)?.map_or(0, |old| old.len());
+            }
+        }
         Ok(Executed {
+            pre_image_bytes,
             reply: effect.reply.clone(),
             written: WriteSet::of_keys(keys, catalog),
             effect,
@@ -141,6 +159,7 @@ impl Transaction {
             .map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len))
             .sum::<usize>();
         self.documents += executed.written.documents.len();
+        self.pre_image_bytes += executed.pre_image_bytes;
         self.view.absorb(executed.effect);
     }
 
@@ -179,7 +198,9 @@ impl Transaction {
         }
     }
 
-    /// What the end of the transaction puts into the log; `None` if it has changed nothing.
+    /// What the end of the transaction puts into the log; `None` if no statement changed anything.
+    /// Writes that cancel each other still get an entry: clients use them to lock a document, and
+    /// the entry's index decides which other transactions conflict with them.
     pub fn commit(
         &self,
         session: SessionStamp,
@@ -191,7 +212,7 @@ impl Transaction {
         for collection in self.view.catalog().collections() {
             let documents = self.changes_of(collection, &mut written)?;
             let is_present = self.view.is_of_snapshot(collection);
-            if documents.is_empty() && is_present {
+            if is_present && self.writes_to(collection).next().is_none() {
                 continue;
             }
             collections.push(CollectionChanges {
@@ -212,6 +233,18 @@ impl Transaction {
         }))
     }
 
+    /// The keys and new values of the documents that it has written in a collection.
+    fn writes_to(
+        &self,
+        collection: &CollectionEntry,
+    ) -> impl Iterator<Item = (&Vec<u8>, &Option<Slice>)> {
+        let prefix = keyspace::documents_prefix(collection.id);
+        let end = keyspace::prefix_end(&prefix);
+        self.view
+            .writes()
+            .range((Bound::Included(prefix.to_vec()), end))
+    }
+
     /// The documents of a collection that are others than in the snapshot; adds when each was
     /// written.
     fn changes_of(
@@ -219,11 +252,8 @@ impl Transaction {
         collection: &CollectionEntry,
         written: &mut Vec<usize>,
     ) -> Result<Vec<DocumentChange>, StorageFault> {
-        let prefix = keyspace::documents_prefix(collection.id);
-        let end = keyspace::prefix_end(&prefix);
-        let range = (Bound::Included(prefix.to_vec()), end);
         let mut changes = Vec::new();
-        for (key, new) in self.view.writes().range(range) {
+        for (key, new) in self.writes_to(collection) {
             let old = self.view.before(key)?;
             let change = match (old, new) {
                 (None, Some(new)) => document(new).map(DocumentChange::Insert),
@@ -240,6 +270,14 @@ impl Transaction {
         }
         Ok(changes)
     }
+}
+
+/// Whether this is the key of a document in a collection that records pre-images.
+fn keeps_pre_image(catalog: &Catalog, key: &[u8]) -> bool {
+    key.first() == Some(&keyspace::DOCUMENTS)
+        && keyspace::catalog_id(key)
+            .and_then(|id| catalog.collection_by_id(id))
+            .is_some_and(|collection| collection.rules.keeps_images)
 }
 
 /// The places of what was written, in the order in which it was.

@@ -32,8 +32,8 @@ pub struct TransactionView {
 /// What a transaction has read, as [`WriteSet`] names what commands write to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TransactionReads {
-    /// Documents that were looked up, names that were no collection's, and what may change either
-    /// without naming it.
+    /// Documents and collection names that were looked up, and the wildcards of commands that may
+    /// change either without naming it.
     pub documents: Vec<u64>,
     /// Collections that were read through, in whole or in part.
     pub places: Vec<u64>,
@@ -53,7 +53,7 @@ impl TransactionView {
     /// One that notes what is read.
     pub(super) fn noting_reads(snapshot: Snapshot) -> Self {
         let mut catalog = Catalog::clone(snapshot.catalog());
-        catalog.missed = Some(Arc::default());
+        catalog.looked_up = Some(Arc::default());
         TransactionView {
             catalog: Arc::new(catalog),
             log: Some(ReadLog::default()),
@@ -73,9 +73,15 @@ impl TransactionView {
                 reads.documents.push(WriteSet::document(collection, key));
             }
         }
-        let missed = self.catalog.missed.as_ref().map(|missed| missed.lock());
-        let missed = missed.iter().flat_map(|names| names.iter());
-        reads.documents.extend(missed.map(WriteSet::place));
+        if let Some(looked_up) = &self.catalog.looked_up {
+            for name in looked_up.lock().iter() {
+                reads.documents.push(if self.was_there(name) {
+                    WriteSet::collection(name)
+                } else {
+                    WriteSet::place(name)
+                });
+            }
+        }
         let scanned = self.catalog.collections().filter(|it| log.has_scanned(it));
         reads.places = scanned.map(|it| WriteSet::place(&it.namespace)).collect();
         Some(reads)

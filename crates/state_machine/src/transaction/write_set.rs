@@ -12,16 +12,17 @@ use crate::catalog::{Catalog, CollectionEntry, Namespace};
 use crate::command::{CollectionChanges, Command, DocumentChange, Operation, WriteCommand};
 use crate::keyspace;
 
-/// Hashes of what a command names. Two documents may share one: then a writer waits for nothing.
+/// Hashes of what a command may write ([`WriteSet::of`]) or has written
+/// ([`crate::StateMachine::take_written`]). A hash collision causes a needless wait or conflict.
 ///
-/// Not named are documents that expire: only applying decides whether they do. A transaction that
-/// wrote to one of these finds it gone when its end is applied.
+/// A TTL deletion names no documents in advance. A transaction that has already written to one of
+/// them finds it gone when its commit is applied.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteSet {
     /// Documents, by collection and `_id`.
     pub documents: Vec<u64>,
-    /// Collections that get another name or other rules; of a transaction, those it writes to. One
-    /// that is dropped need not be named: another of its name is found to be another.
+    /// Collections that get another name or other options, or have been dropped. For a statement
+    /// of a transaction: the collections that it writes to.
     pub collections: Vec<u64>,
     /// Where anything may have changed: the collections, or one of [`WriteSet::EXPIRY`] and
     /// [`WriteSet::CATALOG`] that stand for what is not known by name. Asked by those who have read
@@ -111,6 +112,43 @@ impl WriteSet {
             .unwrap_or_default()
     }
 
+    /// What an applied entry has changed, given its keys and the catalog before and after it.
+    pub(crate) fn of_applied<'k>(
+        keys: impl Iterator<Item = &'k [u8]> + Clone,
+        before: &Catalog,
+        after: &Catalog,
+    ) -> WriteSet {
+        let mut written = WriteSet::of_keys(keys.clone(), after);
+        written.collections.clear();
+        let records = keys.filter(|key| key.first() == Some(&keyspace::CATALOG));
+        for id in records.filter_map(keyspace::catalog_id) {
+            // Indexes are left out: they change no document.
+            let [old, new] = [before, after].map(|catalog| {
+                let collection = catalog.collection_by_id(id)?;
+                Some((&collection.namespace, &collection.options))
+            });
+            if old == new {
+                continue;
+            }
+            for (name, _) in old.into_iter().chain(new) {
+                written.places.push(WriteSet::place(name));
+                // Two clients may both create a collection by writing to it.
+                if old.is_some() {
+                    written.collections.push(WriteSet::collection(name));
+                }
+            }
+        }
+        written
+    }
+
+    /// All hashes, of any kind.
+    pub fn into_hashes(self) -> Vec<u64> {
+        let mut all = self.documents;
+        all.extend(self.collections);
+        all.extend(self.places);
+        all
+    }
+
     /// The documents among these keys, and their collections.
     pub(super) fn of_keys<'k>(keys: impl Iterator<Item = &'k [u8]>, catalog: &Catalog) -> WriteSet {
         let mut written = WriteSet::default();
@@ -144,6 +182,11 @@ impl WriteSet {
         Hashes::of(&collection.namespace).document(keyspace::id_part(key))
     }
 
+    /// The hash of a collection's name and options.
+    pub(super) fn collection(namespace: &Namespace) -> u64 {
+        Hashes::of(namespace).collection()
+    }
+
     /// What stands for all that is in a collection.
     pub(super) fn place(namespace: &Namespace) -> u64 {
         Hashes::of(namespace).place()
@@ -171,7 +214,7 @@ fn encoded(id: RawBsonRef<'_>) -> Vec<u8> {
     key
 }
 
-fn documents(write: &WriteCommand) -> Vec<u64> {
+pub(super) fn documents(write: &WriteCommand) -> Vec<u64> {
     let hashes = Hashes::of(&write.namespace);
     let mut documents = Vec::with_capacity(write.statements.len());
     let mut add = |id: RawBsonRef<'_>| documents.push(hashes.document(&encoded(id)));
@@ -190,7 +233,9 @@ fn documents(write: &WriteCommand) -> Vec<u64> {
             } => {
                 candidates.iter().for_each(|id| add(id.as_raw_bson_ref()));
                 if let Ok(filter) = Filter::parse_in(filter, &write.filter_context()) {
-                    filter.exact_ids().into_iter().flatten().for_each(&mut add);
+                    if candidates.is_empty() {
+                        filter.exact_ids().into_iter().flatten().for_each(&mut add);
+                    }
                     let upserted = upserted(write, position, &filter);
                     if let Some(Ok(Some(id))) = upserted.as_ref().map(|it| it.get("_id")) {
                         add(id);

@@ -14,6 +14,7 @@ use super::super::tests::{OTHER, OWN, core, elect, lead, step, synced};
 use super::*;
 use crate::events::Event;
 
+mod contention;
 mod histories;
 
 const ONE: TransactionId = TransactionId(1);
@@ -94,10 +95,16 @@ fn proposal(written: WriteSet) -> (Told<ProposeOutcome>, Event) {
     (told, event)
 }
 
+/// Applies the committed entries without a report, so each counts as changing all that it names.
+fn apply(core: &mut Core) {
+    turn(core, vec![Event::Applied(core.replica.commit())]);
+}
+
 /// What a write hears at once: nothing if it is in the log.
 fn write(core: &mut Core, written: &[u64]) -> Option<ProposeOutcome> {
     let (told, event) = proposal(documents(written));
     step(core, event, 0);
+    apply(core);
     told.take()
 }
 
@@ -180,13 +187,17 @@ fn a_write_that_waits_for_its_round_counts_already() {
     assert_eq!(core.waiting_proposals.len(), 1);
     let last = core.replica.last().index.0;
     for read_index in [read_index, last, last + 1] {
-        assert_eq!(hold(&mut core, ONE, read_index, &[7]), HoldOutcome::Changed);
+        assert_eq!(
+            hold(&mut core, ONE, read_index, &[7]),
+            HoldOutcome::Pending { log_end: last + 1 }
+        );
     }
     // A transaction that has not read yet reads behind it.
     let outcome = hold_all(&mut core, ONE, None, documents(&[7]));
     assert_eq!(outcome, HoldOutcome::Held { log_end: last + 1 });
     let position = synced(&out).expect("the first round is to be synced");
-    turn(&mut core, vec![Event::Durable(position)]);
+    step(&mut core, Event::Durable(position), 0);
+    apply(&mut core);
     assert_eq!(core.replica.last().index.0, last + 1, "it has its place");
     assert!(second_told.take().is_none(), "it was let through before");
     assert!(is_held(hold(&mut core, ONE, last + 1, &[7])));
@@ -235,7 +246,7 @@ fn writes_from_before_the_first_transaction_are_seen_by_it_or_keep_it_off() {
     assert!(is_held(hold(&mut core, ONE, read_index, &first)));
     assert_eq!(
         hold(&mut core, ONE, read_index, &second),
-        HoldOutcome::Changed
+        HoldOutcome::Pending { log_end: last + 1 }
     );
     assert_eq!(
         hold(&mut core, ONE, read_index - 1, &[99]),
@@ -243,7 +254,8 @@ fn writes_from_before_the_first_transaction_are_seen_by_it_or_keep_it_off() {
         "of what came before nobody knows"
     );
     let position = synced(&in_the_log).expect("it is to be synced");
-    turn(&mut core, vec![Event::Durable(position)]);
+    step(&mut core, Event::Durable(position), 0);
+    apply(&mut core);
     assert!(is_held(hold(&mut core, ONE, last + 1, &second)));
 }
 
@@ -272,6 +284,12 @@ fn a_commit_has_its_place_before_whatever_it_kept_away() {
         payloads.collect::<Vec<_>>(),
         [b"committed".to_vec(), b"written".to_vec()]
     );
+    step(
+        &mut core,
+        Event::Durable(synced(&out).expect("it is to be synced")),
+        0,
+    );
+    apply(&mut core);
     // For the other one, what was committed is written like anything else.
     let committed_at = before.0 + 1;
     for (read_index, is_free) in [
@@ -304,6 +322,7 @@ fn a_collection_that_gets_another_name_or_other_rules_ends_who_has_written_to_it
     assert!(is_held(outcome));
     let (renamed, rename) = proposal(collection(&[]));
     step(&mut core, rename, 0);
+    apply(&mut core);
     assert!(renamed.take().is_none(), "nobody holds a collection");
     let outcome = hold_all(&mut core, TWO, Some(read_index), collection(&[8]));
     assert_eq!(outcome, HoldOutcome::Changed, "it knows the old rules");
@@ -345,6 +364,7 @@ fn what_a_strict_transaction_has_read_must_still_be_so() {
     let read_index = begin(&mut core, ONE);
     let (_told, write) = proposal(document_at(5, 100));
     step(&mut core, write, 0);
+    apply(&mut core);
     let written_at = core.replica.last().index.0;
     let mut end = |condition| {
         let (told, event) = commit_if(ONE, condition);
@@ -361,6 +381,7 @@ fn what_a_strict_transaction_has_read_must_still_be_so() {
     begin(&mut core, ONE);
     let (_told, write) = proposal(document_at(5, 100));
     step(&mut core, write, 0);
+    apply(&mut core);
     let (told, event) = commit_if(ONE, has_read(5, 200, written_at + 1, written_at + 1));
     step(&mut core, event, 0);
     assert!(matches!(

@@ -140,12 +140,14 @@ fn all(invocation: &Invocation<'_>, wanted: Wanted) -> Result<Vec<RawDocumentBuf
         return Err(unauthorized("currentOp", &invocation.request));
     }
     let mut reports = server.operations.reports();
+    let mut open = server.transactions.open();
     if !wanted.others {
         let own = invocation.session.login();
         reports.retain(|report| report.owner == own);
+        open.retain(|transaction| transaction.owner == own);
     }
-    let open = server.transactions.open().into_iter();
-    let mut waiting: HashMap<TransactionName, _> = open.map(|it| (it.name(), it)).collect();
+    let mut waiting: HashMap<TransactionName, _> =
+        open.into_iter().map(|it| (it.name(), it)).collect();
     let mut rows = Vec::new();
     for report in &reports {
         let command = report.command.as_ref();
@@ -155,7 +157,7 @@ fn all(invocation: &Invocation<'_>, wanted: Wanted) -> Result<Vec<RawDocumentBuf
             rows.push(operation(report, transaction.as_deref(), server)?);
         }
     }
-    if wanted.sessions && wanted.others {
+    if wanted.sessions {
         let mut waiting: Vec<_> = waiting.into_values().collect();
         waiting.sort_by_key(|transaction| transaction.id);
         for transaction in &waiting {

@@ -15,6 +15,7 @@ mod exhaust;
 mod garbage;
 mod harness;
 mod hostile;
+mod isolation;
 mod logins;
 mod monitoring;
 mod operations;

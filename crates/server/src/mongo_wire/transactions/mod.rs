@@ -25,6 +25,7 @@ use node::TransactionId;
 use parking_lot::Mutex;
 
 use super::commands::Command;
+use super::dispatch::Invocation;
 use super::failure::{Code, Failure, RETRYABLE, TRANSIENT_TRANSACTION};
 use super::limits::{ENDED_TRANSACTION_KEPT, OPEN_TRANSACTIONS_MAX, TRANSACTION_LIFETIME};
 use super::request::{ReadLevel, Request};
@@ -296,10 +297,8 @@ pub(crate) fn is_end(command: &Command) -> bool {
 }
 
 /// The transaction that a statement belongs to; begun, if the statement says so.
-pub(crate) async fn enter(
-    server: &Server,
-    request: &Request<'_>,
-) -> Result<Arc<SessionTransaction>, Failure> {
+pub(crate) async fn enter(invocation: &Invocation<'_>) -> Result<Arc<SessionTransaction>, Failure> {
+    let (server, request) = (invocation.server, &invocation.request);
     let options = &request.options;
     let (Some(session), Some(number)) = (options.lsid, options.txn_number) else {
         return Err(no_such(0));
@@ -313,11 +312,15 @@ pub(crate) async fn enter(
             check_new(number, latest.number)?;
             abort_quietly(server, latest);
         }
-        return session_transaction::begin(server, request, session, number).await;
+        let owner = invocation.session.login();
+        return session_transaction::begin(server, request, session, number, owner).await;
     }
     match latest {
         Some(latest) if latest.number == number => match latest.stage() {
-            Stage::Open | Stage::Committing => Ok(latest),
+            Stage::Open | Stage::Committing => {
+                latest.fix_snapshot();
+                Ok(latest)
+            }
             Stage::Committed => Err(committed(number)),
             Stage::Ended(_) => Err(no_such(number)),
         },

@@ -1,6 +1,7 @@
 //! One transaction, from its first statement on.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use node::{ReadError, TransactionId, TransactionStart};
@@ -13,6 +14,7 @@ use super::{check_new, no_such};
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::limits::TRANSACTION_MEMORY_BYTES_MAX;
 use crate::mongo_wire::request::{ReadLevel, Request};
+use crate::mongo_wire::security::Login;
 use crate::mongo_wire::server::{Server, index_of, wall_ms};
 
 /// How far a transaction is. It only goes on from one to a later one.
@@ -36,10 +38,17 @@ pub(crate) struct SessionTransaction {
     pub began: Instant,
     pub began_ms: i64,
     pub progress: Progress,
+    /// The user who began it.
+    pub owner: Option<Arc<Login>>,
+    /// No statement has a result yet, so the first may still restart on a newer snapshot.
+    may_restart: AtomicBool,
     stage: watch::Sender<(Stage, Option<Instant>)>,
     /// `None` once it has ended. Held by the statement that runs.
     pub(super) work: Mutex<Option<Work>>,
 }
+
+/// The right to move a transaction to a newer snapshot. At most one is issued per transaction.
+pub(super) struct Restart(());
 
 /// What an open transaction has done.
 pub(super) struct Work {
@@ -50,8 +59,6 @@ pub(super) struct Work {
     pub memory: MemoryShare,
     /// What it has read must still be so when it ends.
     is_strict: bool,
-    /// The client has seen something of it, or it holds documents: it cannot read anew.
-    pub is_settled: bool,
 }
 
 impl SessionTransaction {
@@ -62,6 +69,19 @@ impl SessionTransaction {
 
     pub(crate) fn stage(&self) -> Stage {
         self.stage.borrow().0.clone()
+    }
+
+    /// From now on the transaction keeps its snapshot. Every command after the first calls this on
+    /// entry, so only the first has to say when one of its statements has a result.
+    pub(crate) fn fix_snapshot(&self) {
+        self.may_restart.store(false, Ordering::SeqCst);
+    }
+
+    /// Fixes the snapshot for everyone but the caller, if it was not fixed before.
+    pub(super) fn take_restart(&self) -> Option<Restart> {
+        self.may_restart
+            .swap(false, Ordering::SeqCst)
+            .then_some(Restart(()))
     }
 
     /// When it came to its end, if it has.
@@ -139,12 +159,11 @@ impl Work {
             transaction: transaction_on(snapshot, is_strict),
             is_strict,
             memory: MemoryShare::new(Some(pool), TRANSACTION_MEMORY_BYTES_MAX),
-            is_settled: false,
         }
     }
 
     /// Reads a newer state, as if nothing had been done yet.
-    pub(super) fn begin_anew(&mut self, snapshot: Snapshot) {
+    pub(super) fn restart(&mut self, _: Restart, snapshot: Snapshot) {
         self.transaction = transaction_on(snapshot, self.is_strict);
     }
 }
@@ -162,6 +181,7 @@ pub(super) async fn begin(
     request: &Request<'_>,
     session: &[u8],
     number: i64,
+    owner: Option<Arc<Login>>,
 ) -> Result<Arc<SessionTransaction>, Failure> {
     let id = server.transactions.next_id();
     // Ended again if the client does not wait for it.
@@ -181,9 +201,7 @@ pub(super) async fn begin(
     }
     let is_strict = server.settings.strict_transactions
         || request.options.read_level == Some(ReadLevel::Linearizable);
-    let mut work = Work::new(server, start.term, snapshot, is_strict);
-    // No other state will do for who has asked for that of one time.
-    work.is_settled = request.options.at_cluster_time.is_some();
+    let work = Work::new(server, start.term, snapshot, is_strict);
     let transaction = Arc::new(SessionTransaction {
         id,
         session: session.to_vec(),
@@ -191,6 +209,8 @@ pub(super) async fn begin(
         began: Instant::now(),
         began_ms: wall_ms(),
         progress: Progress::default(),
+        owner,
+        may_restart: AtomicBool::new(request.options.at_cluster_time.is_none()),
         stage: watch::channel((Stage::Open, None)).0,
         work: Mutex::new(Some(work)),
     });

@@ -2,22 +2,24 @@
 //!
 //! A write is evaluated on the transaction's view by the code that applies commands, and kept once
 //! the leader has given the documents it changes to the transaction. If somebody else has them, the
-//! transaction is a matter of its client, which runs it again; but a first statement, of which the
-//! client has seen nothing yet, waits a moment for the other and is planned again on a newer
-//! snapshot. Who holds anything never waits, so nobody waits for ever.
+//! transaction is a matter of its client, which runs it again; but while no statement has a result,
+//! the first waits a moment for the other and is planned again on a newer snapshot. A transaction
+//! that holds a lock never waits for another, so there are no deadlocks.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use node::{HoldOutcome, TransactionId};
-use state_machine::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX};
+use state_machine::limits::{
+    TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX, TRANSACTION_PRE_IMAGE_BYTES_MAX,
+};
 use state_machine::{
     CatalogReply, Command, CommandError, Operation, ReadableState, Reply, Transaction,
     TransactionView, WriteCommand, WriteReply, WriteSet,
 };
 use tokio::sync::oneshot;
 
-use super::session_transaction::{SessionTransaction, Work};
+use super::session_transaction::{Restart, SessionTransaction, Work};
 use super::{abort_quietly, no_such, write_conflict};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::dispatch::Invocation;
@@ -41,11 +43,8 @@ const UNCOUNTED_BYTES: usize = 64 << 10;
 
 /// What a read sees that is a part of the transaction.
 pub(crate) async fn view(transaction: &SessionTransaction) -> Result<TransactionView, Failure> {
-    let view = async |work: &mut Work| {
-        work.is_settled = true;
-        Ok(work.transaction.view().clone())
-    };
-    transaction.with_work(view).await
+    transaction.fix_snapshot();
+    transaction.view().await
 }
 
 /// Runs a command as a part of the transaction. An empty answer to a write means: plan it again.
@@ -65,7 +64,7 @@ pub(crate) async fn execute(
         .await?;
     match outcome {
         Written::Kept(reply) => Ok(reply),
-        Written::MayBeginAnew => Ok(Reply::Write(WriteReply::default())),
+        Written::Restarted => Ok(Reply::Write(WriteReply::default())),
         Written::Lost(holder) => {
             abort_quietly(server, transaction);
             if let Some(holder) = holder {
@@ -80,7 +79,7 @@ pub(crate) async fn execute(
 enum Written {
     Kept(Reply),
     /// The transaction reads a newer state.
-    MayBeginAnew,
+    Restarted,
     /// Somebody else has written to one of the documents: this one, if it is still open.
     Lost(Option<TransactionId>),
 }
@@ -92,8 +91,10 @@ async fn write(
     command: &Command,
 ) -> Result<Written, Failure> {
     check_is_new(&work.transaction, command)?;
+    let restart = transaction.take_restart();
+    let edition = Command::edition_for(server.node.status().feature_level);
     let executed = long(!is_short(command), || {
-        work.transaction.execute(command.clone())
+        work.transaction.execute(command.clone(), edition)
     })?;
     check_indexes(&work.transaction, command, &executed.reply)?;
     let read_index = work.transaction.view().read_index();
@@ -102,24 +103,21 @@ async fn write(
         // Nothing that anybody else could have: a collection, or nothing at all.
         let reply = executed.reply.clone();
         // The client hears of it all the same, and a collection must not get lost.
-        work.is_settled = true;
         work.transaction.keep(executed);
         return Ok(Written::Kept(reply));
     }
-    match hold(server, transaction.id, Some(read_index), written.clone()).await {
-        HoldOutcome::Held { .. } => {
+    let outcome = hold(server, transaction.id, Some(read_index), &written).await;
+    match (outcome, restart) {
+        (HoldOutcome::Held { .. }, _) => {
             let reply = executed.reply.clone();
-            work.is_settled = true;
             work.transaction.keep(executed);
             check_size(work)?;
             Ok(Written::Kept(reply))
         }
-        HoldOutcome::Ended => Err(no_such(transaction.number)),
-        HoldOutcome::HeldBy(holder) if work.is_settled => Ok(Written::Lost(Some(holder))),
-        HoldOutcome::Changed if work.is_settled => Ok(Written::Lost(None)),
-        HoldOutcome::HeldBy(_) | HoldOutcome::Changed => {
-            begin_anew(server, transaction, work, written).await
-        }
+        (HoldOutcome::Ended, _) => Err(no_such(transaction.number)),
+        (_, Some(restart)) => lock_and_restart(server, transaction, work, &written, restart).await,
+        (HoldOutcome::HeldBy(holder), None) => Ok(Written::Lost(Some(holder))),
+        (_, None) => Ok(Written::Lost(None)),
     }
 }
 
@@ -138,19 +136,19 @@ fn is_short(command: &Command) -> bool {
 }
 
 /// Takes the documents as soon as they are free, and reads what they are by then.
-async fn begin_anew(
+async fn lock_and_restart(
     server: &Server,
     transaction: &SessionTransaction,
     work: &mut Work,
-    written: WriteSet,
+    written: &WriteSet,
+    restart: Restart,
 ) -> Result<Written, Failure> {
     for _ in 0..FIRST_TRIES_MAX {
-        match hold(server, transaction.id, None, written.clone()).await {
+        match hold(server, transaction.id, None, written).await {
             HoldOutcome::Held { log_end } => {
                 wait_applied_as_leader(server, log_end).await?;
-                work.begin_anew(server.node.reader().snapshot());
-                work.is_settled = true;
-                return Ok(Written::MayBeginAnew);
+                work.restart(restart, server.node.reader().snapshot());
+                return Ok(Written::Restarted);
             }
             HoldOutcome::HeldBy(holder) => {
                 let transactions = &server.transactions;
@@ -158,29 +156,33 @@ async fn begin_anew(
                     return Ok(Written::Lost(None));
                 }
             }
-            HoldOutcome::Changed | HoldOutcome::Ended => return Err(no_such(transaction.number)),
+            _ => return Err(no_such(transaction.number)),
         }
     }
     Ok(Written::Lost(None))
 }
 
+/// Locks documents. Waits for pending writes to them, so it never returns [`HoldOutcome::Pending`].
 pub(super) async fn hold(
     server: &Server,
     id: TransactionId,
     read_index: Option<u64>,
-    written: WriteSet,
+    written: &WriteSet,
 ) -> HoldOutcome {
-    let (sender, receiver) = oneshot::channel();
-    server.node.hold_documents(
-        id,
-        read_index,
-        written,
-        Box::new(move |outcome| {
+    loop {
+        let (sender, receiver) = oneshot::channel();
+        let done = Box::new(move |outcome| {
             // The client may have left.
             let _ = sender.send(outcome);
-        }),
-    );
-    receiver.await.unwrap_or(HoldOutcome::Ended)
+        });
+        server
+            .node
+            .hold_documents(id, read_index, written.clone(), done);
+        match receiver.await.unwrap_or(HoldOutcome::Ended) {
+            HoldOutcome::Pending { .. } => {}
+            outcome => return outcome,
+        }
+    }
 }
 
 /// Numbers of a field that counts up are everybody's: an aborted transaction leaves a gap.
@@ -255,6 +257,11 @@ fn check_size(work: &mut Work) -> Result<(), Failure> {
     if documents > TRANSACTION_DOCUMENTS_MAX {
         return too_large(format!(
             "a transaction changes at most {TRANSACTION_DOCUMENTS_MAX} documents: write less in one"
+        ));
+    }
+    if work.transaction.pre_image_bytes() > TRANSACTION_PRE_IMAGE_BYTES_MAX {
+        return too_large(format!(
+            "the pre-images of this transaction exceed {TRANSACTION_PRE_IMAGE_BYTES_MAX} bytes; change fewer documents per transaction"
         ));
     }
     if bytes > UNCOUNTED_BYTES && !work.memory.hold(bytes) {

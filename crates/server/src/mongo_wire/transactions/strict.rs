@@ -66,18 +66,18 @@ impl Reads {
                 documents: self.reads.places.clone(),
                 ..WriteSet::default()
             };
-            match hold(server, open.id, None, places).await {
+            match hold(server, open.id, None, &places).await {
                 HoldOutcome::Held { log_end: held_at } => log_end = held_at,
                 // The next look finds what that one has written.
                 HoldOutcome::HeldBy(holder) => {
                     let lifetime = server.transactions.lifetime();
                     server.transactions.await_end(holder, lifetime).await;
                 }
-                HoldOutcome::Changed | HoldOutcome::Ended => return Err(write_conflict()),
+                _ => return Err(write_conflict()),
             }
         }
         wait_applied_as_leader(server, log_end).await?;
-        while self.checked < log_end {
+        while self.checked < log_end && !self.reads.places.is_empty() {
             let batch = server.node.changes_after(self.checked, LOOK_BYTES);
             // So much was written that it is not kept any more.
             let batch = batch.map_err(|_| write_conflict())?;

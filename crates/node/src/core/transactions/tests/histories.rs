@@ -314,6 +314,7 @@ impl Member {
         let EntryKind::Command(command) = &entry.kind else {
             panic!("only commands were proposed");
         };
+        self.machine.track_writes();
         let reply = self.machine.apply(index, term, command);
         waiter.command_applied(index, reply.expect("memory has no faults"));
         let mut model = self
@@ -336,7 +337,9 @@ impl Member {
         changes.into_iter().for_each(|it| it.apply(&mut model));
         assert_eq!(shown(&self.machine.reader().snapshot()), model);
         self.models.insert(index, model);
-        self.turn(vec![Event::Applied(entry.index)]);
+        let written = self.machine.take_written().expect("it was tracked");
+        let report = Event::Written(vec![(entry.index, written)]);
+        self.turn(vec![report, Event::Applied(entry.index)]);
         true
     }
 
@@ -439,7 +442,14 @@ impl Member {
             written: written.clone(),
             done,
         }]);
-        told.take().expect("nobody waits in the core")
+        match told.take().expect("nobody waits in the core") {
+            HoldOutcome::Pending { log_end } => {
+                assert!(log_end > self.applied(), "an applied write is not pending");
+                self.apply_to(log_end);
+                self.hold(id, read, written)
+            }
+            outcome => outcome,
+        }
     }
 
     fn statement(&mut self, which: usize, change: Change) {
@@ -449,7 +459,7 @@ impl Member {
         };
         loop {
             let command = change.command(open.transaction.view());
-            let executed = open.transaction.execute(command);
+            let executed = open.transaction.execute(command, Default::default());
             let executed = executed.expect("memory has no faults");
             let written = executed.written.clone();
             let read_index = open.transaction.view().read_index();
@@ -477,14 +487,14 @@ impl Member {
                     // So it may not fail again.
                     open.is_settled = true;
                     let command = change.command(open.transaction.view());
-                    let executed = open.transaction.execute(command);
+                    let executed = open.transaction.execute(command, Default::default());
                     let written = executed.expect("memory has no faults").written;
                     let read_index = open.transaction.view().read_index();
                     let again = self.hold(open.id, Some(read_index), &written);
                     assert!(matches!(again, HoldOutcome::Held { .. }), "{again:?}");
                     continue;
                 }
-                Some(HoldOutcome::Ended) => panic!("it is open"),
+                Some(other) => panic!("an open transaction got {other:?}"),
             }
             open.is_settled = true;
             break;

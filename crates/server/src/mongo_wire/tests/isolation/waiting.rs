@@ -1,0 +1,96 @@
+//! Commands that meet a lock.
+
+use super::*;
+
+async fn locking(server: &TestServer, database: &str, id: i32) -> Actor {
+    let mut holder = Actor::new(server, "A", database).await;
+    holder.succeed(increment(id)).await;
+    holder
+}
+
+/// One of the documents is locked at every moment, as beside a set of transaction loops.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_of_many_documents_never_needs_them_all_unlocked() {
+    let server = TestServer::start().await;
+    let ids: Vec<i32> = (1..=20).collect();
+    let mark = doc! {"$inc": {"marks": 1}};
+    let many = |filter: Document, upsert: bool| doc! {"update": "c", "updates": [{"q": filter, "u": &mark, "multi": true, "upsert": upsert}]};
+    // Each statement's constants have to stay with it.
+    let own = doc! {"$set": {"marks": {"$divide": ["$_id", "$$id"]}}};
+    let each: Vec<_> = ids
+        .iter()
+        .map(|id| doc! {"q": {"_id": id}, "u": [&own], "c": {"id": id}})
+        .collect();
+    for (database, command) in [
+        ("searched", many(doc! {}, false)),
+        ("upsert", many(doc! {}, true)),
+        ("named", many(doc! {"_id": {"$in": &ids}}, false)),
+        ("bulk", doc! {"update": "c", "updates": each}),
+    ] {
+        let mut writer = Actor::seeding(&server, database, 20).await;
+        let mut reader = Actor::new(&server, "-", database).await;
+        let mut late = locking(&server, database, 13).await;
+        writer.send(command).await;
+        let marked = doc! {"count": "c", "query": {"marks": 1}};
+        until(async || reader.run(marked.clone()).await == "ok n=12").await;
+        let mut early = locking(&server, database, 2).await;
+        late.succeed(commit()).await;
+        assert_eq!(writer.result().await, "ok n=20 nModified=20", "{database}");
+        early.succeed(commit()).await;
+        assert_eq!(reader.run(marked).await, "ok n=20");
+        assert_eq!(
+            reader.run(doc! {"count": "c", "query": {"n": 1}}).await,
+            "ok n=2"
+        );
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_split_write_stops_at_an_error_as_a_whole_one_does() {
+    let server = TestServer::start().await;
+    let mut outside = Actor::seeding(&server, "test", 8).await;
+    let _holder = locking(&server, "test", 8).await;
+    let fails_at_2 = doc! {"$set": {"x": {"$divide": [1, {"$subtract": ["$_id", 2]}]}}};
+    let each = (1..=8)
+        .map(|id| doc! {"q": {"_id": id}, "u": [&fails_at_2]})
+        .collect();
+    let many = vec![doc! {"q": {}, "u": [&fails_at_2], "multi": true}];
+    for (updates, ordered) in [(each, true), (many, false)] {
+        let result = outside
+            .run(doc! {"update": "c", "updates": updates, "ordered": ordered})
+            .await;
+        assert!(result.starts_with("error"), "{result}");
+        let changed = doc! {"count": "c", "query": {"x": {"$exists": true}}};
+        assert_eq!(outside.run(changed).await, "ok n=1");
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_result_inside_the_first_command_fixes_the_snapshot() {
+    let server = TestServer::start().await;
+    Actor::seeding(&server, "test", 1).await;
+    let (nothing, one, add) = (
+        doc! {"state": "open"},
+        doc! {"_id": 1},
+        doc! {"$inc": {"n": 1}},
+    );
+    let update =
+        doc! {"update": "c", "updates": [{"q": &nothing, "u": &add}, {"q": &one, "u": &add}]};
+    let bulk = doc! {
+        "bulkWrite": 1, "nsInfo": [{"ns": "test.jobs"}, {"ns": "test.c"}], "$db": "admin",
+        "ops": [{"delete": 0, "filter": &nothing}, {"update": 1, "filter": &one, "updateMods": &add}],
+    };
+    for command in [update, bulk] {
+        let mut holder = locking(&server, "test", 1).await;
+        let started = || Counters::read(&server.server.transactions.started);
+        let before = started();
+        let mut second = Actor::new(&server, "B", "test").await;
+        second.send(command).await;
+        until(async || started() > before).await;
+        holder.succeed(commit()).await;
+        assert_eq!(second.result().await, "error 112");
+    }
+    server.stop().await;
+}

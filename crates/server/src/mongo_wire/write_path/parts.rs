@@ -1,0 +1,125 @@
+//! Proposes one write command, in parts if transactions have locked some of its documents.
+//!
+//! As in MongoDB, such a write proceeds in order up to a locked document, waits for that one and
+//! continues. It never needs all of its documents unlocked at once. Without contention the command
+//! is one log entry.
+
+use std::sync::atomic::Ordering;
+
+use state_machine::{Command, Reply, Split, StatementResult, WriteCommand, WriteReply};
+
+use super::{propose_blocked, try_propose_for, unexpected};
+use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::failure::Failure;
+
+/// The progress of one command.
+#[derive(Default)]
+pub(super) struct Parts {
+    /// The remainders that have not been proposed, the next one last.
+    remaining: Vec<Split>,
+    /// The results of complete statements; `None` until a part is applied.
+    reply: Option<WriteReply>,
+}
+
+impl Parts {
+    /// After a failure, earlier parts may have been applied: see [`Parts::into_reply`].
+    pub(super) async fn propose(
+        &mut self,
+        invocation: &Invocation<'_>,
+        mut part: WriteCommand,
+    ) -> Result<(), Failure> {
+        let (ordered, mut now_ms) = (part.ordered, part.now_ms);
+        // The counts so far of a statement whose documents are spread over several parts.
+        let mut earlier = None;
+        loop {
+            let (statements, mut results) = self.propose_prefix(invocation, part).await?;
+            if invocation.transaction.is_none() {
+                invocation.write.owes_answer.store(true, Ordering::Relaxed);
+            }
+            if let (Some(earlier), Some((_, result))) = (earlier.take(), results.first_mut()) {
+                add_counts(result, &earlier);
+            }
+            let failed = matches!(
+                results.last(),
+                Some((_, StatementResult::Failed(_) | StatementResult::Stale))
+            );
+            let continues = |rest: Option<&Split>| matches!(rest, Some(Split::Documents(_)));
+            while failed && continues(self.remaining.last()) {
+                self.remaining.pop();
+            }
+            // The planner takes care of the statements that have no result.
+            if results.len() < statements || (failed && ordered) {
+                self.remaining.clear();
+            }
+            if continues(self.remaining.last()) {
+                earlier = results.pop().map(|(_, result)| result);
+            }
+            self.reply.get_or_insert_default().results.extend(results);
+            let Some(Split::Statements(next) | Split::Documents(next)) = self.remaining.pop()
+            else {
+                return Ok(());
+            };
+            // The time also seeds `$rand`, which must not repeat its numbers in every part.
+            now_ms += 1;
+            part = WriteCommand { now_ms, ..next };
+        }
+    }
+
+    /// The results so far; `None` if nothing was applied.
+    pub(super) fn into_reply(self) -> Option<Reply> {
+        self.reply.map(Reply::Write)
+    }
+
+    /// Halves `part` until it is not blocked or cannot be split, and applies that much. Returns
+    /// the number of statements proposed, and their results.
+    async fn propose_prefix(
+        &mut self,
+        invocation: &Invocation<'_>,
+        part: WriteCommand,
+    ) -> Result<(usize, Vec<(i32, StatementResult)>), Failure> {
+        let mut statements = part.statements.len();
+        let mut command = Command::Write(part);
+        let reply = loop {
+            if let Some(reply) = try_propose_for(invocation, &command).await? {
+                break reply;
+            }
+            let Command::Write(part) = &mut command else {
+                unreachable!("it was built as a write");
+            };
+            match part.split() {
+                None => {
+                    break propose_blocked(invocation.server, &command, Some(invocation)).await?;
+                }
+                Some(Split::Narrowed) => {}
+                Some(rest) => self.remaining.push(rest),
+            }
+            statements = part.statements.len();
+        };
+        match reply {
+            Reply::Write(reply) => Ok((statements, reply.results)),
+            Reply::Failed(error) => Err(error.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+fn add_counts(result: &mut StatementResult, earlier: &StatementResult) {
+    use StatementResult::{Deleted, Updated};
+    match (result, earlier) {
+        (
+            Updated {
+                matched, modified, ..
+            },
+            Updated {
+                matched: matched_before,
+                modified: modified_before,
+                ..
+            },
+        ) => {
+            *matched += matched_before;
+            *modified += modified_before;
+        }
+        (Deleted { n, .. }, Deleted { n: before, .. }) => *n += before,
+        _ => {}
+    }
+}

@@ -9,6 +9,7 @@
 
 mod accumulated_field;
 mod borrowed;
+mod foreign_reads;
 mod leading;
 mod pipeline;
 mod pushdown;
@@ -19,6 +20,7 @@ mod tests;
 
 pub use crate::context::{Collections, DocumentStream};
 pub use borrowed::{BorrowedDocuments, LendDocuments};
+pub use foreign_reads::foreign_reads;
 pub use leading::LeadingFind;
 pub use pipeline::{Pipeline, STAGES_MAX};
 pub use stage::CountShape;

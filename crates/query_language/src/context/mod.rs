@@ -45,6 +45,9 @@ pub type DocumentStream = Box<dyn Iterator<Item = Result<RawDocumentBuf, Documen
 
 /// Where stages read other collections, as of the state the pipeline itself reads.
 pub trait Collections: std::fmt::Debug + Send + Sync {
+    /// Called during parsing for each collection that a stage will read.
+    fn declare(&self, _collection: &str) {}
+
     /// The documents of `collection` through `pipeline`; without a collection the pipeline makes
     /// its own. A collection that does not exist is empty.
     fn aggregate(

@@ -30,7 +30,7 @@ use super::frame::{Message, Query};
 use super::member_collections;
 use super::operation::Operation;
 use super::request::{COMMAND_NESTING_MAX, ReadLevel, Request};
-use super::security;
+use super::security::{self, Clearance};
 use super::server::{Counters, Server, timestamp_of};
 use super::transactions::{self, SessionTransaction};
 use super::write_concern::{self, WriteConcernError};
@@ -87,6 +87,7 @@ pub(crate) struct Invocation<'a> {
     /// From `maxTimeMS`.
     pub deadline: Option<Instant>,
     pub write: WriteProgress,
+    pub clearance: Clearance,
     /// The one that the command is a part of; not of the commands that end it.
     pub transaction: Option<Arc<SessionTransaction>>,
 }
@@ -237,9 +238,10 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         );
         return failed(server, &failure, &Context::default());
     };
+    let clearance = Clearance::default();
     let checked = request
         .check_fields(command.name, command.fields.as_ref())
-        .and_then(|()| security::authorize(server, session, command, &request))
+        .and_then(|()| security::authorize(server, session, command, &request, &clearance))
         .and_then(|()| check_access(command, &request));
     if let Some(given) = request.options.lsid
         && let Some(own) = security::own_session(session, given)
@@ -308,6 +310,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         request,
         deadline,
         write: WriteProgress::default(),
+        clearance,
         transaction: None,
     };
     let outcome = match part {
@@ -341,8 +344,13 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         _ if session.hello_ok.load(Ordering::Relaxed) => failure,
         _ => failure.in_old_words(),
     });
-    security::note_change(&invocation, command, outcome.as_ref().err());
+    security::audit_outcome(&invocation, command, outcome.as_ref().err());
+    let is_denied = outcome
+        .as_ref()
+        .is_err_and(|failure| invocation.clearance.was_denied(failure));
     let outcome = match &invocation.transaction {
+        // A denied statement has not run, so an existing transaction stays open.
+        Some(_) if is_denied && invocation.request.options.start_transaction.is_none() => outcome,
         Some(transaction) if outcome.is_err() || invocation.write.is_refused() => {
             transactions::abort_quietly(server, transaction);
             outcome.map_err(transactions::fatal)
@@ -384,8 +392,8 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
             (reply, Some(failure))
         }
     };
-    // A handshake may wait on purpose.
-    if !context.is_handshake {
+    // A handshake may wait on purpose. A denied command must not fill a database's profile.
+    if !context.is_handshake && !is_denied {
         let ended = EndedCommand {
             command,
             invocation: &invocation,
@@ -418,16 +426,18 @@ pub(crate) fn nested<'a>(
             return Err(Failure::new(Code::CommandNotFound, text));
         };
         request.check_fields(command.name, command.fields.as_ref())?;
-        security::authorize(outer.server, outer.session, command, &request)?;
+        let clearance = Clearance::default();
+        security::authorize(outer.server, outer.session, command, &request, &clearance)?;
         let invocation = Invocation {
             server: outer.server,
             session: outer.session,
             request,
             deadline: outer.deadline,
             write: WriteProgress::default(),
+            clearance,
             transaction: None,
         };
-        let outcome = (command.run)(&invocation).await;
+        let outcome = command.start(&invocation).await;
         if invocation.write.has_proposed() {
             outer.write.note_proposed();
         }
@@ -467,7 +477,7 @@ fn closing(server: &Server, context: &Context) -> Reply {
 
 /// Runs the command within its time limit.
 async fn invoke(command: &'static Command, invocation: &Invocation<'_>) -> Result<Answer, Failure> {
-    let running = for_client(&invocation.session.operation, (command.run)(invocation));
+    let running = for_client(&invocation.session.operation, command.start(invocation));
     let mut running = pin!(running);
     match invocation.deadline {
         // `hello` waits on purpose; its own limit is `maxAwaitTimeMS`.

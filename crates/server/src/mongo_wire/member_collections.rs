@@ -13,8 +13,8 @@ use super::request::Request;
 use super::server::Server;
 
 const LOCAL: &str = "local";
-const PROFILE: &str = "system.profile";
-const CONFIGURATION: &str = "system.replset";
+pub(crate) const PROFILE: &str = "system.profile";
+pub(crate) const CONFIGURATION: &str = "system.replset";
 
 /// How much one of them holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

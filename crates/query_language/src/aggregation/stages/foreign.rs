@@ -8,11 +8,11 @@ use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
 use super::options::Options;
-use super::other_collections::{collections, write_any_of};
+use super::other_collections::{ForeignCollection, write_any_of};
 use crate::aggregation::pipeline::Pipeline;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
-use crate::context::{Collections, Context, DocumentStream, check_variable_name};
+use crate::context::{Context, DocumentStream, check_variable_name};
 use crate::expression::{self, Expression, Value, follow};
 use crate::field_path::check_path;
 use crate::resources::MEMORY_BYTES_MAX;
@@ -41,9 +41,8 @@ struct Lookup {
 
 #[derive(Debug)]
 struct Inner {
-    collections: Arc<dyn Collections>,
+    from: ForeignCollection,
     context: Context,
-    from: Option<String>,
     /// Local path and foreign field.
     fields: Option<(Vec<String>, String)>,
     variables: Vec<(String, Expression)>,
@@ -122,9 +121,8 @@ pub(super) fn parse_lookup(
     target.insert(target_path, ())?;
     Ok(Stage::Other(Box::new(Lookup {
         inner: Arc::new(Inner {
-            collections: collections(context, "$lookup")?,
+            from: ForeignCollection::declare(context, "$lookup", from)?,
             context: context.clone(),
-            from,
             fields,
             variables,
             pipeline,
@@ -170,10 +168,7 @@ impl Inner {
             false => self.context.clone().with_variables(bound),
         };
         let mut found = RawArrayBuf::new();
-        for row in self
-            .collections
-            .aggregate(self.from.as_deref(), &stages, &context)?
-        {
+        for row in self.from.aggregate(&stages, &context)? {
             found.push(row?);
             let bytes = found.as_bytes().len();
             if bytes > MEMORY_BYTES_MAX {
@@ -181,7 +176,7 @@ impl Inner {
                     4568,
                     format!(
                         "Total size of documents in {} matching pipeline's $lookup stage exceeds {MEMORY_BYTES_MAX} bytes",
-                        self.from.as_deref().unwrap_or("$documents")
+                        self.from.name().unwrap_or("$documents")
                     ),
                 ));
             }
@@ -212,9 +207,8 @@ pub(super) fn match_stage(field: &str, value: RawBsonRef<'_>) -> RawDocumentBuf 
 
 #[derive(Debug)]
 struct UnionWith {
-    collections: Arc<dyn Collections>,
+    from: ForeignCollection,
     context: Context,
-    collection: Option<String>,
     pipeline: RawArrayBuf,
 }
 
@@ -241,20 +235,19 @@ pub(super) fn parse_union_with(
     };
     Pipeline::parse(&pipeline, context)?;
     Ok(Stage::Other(Box::new(UnionWith {
-        collections: collections(context, "$unionWith")?,
+        from: ForeignCollection::declare(context, "$unionWith", collection)?,
         context: context.clone(),
-        collection,
         pipeline,
     })))
 }
 
 impl RunStage for UnionWith {
     fn run(&self, input: DocumentStream) -> DocumentStream {
-        let (collections, context) = (Arc::clone(&self.collections), self.context.clone());
-        let (collection, pipeline) = (self.collection.clone(), self.pipeline.clone());
+        let (from, context) = (self.from.clone(), self.context.clone());
+        let pipeline = self.pipeline.clone();
         // The other collection is opened when the input has ended.
         let more = std::iter::once_with(move || {
-            let rows = collections.aggregate(collection.as_deref(), &pipeline, &context);
+            let rows = from.aggregate(&pipeline, &context);
             rows.unwrap_or_else(|error| Box::new(std::iter::once(Err(error))))
         });
         Box::new(input.chain(more.flatten()))

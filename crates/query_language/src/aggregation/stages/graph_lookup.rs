@@ -13,10 +13,10 @@ use document::value_order::ValueOrder;
 use document::{DocumentError, ErrorKind};
 
 use super::options::Options;
-use super::other_collections::{collections, write_any_of};
+use super::other_collections::{ForeignCollection, write_any_of};
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
-use crate::context::{Collections, Context, DocumentStream};
+use crate::context::{Context, DocumentStream};
 use crate::expression::{self, Expression, Value, follow};
 use crate::field_path::check_path;
 use crate::filter::Filter;
@@ -29,9 +29,8 @@ struct GraphLookup {
 
 #[derive(Debug)]
 struct Inner {
-    collections: Arc<dyn Collections>,
+    from: ForeignCollection,
     context: Context,
-    from: String,
     start_with: Expression,
     connect_from: Path,
     connect_to: String,
@@ -86,9 +85,8 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     target.insert(target_path, ())?;
     Ok(Stage::Other(Box::new(GraphLookup {
         inner: Arc::new(Inner {
-            collections: collections(context, "$graphLookup")?,
+            from: ForeignCollection::declare(context, "$graphLookup", Some(from.to_owned()))?,
             context: context.clone(),
-            from: from.to_owned(),
             start_with: Expression::parse(start_with, context)?,
             connect_from: Path::parse(connect_from),
             connect_to: connect_to.to_owned(),
@@ -164,10 +162,7 @@ impl Inner {
                 frontier.values().map(RawBson::as_raw_bson_ref).collect();
             let stages = self.stages(&values);
             let mut next = BTreeMap::new();
-            for row in self
-                .collections
-                .aggregate(Some(&self.from), &stages, &self.context)?
-            {
+            for row in self.from.aggregate(&stages, &self.context)? {
                 let row = row?;
                 let id = key(row.get("_id").ok().flatten().unwrap_or(RawBsonRef::Null));
                 if found.contains_key(&id) {

@@ -2,17 +2,48 @@
 
 use std::sync::Arc;
 
-use bson::raw::{RawBson, RawBsonRef};
+use bson::raw::{RawArray, RawBson, RawBsonRef};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, ErrorKind};
 
-use crate::context::{Collections, Context};
+use crate::context::{Collections, Context, DocumentStream};
 
-/// Where other collections are read; refused where there are none.
-pub(super) fn collections(
-    context: &Context,
-    stage: &str,
-) -> Result<Arc<dyn Collections>, DocumentError> {
+/// A stage's access to the one collection that it declared during parsing.
+#[derive(Debug, Clone)]
+pub(super) struct ForeignCollection {
+    collections: Arc<dyn Collections>,
+    /// `None` for a pipeline that produces its own documents.
+    name: Option<String>,
+}
+
+impl ForeignCollection {
+    /// Fails if the context does not allow reading other collections.
+    pub(super) fn declare(
+        context: &Context,
+        stage: &str,
+        name: Option<String>,
+    ) -> Result<Self, DocumentError> {
+        let collections = collections(context, stage)?;
+        if let Some(name) = &name {
+            collections.declare(name);
+        }
+        Ok(ForeignCollection { collections, name })
+    }
+
+    pub(super) fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
+    pub(super) fn aggregate(
+        &self,
+        pipeline: &RawArray,
+        context: &Context,
+    ) -> Result<DocumentStream, DocumentError> {
+        self.collections.aggregate(self.name(), pipeline, context)
+    }
+}
+
+fn collections(context: &Context, stage: &str) -> Result<Arc<dyn Collections>, DocumentError> {
     context.collections().cloned().ok_or_else(|| {
         DocumentError::new(
             ErrorKind::CommandNotSupported,

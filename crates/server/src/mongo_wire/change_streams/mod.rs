@@ -25,6 +25,7 @@ use super::failure::{Code, Failure};
 use super::request::Request;
 
 pub(crate) use feed::{ChangeFeed, FedBatch, FedEntry};
+pub(crate) use options::StreamOptions;
 pub(crate) use stream::ChangeStream;
 pub(crate) use tail::{Look, Tail};
 
@@ -61,7 +62,7 @@ pub(crate) fn options<'a>(
 /// Opens a stream, and answers with the events that are there already.
 pub(crate) async fn open(
     invocation: &Invocation<'_>,
-    options: &RawDocument,
+    options: StreamOptions,
     stages: &[&RawDocument],
 ) -> Result<Answer, Failure> {
     if invocation.transaction.is_some() {

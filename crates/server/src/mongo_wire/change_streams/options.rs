@@ -6,6 +6,7 @@ use state_machine::{Change, ChangeKind, Namespace};
 use super::token::Token;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Request, unknown_field};
+use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::server::index_of;
 use crate::mongo_wire::values;
 
@@ -62,13 +63,13 @@ pub(super) enum Start {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct StreamOptions {
-    pub scope: Scope,
-    pub start: Start,
-    pub full_document: Image,
-    pub before_change: Image,
+pub(crate) struct StreamOptions {
+    pub(super) scope: Scope,
+    pub(super) start: Start,
+    pub(super) full_document: Image,
+    pub(super) before_change: Image,
     /// Changes of collections and indexes too, and more about each.
-    pub is_expanded: bool,
+    pub(super) is_expanded: bool,
 }
 
 /// What an event looks like, whatever it is about.
@@ -91,7 +92,17 @@ impl StreamOptions {
         })
     }
 
-    pub(super) fn parse(request: &Request<'_>, given: &RawDocument) -> Result<Self, Failure> {
+    /// The privileges that reading the stream needs.
+    pub(crate) fn need(&self) -> Need {
+        let actions = actions!("changeStream", "find");
+        match &self.scope {
+            Scope::Collection(namespace) => Need::collection(namespace, actions),
+            Scope::Database(database) => Need::database(database, actions),
+            Scope::Cluster => Need::any_database(actions),
+        }
+    }
+
+    pub(crate) fn parse(request: &Request<'_>, given: &RawDocument) -> Result<Self, Failure> {
         let mut options = StreamOptions {
             scope: match request.target {
                 RawBsonRef::String(_) => {

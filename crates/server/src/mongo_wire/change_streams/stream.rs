@@ -68,7 +68,7 @@ pub(crate) struct ChangeStream {
 impl ChangeStream {
     pub(super) async fn open(
         invocation: &Invocation<'_>,
-        given: &RawDocument,
+        options: StreamOptions,
         stages: &[&RawDocument],
     ) -> Result<ChangeStream, Failure> {
         let (server, request) = (invocation.server, &invocation.request);
@@ -78,7 +78,6 @@ impl ChangeStream {
                 "$changeStream cannot run with a readConcern other than 'majority'",
             ));
         }
-        let options = StreamOptions::parse(request, given)?;
         let mut stages = stages.to_vec();
         let splits = split::take_stage(&mut stages)?;
         let pipeline = pipeline(invocation, &stages)?;

@@ -8,16 +8,18 @@ use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 use state_machine::Namespace;
 
-use super::{Access, Command, CommandFuture};
+use super::{Access, Command, Prepared};
 use crate::mongo_wire::dispatch::{self, Invocation};
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::unknown_field;
+use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::{oplog, values};
 
 pub(super) static COMMAND: Command = Command {
     access: Access::Write,
-    ..Command::lenient("applyOps", "apply entries of an oplog", run)
+    fields: None,
+    ..Command::parsed("applyOps", "apply entries of an oplog", prepare)
 };
 
 /// Options that MongoDB no longer has, with its numbers for that.
@@ -44,23 +46,27 @@ const CIRCUMSTANCES: &[&str] = &[
 /// Where MongoDB keeps the definitions of a database's views.
 const VIEWS: &str = "system.views";
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let entries = values::documents("applyOps", request.target)?;
-        for (option, code) in WITHDRAWN {
-            if request.field(option)?.is_some() {
-                let text = format!("applyOps command no longer supports the '{option}' option");
-                return Err(Failure::new(Code::Location(code), text));
-            }
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let entries = values::documents("applyOps", request.target)?;
+    for (option, code) in WITHDRAWN {
+        if request.field(option)?.is_some() {
+            let text = format!("applyOps command no longer supports the '{option}' option");
+            return Err(Failure::new(Code::Location(code), text));
         }
-        entries
-            .iter()
-            .enumerate()
-            .try_for_each(|(place, entry)| check_namespace(place, entry))?;
+    }
+    entries
+        .iter()
+        .enumerate()
+        .try_for_each(|(place, entry)| check_namespace(place, entry))?;
+    // A malformed entry fails when its turn comes.
+    let operations: Vec<_> = entries.into_iter().map(Operation::parse).collect();
+    let need = Need::cluster(actions!("applyOps"))
+        .and(Need::all(operations.iter().flatten().map(Operation::need)));
+    Ok(Prepared::new(need, async move {
         let mut results = Vec::new();
-        for entry in entries {
-            match apply(invocation, entry).await {
+        for operation in operations {
+            match apply(invocation, operation).await {
                 Ok(Some(done)) => results.push(done),
                 // A note, which is not counted.
                 Ok(None) => {}
@@ -80,7 +86,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let mut fields = DocumentWriter::new();
         write_report(&mut fields, &results);
         Ok(fields.into())
-    })
+    }))
 }
 
 fn with_report(failure: Failure, results: &[bool]) -> Failure {
@@ -136,6 +142,19 @@ struct Operation<'a> {
 }
 
 impl<'a> Operation<'a> {
+    /// The privileges needed to look up the collection of a document operation. Every operation is
+    /// also authorized as the command that carries it out.
+    fn need(&self) -> Need {
+        let actions = match self.kind {
+            _ if self.collection == VIEWS => return Need::LOGIN,
+            "i" => actions!("insert"),
+            "u" => actions!("update"),
+            "d" => actions!("remove"),
+            _ => return Need::LOGIN,
+        };
+        Need::collection(&Namespace::new(self.database, self.collection), actions)
+    }
+
     fn parse(entry: &'a RawDocument) -> Result<Operation<'a>, Failure> {
         let mut operation = Operation {
             kind: "",
@@ -183,8 +202,11 @@ impl<'a> Operation<'a> {
 const EMPTY: &[u8] = &[5, 0, 0, 0, 0];
 
 /// Whether the operation could be applied; `None` if there is nothing to it.
-async fn apply(invocation: &Invocation<'_>, entry: &RawDocument) -> Result<Option<bool>, Failure> {
-    let operation = Operation::parse(entry)?;
+async fn apply(
+    invocation: &Invocation<'_>,
+    operation: Result<Operation<'_>, Failure>,
+) -> Result<Option<bool>, Failure> {
+    let operation = operation?;
     match operation.kind {
         "n" => return Ok(None),
         "c" => return change_catalog(invocation, &operation).await.map(Some),

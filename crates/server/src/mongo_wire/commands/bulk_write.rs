@@ -3,6 +3,7 @@
 //! Runs of operations on the same collection go out together; a statement's id is its place in
 //! `ops`, whatever collection it is on, so a retry finds what became of each.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
 use bson::RawDocumentBuf;
@@ -14,11 +15,13 @@ use query::write::{
 use state_machine::Namespace;
 
 use super::count::write_count;
-use super::{Access, Command, CommandFuture, insert, update};
+use super::{Access, Command, Prepared, insert, update};
 use crate::mongo_wire::dispatch::{Answer, Invocation};
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request, unknown_field};
+use crate::mongo_wire::security::actions::Actions;
+use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::server::Counters;
 use crate::mongo_wire::{batches, values, write_path};
 
@@ -41,7 +44,7 @@ pub(super) static COMMAND: Command = Command {
     access: Access::Write,
     admin_only: true,
     in_api_1: true,
-    ..Command::new("bulkWrite", "writes on several collections", run)
+    ..Command::parsed("bulkWrite", "writes on several collections", prepare)
 };
 
 /// A run of operations on one collection.
@@ -67,21 +70,23 @@ impl Kind {
     }
 }
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let operations = request.required_documents("ops")?;
-        let options = insert::options_on(
-            invocation,
-            Namespace::new("admin", "$cmd.bulkWrite"),
-            operations.len(),
-        )?;
-        let errors_only = request.boolean("errorsOnly")?;
-        // Whatever is wrong is said before anything is written.
-        let batch_size = batches::batch_size(request)?;
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let operations = request.required_documents("ops")?;
+    let options = insert::options_on(
+        invocation,
+        Namespace::new("admin", "$cmd.bulkWrite"),
+        operations.len(),
+    )?;
+    let errors_only = request.boolean("errorsOnly")?;
+    // Whatever is wrong is said before anything is written.
+    let batch_size = batches::batch_size(request)?;
+    let runs = runs(&operations, &namespaces(request)?)?;
+    let need = need(&runs, options.terms.bypass_validation);
+    Ok(Prepared::new(need, async move {
         let mut totals = Totals::default();
         let mut first = 0;
-        for run in runs(&operations, &namespaces(request)?)? {
+        for run in runs {
             let count = run.statements.len();
             let (kinds, statements): (Vec<Kind>, Vec<BulkStatement>) =
                 run.statements.into_iter().unzip();
@@ -102,7 +107,31 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
         }
         answer(invocation, totals, batch_size)
-    })
+    }))
+}
+
+fn need(runs: &[Run], bypass_validation: bool) -> Need {
+    let mut needed: BTreeMap<&Namespace, Actions> = BTreeMap::new();
+    for run in runs {
+        let statements = run.statements.iter().map(|(_, statement)| statement);
+        let actions = needed.entry(&run.namespace).or_default();
+        *actions = actions.and(actions_of(statements));
+    }
+    Need::all(needed.into_iter().map(|(namespace, actions)| {
+        Need::collection(namespace, actions.bypassing(bypass_validation))
+    }))
+}
+
+/// The actions that statements perform on their collection.
+pub(super) fn actions_of<'s>(statements: impl IntoIterator<Item = &'s BulkStatement>) -> Actions {
+    let each = statements.into_iter().map(|statement| match statement {
+        BulkStatement::Insert(_) => actions!("insert"),
+        BulkStatement::Update(update, _) => {
+            actions!("update").and_if(update.upsert, actions!("insert"))
+        }
+        BulkStatement::Delete(_) => actions!("remove"),
+    });
+    each.fold(Actions::default(), Actions::and)
 }
 
 /// The statement ids of a part of the operations.

@@ -8,11 +8,13 @@ use state_machine::{
 
 use super::collection_options::{self, IMAGES};
 use super::index_by_key::name_by_key;
-use super::{Access, Command, CommandFuture};
+use super::view_definition::ViewDefinition;
+use super::{Access, Command, Prepared};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, unknown_field};
+use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::{read_point, values, write_path};
 
 pub(super) static COMMAND: Command = Command {
@@ -39,20 +41,37 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::new("collMod", "change a collection's options", run)
+    ..Command::parsed("collMod", "change a collection's options", prepare)
 };
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let namespace = Namespace::new(request.database, request.collection()?);
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let namespace = Namespace::new(request.database, request.collection()?);
+    let view = ViewDefinition::parse(request)?;
+    let modify = Need::collection(&namespace, actions!("collMod"));
+    let need = match view {
+        // The omitted part would come from the catalog, and escape the privilege check.
+        Some(view) if !view.is_complete() && invocation.server.settings.auth => {
+            let text = "with --auth, changing a view requires both 'viewOn' and 'pipeline'";
+            let failure = Failure::new(Code::InvalidOptions, text);
+            return Ok(Prepared::new(modify, async { Err(failure) }));
+        }
+        Some(view) => modify.and(view.need(&namespace)?),
+        None => modify,
+    };
+    Ok(Prepared::new(need, async move {
         let snapshot = read_point::leader_snapshot(invocation.server).await?;
         let index = match request.document("index")? {
             Some(index) => Some(read_index(index, &snapshot, &namespace)?),
             None => None,
         };
         let command = Replicated::ModifyCollection {
-            changes: collection_options::read(request, &snapshot, snapshot.collection(&namespace))?,
+            changes: collection_options::read(
+                request,
+                view,
+                &snapshot,
+                snapshot.collection(&namespace),
+            )?,
             index: index.clone(),
             namespace,
         };
@@ -76,7 +95,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             Reply::Failed(error) => Err(error.into()),
             other => Err(write_path::unexpected(&other)),
         }
-    })
+    }))
 }
 
 /// `index: {name or keyPattern, hidden, expireAfterSeconds}`.

@@ -12,6 +12,7 @@ use query_language::filter::Filter;
 use state_machine::catalog::View;
 use state_machine::{CollectionEntry, Namespace, OWN_OPTIONS, Snapshot};
 
+use super::view_definition::ViewDefinition;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Request, unknown_field};
 use crate::mongo_wire::values;
@@ -26,6 +27,7 @@ pub(super) const IMAGES: &str = "changeStreamPreAndPostImages";
 /// `collMod` is about, if it exists.
 pub(super) fn read(
     request: &Request<'_>,
+    view: Option<ViewDefinition<'_>>,
     snapshot: &Snapshot,
     changed: Option<&Arc<CollectionEntry>>,
 ) -> Result<RawDocumentBuf, Failure> {
@@ -61,12 +63,13 @@ pub(super) fn read(
     if let Some(images) = request.document(IMAGES)? {
         append(&mut options, IMAGES, &*read_images(request, images)?);
     }
-    read_view(request, snapshot, changed, &mut options)?;
+    read_view(request, view, snapshot, changed, &mut options)?;
     if let Some(own) = request.document(OWN_OPTIONS)? {
         append(&mut options, OWN_OPTIONS, &*read_own(own)?);
     }
-    let names_view = request.field("viewOn")?.is_some() || request.field("pipeline")?.is_some();
-    if changed.is_some_and(|collection| collection.is_view()) && !names_view && !options.is_empty()
+    if changed.is_some_and(|collection| collection.is_view())
+        && view.is_none()
+        && !options.is_empty()
     {
         return Err(for_collections_only());
     }
@@ -109,19 +112,15 @@ fn append<'a>(options: &mut RawDocumentBuf, name: &str, value: impl Into<RawBson
 
 fn read_view(
     request: &Request<'_>,
+    view: Option<ViewDefinition<'_>>,
     snapshot: &Snapshot,
     changed: Option<&Arc<CollectionEntry>>,
     options: &mut RawDocumentBuf,
 ) -> Result<(), Failure> {
     let invalid = |message: &str| Err(Failure::new(Code::InvalidOptions, message));
-    let pipeline = request
-        .field("pipeline")?
-        .map(|value| values::array("pipeline", value))
-        .transpose()?;
-    let on = request.string("viewOn")?;
-    if on.is_none() && pipeline.is_none() {
+    let Some(ViewDefinition { on, pipeline }) = view else {
         return Ok(());
-    }
+    };
     if on == Some("") {
         return invalid("'viewOn' cannot be empty");
     }
@@ -141,7 +140,6 @@ fn read_view(
             (None, None) => RawArrayBuf::new(),
         },
     };
-    refuse_writing_stages(&view.pipeline)?;
     query::check_pipeline(
         snapshot,
         &Namespace::new(request.database, source),
@@ -151,21 +149,6 @@ fn read_view(
     snapshot.catalog().check_views_with(&namespace, &view)?;
     options.append(cstr!("viewOn"), source);
     options.append(cstr!("pipeline"), view.pipeline);
-    Ok(())
-}
-
-fn refuse_writing_stages(pipeline: &RawArrayBuf) -> Result<(), Failure> {
-    for stage in pipeline {
-        if let RawBsonRef::Document(stage) = stage?
-            && let Some(Ok((name, _))) = stage.iter().next()
-            && matches!(name.as_str(), "$out" | "$merge")
-        {
-            return Err(Failure::new(
-                Code::OptionNotSupportedOnView,
-                format!("The aggregation stage {name} in a view definition is not allowed"),
-            ));
-        }
-    }
     Ok(())
 }
 

@@ -9,11 +9,13 @@ use state_machine::{Command as Replicated, Namespace, OWN_OPTIONS, Reply};
 
 use super::collection_options::{self, IMAGES};
 use super::storage_options::{self, CLUSTERED_INDEX};
-use super::{Access, Command, CommandFuture};
+use super::view_definition::ViewDefinition;
+use super::{Access, Command, Prepared};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request, says_nothing};
+use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::{member_collections, values, write_path};
 
 use super::foreign_collation::adopted;
@@ -49,20 +51,30 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::new("create", "a new collection", run)
+    ..Command::parsed("create", "a new collection", prepare)
 };
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        if member_collections::is_profile(request.collection()?) {
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let namespace = Namespace::new(request.database, request.collection()?);
+    let view = ViewDefinition::parse(request)?;
+    let capped = request.boolean("capped")?;
+    let create = Need::collection(&namespace, actions!("createCollection"));
+    let need = match view {
+        Some(view) => create.and(view.need(&namespace)?),
+        None if capped => create,
+        // An insert would create the collection too.
+        None => create.or(Need::collection(&namespace, actions!("insert"))),
+    };
+    Ok(Prepared::new(need, async move {
+        if member_collections::is_profile(&namespace.collection) {
             let size = request.count("size")?.filter(|size| *size > 0);
             invocation.server.profiler.create(request.database, size)?;
             return Ok(DocumentWriter::new().into());
         }
-        refuse_capped(request)?;
+        refuse_capped(request, capped)?;
         let snapshot = invocation.server.node.reader().snapshot();
-        let mut options = collection_options::read(request, &snapshot, None)?;
+        let mut options = collection_options::read(request, view, &snapshot, None)?;
         let collation = match request.document("collation")? {
             Some(given) if !given.is_empty() => Collation::parse(&adopted(given)?)?,
             _ => None,
@@ -76,20 +88,17 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             add_default(&mut options, cstr!("validationLevel"), "strict")?;
             add_default(&mut options, cstr!("validationAction"), "error")?;
         }
-        let command = Replicated::CreateCollection {
-            namespace: Namespace::new(request.database, request.collection()?),
-            options,
-        };
+        let command = Replicated::CreateCollection { namespace, options };
         match write_path::propose_for(invocation, &command).await? {
             Reply::Catalog(_) => Ok(DocumentWriter::new().into()),
             Reply::Failed(error) => Err(error.into()),
             other => Err(write_path::unexpected(&other)),
         }
-    })
+    }))
 }
 
-fn refuse_capped(request: &Request<'_>) -> Result<(), Failure> {
-    if request.boolean("capped")? {
+fn refuse_capped(request: &Request<'_>, capped: bool) -> Result<(), Failure> {
+    if capped {
         return Err(Failure::not_supported(
             "option 'capped' of 'create' (capped collections)",
         ));

@@ -9,12 +9,13 @@ use state_machine::{CommandError, Namespace, Snapshot};
 
 use super::count::write_count;
 use super::find::context;
-use super::{Access, Command, CommandFuture};
+use super::{Access, Command, Prepared};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
+use crate::mongo_wire::security::Need;
 use crate::mongo_wire::{read_point, values, write_path};
 
 /// What a read by `min` and `max` says when nothing lies between them.
@@ -34,7 +35,11 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("dataSize", "how much a range of a collection holds", run)
+    ..Command::parsed(
+        "dataSize",
+        "how much a range of a collection holds",
+        prepare,
+    )
 };
 
 /// When to stop counting; `None`: not before the end.
@@ -76,23 +81,24 @@ impl Limits {
     }
 }
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let began = Instant::now();
-        let namespace = namespace(request)?;
-        let limits = Limits::parse(request)?;
-        let estimate = request.boolean("estimate")?;
-        let range = match (request.document("min")?, request.document("max")?) {
-            (Some(min), Some(max)) => Some((min, max)),
-            (None, None) => None,
-            (Some(_), None) => {
-                return Err(Failure::bad_value("Max must be set if min is set."));
-            }
-            (None, Some(_)) => {
-                return Err(Failure::bad_value("Max must not be set if min is not set."));
-            }
-        };
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let began = Instant::now();
+    let namespace = namespace(request)?;
+    let limits = Limits::parse(request)?;
+    let estimate = request.boolean("estimate")?;
+    let range = match (request.document("min")?, request.document("max")?) {
+        (Some(min), Some(max)) => Some((min, max)),
+        (None, None) => None,
+        (Some(_), None) => {
+            return Err(Failure::bad_value("Max must be set if min is set."));
+        }
+        (None, Some(_)) => {
+            return Err(Failure::bad_value("Max must not be set if min is not set."));
+        }
+    };
+    let need = Need::read(&namespace);
+    Ok(Prepared::new(need, async move {
         let snapshot = read_point::snapshot(invocation).await?;
         let mut fields = DocumentWriter::new();
         let Some(collection) = snapshot.collection(&namespace) else {
@@ -130,7 +136,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             fields.bool("maxReached", true);
         }
         Ok(fields.into())
-    })
+    }))
 }
 
 /// The collection, which the command names with its database.

@@ -5,11 +5,12 @@ use query::Hint;
 use query::write::{DeleteStatement, WritePlanner};
 
 use super::count::write_count;
-use super::{Access, Command, CommandFuture, insert};
+use super::{Access, Command, Prepared, insert};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, unknown_field};
+use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::server::Counters;
 use crate::mongo_wire::{values, write_path};
 
@@ -28,14 +29,15 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::new("delete", "remove documents", run)
+    ..Command::parsed("delete", "remove documents", prepare)
 };
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let deletes = invocation.request.required_documents("deletes")?;
-        let options = insert::options(invocation, deletes.len())?;
-        let statements = deletes.into_iter().map(parse).collect::<Result<_, _>>()?;
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let deletes = invocation.request.required_documents("deletes")?;
+    let options = insert::options(invocation, deletes.len())?;
+    let statements = deletes.into_iter().map(parse).collect::<Result<_, _>>()?;
+    let need = Need::collection(&options.namespace, actions!("remove"));
+    Ok(Prepared::new(need, async move {
         let outcome =
             write_path::run(invocation, WritePlanner::delete(options, statements)).await?;
         let attempted = outcome.statements.len() as u64;
@@ -44,7 +46,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         write_count(&mut fields, "n", outcome.n());
         insert::write_errors(&outcome, &mut fields);
         Ok(fields.into())
-    })
+    }))
 }
 
 pub(super) fn parse(statement: &RawDocument) -> Result<DeleteStatement, Failure> {

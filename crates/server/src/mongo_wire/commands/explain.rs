@@ -18,7 +18,7 @@ use query::{
 use state_machine::{Namespace, ReadableState};
 
 use super::{
-    Access, Command, CommandFuture, aggregate, bulk_write, count, delete, distinct, find,
+    Access, Command, Prepared, aggregate, bulk_write, count, delete, distinct, find,
     find_and_modify, update,
 };
 use crate::mongo_wire::batches::long;
@@ -26,6 +26,7 @@ use crate::mongo_wire::dispatch::{Answer, Invocation};
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
+use crate::mongo_wire::security::Need;
 use crate::mongo_wire::server::{Server, wall_ms};
 use crate::mongo_wire::{member_collections, read_point, values};
 
@@ -36,35 +37,36 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
-    ..Command::new("explain", "how a command would be carried out", run)
+    ..Command::parsed("explain", "how a command would be carried out", prepare)
 };
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let verbosity = match request.string("verbosity")? {
-            None | Some("allPlansExecution") => Verbosity::AllPlansExecution,
-            Some("executionStats") => Verbosity::ExecutionStats,
-            Some("queryPlanner") => Verbosity::QueryPlanner,
-            Some(other) => {
-                return Err(Failure::bad_value(format!(
-                    "Enumeration value '{other}' for field 'explain.verbosity' is not a valid value: it is one of \
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let verbosity = match request.string("verbosity")? {
+        None | Some("allPlansExecution") => Verbosity::AllPlansExecution,
+        Some("executionStats") => Verbosity::ExecutionStats,
+        Some("queryPlanner") => Verbosity::QueryPlanner,
+        Some(other) => {
+            return Err(Failure::bad_value(format!(
+                "Enumeration value '{other}' for field 'explain.verbosity' is not a valid value: it is one of \
                      'queryPlanner', 'executionStats' and 'allPlansExecution'"
-                )));
-            }
-        };
-        let command = values::document("explain", request.target)?;
-        let inner = Request::parse(command, &[], Some(request.database), false)?;
-        let explained = explained(invocation.server, inner)?;
+            )));
+        }
+    };
+    let command = values::document("explain", request.target)?;
+    let inner = Request::parse(command, &[], Some(request.database), false)?;
+    let (explained, need) = explained(invocation.server, inner)?;
+    Ok(Prepared::new(need, async move {
         answer(invocation, command, explained, verbosity).await
-    })
+    }))
 }
 
 /// `aggregate` with `explain: true`.
-pub(super) async fn of_aggregate(invocation: &Invocation<'_>) -> Result<Answer, Failure> {
-    let explained = of_pipeline(invocation.server, &invocation.request)?;
+pub(super) fn of_aggregate<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let (explained, need) = aggregate::explained(invocation.server, &invocation.request)?;
     let command = invocation.request.body;
-    answer(invocation, command, explained, Verbosity::QueryPlanner).await
+    let work = answer(invocation, command, explained, Verbosity::QueryPlanner);
+    Ok(Prepared::new(need, work))
 }
 
 async fn answer(
@@ -78,6 +80,14 @@ async fn answer(
         database,
         collection,
     } = namespace_of(&explained);
+    let is_find_and_modify =
+        matches!(&explained, ExplainedCommand::Write(write) if write.returned_document.is_some());
+    if is_find_and_modify && !snapshot.catalog().databases().contains(&database.as_str()) {
+        return Err(Failure::new(
+            Code::NamespaceNotFound,
+            format!("database {database} does not exist."),
+        ));
+    }
     let extended = member_collections::extend(invocation.server, database, collection, &snapshot)?;
     let state: &dyn ReadableState = match &extended {
         Some(extended) => extended,
@@ -129,7 +139,11 @@ fn add_time(plan: &mut Document, elapsed: Duration) {
     }
 }
 
-fn explained(server: &Server, mut request: Request<'_>) -> Result<ExplainedCommand, Failure> {
+/// Parses the inner command. Explaining it needs the same privileges as running it.
+fn explained(
+    server: &Server,
+    mut request: Request<'_>,
+) -> Result<(ExplainedCommand, Need), Failure> {
     let command = super::find(request.name).ok_or_else(|| {
         Failure::new(
             Code::CommandNotFound,
@@ -137,15 +151,19 @@ fn explained(server: &Server, mut request: Request<'_>) -> Result<ExplainedComma
         )
     })?;
     request.check_fields(command.name, command.fields.as_ref())?;
+    let read = |explained| {
+        let need = Need::read(namespace_of(&explained));
+        Ok((explained, need))
+    };
     match command.name {
         "find" => {
             let mut find = find::parse(&request)?.0;
             find.context = find::spilling(server, &request, find.context)?;
-            Ok(ExplainedCommand::Find(find))
+            read(ExplainedCommand::Find(find))
         }
-        "aggregate" => of_pipeline(server, &request),
-        "count" => Ok(ExplainedCommand::Count(count::parse(&request)?)),
-        "distinct" => Ok(ExplainedCommand::Distinct(distinct::parse(&request)?)),
+        "aggregate" => aggregate::explained(server, &request),
+        "count" => read(ExplainedCommand::Count(count::parse(&request)?)),
+        "distinct" => read(ExplainedCommand::Distinct(distinct::parse(&request)?)),
         "update" => {
             let statement = one(request.required_documents("updates")?, "write batches")?;
             let statement = update::parse(statement)?;
@@ -161,17 +179,7 @@ fn explained(server: &Server, mut request: Request<'_>) -> Result<ExplainedComma
             let (namespace, statement) = bulk_write::only_statement(&request)?;
             of_statement(&request, namespace, statement)
         }
-        "findAndModify" => {
-            let snapshot = server.node.reader().snapshot();
-            let databases = snapshot.catalog().databases();
-            if !databases.contains(&request.database) {
-                return Err(Failure::new(
-                    Code::NamespaceNotFound,
-                    format!("database {} does not exist.", request.database),
-                ));
-            }
-            of_find_and_modify(&request)
-        }
+        "findAndModify" => of_find_and_modify(&request),
         other => Err(Failure::new(
             Code::IllegalOperation,
             format!("Cannot explain cmd: {other}"),
@@ -181,14 +189,6 @@ fn explained(server: &Server, mut request: Request<'_>) -> Result<ExplainedComma
 
 fn namespace(request: &Request<'_>) -> Result<Namespace, Failure> {
     Ok(Namespace::new(request.database, request.collection()?))
-}
-
-/// A last stage that writes is shown, and does nothing.
-fn of_pipeline(server: &Server, request: &Request<'_>) -> Result<ExplainedCommand, Failure> {
-    let mut aggregate = aggregate::parse(request)?;
-    aggregate.context = find::spilling(server, request, aggregate.context)?;
-    let writing = aggregate::take_writing_stage(request, &mut aggregate)?;
-    Ok(ExplainedCommand::Aggregate(aggregate, writing))
 }
 
 fn one<'a>(statements: Vec<&'a RawDocument>, what: &str) -> Result<&'a RawDocument, Failure> {
@@ -224,7 +224,12 @@ fn of_statement(
     request: &Request<'_>,
     namespace: Namespace,
     statement: BulkStatement,
-) -> Result<ExplainedCommand, Failure> {
+) -> Result<(ExplainedCommand, Need), Failure> {
+    let bypass = request.boolean("bypassDocumentValidation")?;
+    let need = Need::collection(
+        &namespace,
+        bulk_write::actions_of([&statement]).bypassing(bypass),
+    );
     let has_variables = request.document("let")?.is_some();
     if !has_variables {
         let options = WriteOptions::new(namespace.clone());
@@ -255,16 +260,22 @@ fn of_statement(
     if let Some(collation) = collation {
         find.context = find.context.with_collation(Collation::parse(&collation)?);
     }
-    Ok(ExplainedCommand::Write(ExplainedWrite {
+    let write = ExplainedWrite {
         find,
         effect,
         returned_document: None,
-    }))
+    };
+    Ok((ExplainedCommand::Write(write), need))
 }
 
-fn of_find_and_modify(request: &Request<'_>) -> Result<ExplainedCommand, Failure> {
+fn of_find_and_modify(request: &Request<'_>) -> Result<(ExplainedCommand, Need), Failure> {
     let namespace = namespace(request)?;
     let modify = find_and_modify::parse(request)?;
+    let bypass = request.boolean("bypassDocumentValidation")?;
+    let need = Need::collection(
+        &namespace,
+        find_and_modify::actions_of(&modify).bypassing(bypass),
+    );
     if request.document("let")?.is_none() {
         let options = WriteOptions::new(namespace.clone());
         check(WritePlanner::find_and_modify(options, modify.clone()))?;
@@ -282,12 +293,13 @@ fn of_find_and_modify(request: &Request<'_>) -> Result<ExplainedCommand, Failure
         context: find::context(request)?,
         ..FindRequest::new(namespace, modify.filter)
     };
-    Ok(ExplainedCommand::Write(ExplainedWrite {
+    let write = ExplainedWrite {
         find,
         effect,
         returned_document: Some(ReturnedDocument {
             is_new,
             projection: modify.projection.unwrap_or_default(),
         }),
-    }))
+    };
+    Ok((ExplainedCommand::Write(write), need))
 }

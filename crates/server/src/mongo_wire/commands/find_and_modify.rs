@@ -7,11 +7,13 @@ use query::write::{
 
 use super::count::write_count;
 use super::find::hint;
-use super::{Access, Command, CommandFuture, insert, update};
+use super::{Access, Command, Prepared, insert, update};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
+use crate::mongo_wire::security::actions;
+use crate::mongo_wire::security::actions::Actions;
 use crate::mongo_wire::server::Counters;
 use crate::mongo_wire::{values, write_path};
 
@@ -38,18 +40,19 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::new(
+    ..Command::parsed(
         "findAndModify",
         "change or remove one document and return it",
-        run,
+        prepare,
     )
 };
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let options = insert::options(invocation, 1)?;
-        let modify = parse(request)?;
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let options = insert::options(invocation, 1)?;
+    let modify = parse(request)?;
+    let need = insert::need(&options, actions_of(&modify));
+    Ok(Prepared::new(need, async move {
         let remove = matches!(modify.operation, FindAndModifyOperation::Remove);
         let counters = &invocation.server.counters;
         let counter = match remove {
@@ -60,7 +63,17 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let outcome =
             write_path::run(invocation, WritePlanner::find_and_modify(options, modify)).await?;
         answer(outcome, remove).map(Into::into)
-    })
+    }))
+}
+
+/// The actions that the command performs on its collection.
+pub(super) fn actions_of(modify: &FindAndModifyRequest) -> Actions {
+    match modify.operation {
+        FindAndModifyOperation::Remove => actions!("find", "remove"),
+        FindAndModifyOperation::Update { upsert, .. } => {
+            actions!("find", "update").and_if(upsert, actions!("insert"))
+        }
+    }
 }
 
 pub(super) fn parse(request: &Request<'_>) -> Result<FindAndModifyRequest, Failure> {

@@ -5,12 +5,14 @@ use state_machine::Namespace;
 
 use super::count::write_count;
 use super::find::context;
-use super::{Access, Command, CommandFuture};
+use super::{Access, Command, Prepared};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::limits::WRITE_BATCH_MAX;
 use crate::mongo_wire::request::Fields;
+use crate::mongo_wire::security::actions::Actions;
+use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::server::Counters;
 use crate::mongo_wire::{oplog, values, write_path};
 
@@ -33,13 +35,14 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::new("insert", "put documents in", run)
+    ..Command::parsed("insert", "put documents in", prepare)
 };
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let documents = invocation.request.required_documents("documents")?;
-        let options = options(invocation, documents.len())?;
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let documents = invocation.request.required_documents("documents")?;
+    let options = options(invocation, documents.len())?;
+    let need = need(&options, actions!("insert"));
+    Ok(Prepared::new(need, async move {
         let documents = documents.into_iter().map(ToOwned::to_owned).collect();
         let planner = WritePlanner::insert(options, InsertRequest { documents });
         let outcome = write_path::run(invocation, planner).await?;
@@ -49,7 +52,13 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         write_count(&mut fields, "n", outcome.n());
         write_errors(&outcome, &mut fields);
         Ok(fields.into())
-    })
+    }))
+}
+
+/// The privileges that a write with these options needs.
+pub(super) fn need(options: &WriteOptions, actions: Actions) -> Need {
+    let actions = actions.bypassing(options.terms.bypass_validation);
+    Need::collection(&options.namespace, actions)
 }
 
 /// What holds for all statements of a write command.

@@ -4,12 +4,12 @@ use bson::RawDocumentBuf;
 use query_language::filter::Filter;
 use state_machine::{CollectionEntry, Namespace};
 
-use super::{Access, Command, CommandFuture, list_indexes, storage_options};
+use super::{Access, Command, Prepared, list_indexes, storage_options};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::security::{DATABASE, Visible};
+use crate::mongo_wire::security::{DATABASE, Need, Visible, actions};
 use crate::mongo_wire::{batches, member_collections, read_point, system_version};
 
 pub(super) static COMMAND: Command = Command {
@@ -19,37 +19,37 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
-    ..Command::new("listCollections", "the collections of a database", run)
+    ..Command::parsed("listCollections", "the collections of a database", prepare)
 };
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let filter = request.document("filter")?.map(Filter::parse).transpose()?;
-        let name_only = request.boolean("nameOnly")?;
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let filter = request.document("filter")?.map(Filter::parse).transpose()?;
+    let name_only = request.boolean("nameOnly")?;
+    let authorized_only = request.boolean("authorizedCollections")?;
+    let need = if name_only && authorized_only {
+        Need::LOGIN
+    } else {
+        Need::database(request.database, actions!("listCollections"))
+    };
+    Ok(Prepared::new(need, async move {
         let snapshot = read_point::snapshot(invocation).await?;
         let visible = Visible::to(invocation)?;
         let mut found = Vec::new();
-        let own = member_collections::rows(invocation.server, request.database, name_only)?;
+        let mut own = member_collections::rows(invocation.server, request.database, name_only)?;
+        if request.database == DATABASE && system_version::exists(&snapshot) {
+            own.push((system_version::NAME, system_version::row(name_only)));
+        }
         for (name, row) in own {
             let namespace = Namespace::new(request.database, name);
-            let is_hidden =
-                request.boolean("authorizedCollections")? && !visible.has_collection(&namespace);
+            let is_hidden = authorized_only && !visible.has_collection(&namespace);
             if !is_hidden && filter.as_ref().is_none_or(|filter| filter.matches(&row)) {
-                found.push(row);
-            }
-        }
-        if request.database == DATABASE && system_version::exists(&snapshot) {
-            let row = system_version::row(name_only);
-            if filter.as_ref().is_none_or(|filter| filter.matches(&row)) {
                 found.push(row);
             }
         }
         for collection in snapshot.catalog().collections_of(request.database) {
             let row = row(collection, name_only)?;
-            if request.boolean("authorizedCollections")?
-                && !visible.has_collection(&collection.namespace)
-            {
+            if authorized_only && !visible.has_collection(&collection.namespace) {
                 continue;
             }
             if filter.as_ref().is_none_or(|filter| filter.matches(&row)) {
@@ -57,7 +57,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
         }
         batches::of_documents(invocation, "$cmd.listCollections", found)
-    })
+    }))
 }
 
 fn row(collection: &CollectionEntry, name_only: bool) -> Result<RawDocumentBuf, Failure> {

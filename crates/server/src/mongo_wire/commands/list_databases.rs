@@ -7,13 +7,13 @@ use query_language::filter::Filter;
 use state_machine::Snapshot;
 
 use super::collection_options::INTERNAL_DATABASES;
-use super::{Access, Command, CommandFuture};
+use super::{Access, Command, Prepared};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::security::Visible;
+use crate::mongo_wire::security::{Need, Visible, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -23,14 +23,21 @@ pub(super) static COMMAND: Command = Command {
     access: Access::Read,
     admin_only: true,
     in_api_1: true,
-    ..Command::new("listDatabases", "the databases", run)
+    ..Command::parsed("listDatabases", "the databases", prepare)
 };
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let filter = request.document("filter")?.map(Filter::parse).transpose()?;
-        let name_only = request.boolean("nameOnly")?;
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let filter = request.document("filter")?.map(Filter::parse).transpose()?;
+    let name_only = request.boolean("nameOnly")?;
+    let wants_all = request.field("authorizedDatabases")?.is_some()
+        && !request.boolean("authorizedDatabases")?;
+    let need = if wants_all {
+        Need::cluster(actions!("listDatabases"))
+    } else {
+        Need::LOGIN
+    };
+    Ok(Prepared::new(need, async move {
         let snapshot = read_point::snapshot(invocation).await?;
         let visible = Visible::to(invocation)?;
         let mut fields = DocumentWriter::new();
@@ -53,7 +60,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             fields.i64("totalSizeMb", total >> 20);
         }
         Ok(fields.into())
-    })
+    }))
 }
 
 #[derive(Default)]

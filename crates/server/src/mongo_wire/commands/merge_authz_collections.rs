@@ -6,8 +6,9 @@
 
 use bson::RawDocument;
 use bson::raw::RawBsonRef;
+use state_machine::Namespace;
 
-use super::{Access, Command, CommandFuture, roles};
+use super::{Access, Command, Prepared, roles};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
@@ -15,7 +16,7 @@ use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::security::roles::{RoleName, RoleRecord, all_stored, made_in};
 use crate::mongo_wire::security::store::Change;
 use crate::mongo_wire::security::users::{self, User};
-use crate::mongo_wire::security::{DATABASE, ROLES, USERS};
+use crate::mongo_wire::security::{DATABASE, Need, ROLES, USERS, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -24,28 +25,29 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     admin_only: true,
-    ..Command::new(
+    ..Command::parsed(
         "_mergeAuthzCollections",
         "take over users and roles of a dump",
-        run,
+        prepare,
     )
 };
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let database = request.string("db")?.ok_or_else(|| request.missing("db"))?;
-        let replaces = request.boolean("drop")?;
-        let is_meant = |of: &str| database.is_empty() || of == database;
-        let (with_users, with_roles) = (
-            source(request, "tempUsersCollection")?,
-            source(request, "tempRolesCollection")?,
-        );
-        if with_users.is_none() && with_roles.is_none() {
-            return Err(Failure::bad_value(
-                "Must provide at least one of \"tempUsersCollection\" and \"tempRolescollection\"",
-            ));
-        }
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let database = request.string("db")?.ok_or_else(|| request.missing("db"))?;
+    let replaces = request.boolean("drop")?;
+    let is_meant = move |of: &str| database.is_empty() || of == database;
+    let (with_users, with_roles) = (
+        source(request, "tempUsersCollection")?,
+        source(request, "tempRolesCollection")?,
+    );
+    if with_users.is_none() && with_roles.is_none() {
+        return Err(Failure::bad_value(
+            "Must provide at least one of \"tempUsersCollection\" and \"tempRolescollection\"",
+        ));
+    }
+    let need = need([with_users, with_roles], replaces);
+    Ok(Prepared::new(need, async move {
         let change = Change::begin(invocation).await?;
         let mut new_roles = Vec::new();
         for document in stored(&change, with_roles)? {
@@ -90,7 +92,16 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
         }
         Ok(DocumentWriter::new().into())
-    })
+    }))
+}
+
+/// A merged user or role can hold any role, so `db` does not narrow the privileges.
+fn need(sources: [Option<&str>; 2], replaces: bool) -> Need {
+    let actions = actions!("createUser", "createRole", "grantRole", "revokeRole")
+        .and_if(replaces, actions!("dropUser", "dropRole"));
+    let sources = sources.into_iter().flatten();
+    let reads = sources.map(|source| Need::read(&Namespace::new(DATABASE, source)));
+    Need::any_database(actions).and(Need::all(reads))
 }
 
 /// The collection of `admin` that an option names.

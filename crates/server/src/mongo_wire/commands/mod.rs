@@ -43,6 +43,7 @@ mod get_diagnostic_data;
 mod get_log;
 mod get_more;
 mod get_parameter;
+mod handler;
 pub(crate) mod hello;
 mod host_info;
 mod index_by_key;
@@ -76,6 +77,7 @@ mod unsupported;
 mod update;
 mod users;
 mod validate;
+mod view_definition;
 mod whats_my_uri;
 
 pub use create::{RefusedOption, refused_options};
@@ -85,6 +87,7 @@ pub(crate) use repl_set_get_config::config as replica_set_config;
 use std::future::Future;
 use std::pin::Pin;
 
+use self::handler::{Handler, Prepare, Prepared};
 use super::dispatch::{Answer, Invocation};
 use super::failure::{Code, Failure};
 use super::request::{Fields, Request};
@@ -117,7 +120,7 @@ pub(crate) struct Command {
     /// Part of MongoDB's Stable API, version 1.
     pub in_api_1: bool,
     pub help: &'static str,
-    pub run: for<'a> fn(&'a Invocation<'a>) -> CommandFuture<'a>,
+    handler: Handler,
 }
 
 impl Command {
@@ -127,6 +130,15 @@ impl Command {
         help: &'static str,
         run: for<'a> fn(&'a Invocation<'a>) -> CommandFuture<'a>,
     ) -> Self {
+        Command::with_handler(name, help, Handler::Fixed(run))
+    }
+
+    /// Like [`Command::new`], for a command whose privileges depend on its arguments.
+    const fn parsed(name: &'static str, help: &'static str, prepare: Prepare) -> Self {
+        Command::with_handler(name, help, Handler::Parsed(prepare))
+    }
+
+    const fn with_handler(name: &'static str, help: &'static str, handler: Handler) -> Self {
         Command {
             name,
             aliases: &[],
@@ -138,11 +150,11 @@ impl Command {
             admin_only: false,
             in_api_1: false,
             help,
-            run,
+            handler,
         }
     }
 
-    /// The same, but it passes over fields that it does not look for, as MongoDB does: the
+    /// Like [`Command::new`], but ignores unknown fields, as MongoDB does: the
     /// handshake, and what came before there were rules for fields.
     const fn lenient(
         name: &'static str,

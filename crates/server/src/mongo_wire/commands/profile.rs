@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use bson::raw::RawBsonRef;
 use query_language::filter::Filter;
+use state_machine::Namespace;
 
-use super::{Command, CommandFuture};
+use super::{Command, Prepared};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
+use crate::mongo_wire::member_collections::PROFILE;
 use crate::mongo_wire::profiler::{Level, OperationFilter, Rules};
 use crate::mongo_wire::request::{Fields, Request};
+use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::values;
 
 pub(super) static COMMAND: Command = Command {
@@ -19,10 +22,10 @@ pub(super) static COMMAND: Command = Command {
         known: &["slowms", "sampleRate", "filter"],
         refused: &[],
     }),
-    ..Command::new(
+    ..Command::parsed(
         "profile",
         "which operations are profiled, and which are logged as slow",
-        run,
+        prepare,
     )
 };
 
@@ -36,19 +39,24 @@ enum FilterChange {
     Set(OperationFilter),
 }
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let server = invocation.server;
-        let level = Level::of(values::integer("profile", request.target)?);
-        let slow_ms = request.field("slowms")?;
-        let slow_ms = slow_ms.map(|value| slow_ms_of(values::integer("slowms", value)?));
-        let slow_ms = slow_ms.transpose()?;
-        let rate = request.field("sampleRate")?;
-        let rate = rate.map(rate_of);
-        let rate = rate.transpose()?;
-        let change = filter_change(request)?;
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let server = invocation.server;
+    let level = Level::of(values::integer("profile", request.target)?);
+    let slow_ms = request.field("slowms")?;
+    let slow_ms = slow_ms.map(|value| slow_ms_of(values::integer("slowms", value)?));
+    let slow_ms = slow_ms.transpose()?;
+    let rate = request.field("sampleRate")?;
+    let rate = rate.map(rate_of);
+    let rate = rate.transpose()?;
+    let change = filter_change(request)?;
 
+    let is_query = matches!(
+        (level, slow_ms, rate, &change),
+        (None, None, None, FilterChange::None)
+    );
+    let need = need(request.database, is_query);
+    Ok(Prepared::new(need, async move {
         let before = server.profiler.rules(request.database);
         let mut after = before.clone();
         after.level = level.unwrap_or(before.level);
@@ -75,7 +83,17 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             server.slow_log.set_sample_rate(rate);
         }
         Ok(fields.into())
-    })
+    }))
+}
+
+/// A user who can read the profile can also read its settings.
+fn need(database: &str, is_query: bool) -> Need {
+    let enable = Need::database(database, actions!("enableProfiler"));
+    if is_query {
+        enable.or(Need::read(&Namespace::new(database, PROFILE)))
+    } else {
+        enable
+    }
 }
 
 fn set(invocation: &Invocation<'_>, rules: Rules) -> Result<(), Failure> {

@@ -2,11 +2,12 @@
 
 use state_machine::{Command as Replicated, Namespace, Reply};
 
-use super::{Access, Command, CommandFuture};
+use super::{Access, Command, Prepared};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::Fields;
+use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::{values, write_path};
 
 pub(super) static COMMAND: Command = Command {
@@ -16,24 +17,46 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     admin_only: true,
-    ..Command::new("renameCollection", "another name for a collection", run)
+    ..Command::parsed("renameCollection", "another name for a collection", prepare)
 };
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let to = request.string("to")?.ok_or_else(|| request.missing("to"))?;
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let to = request.string("to")?.ok_or_else(|| request.missing("to"))?;
+    let from = namespace(values::string("renameCollection", request.target)?)?;
+    let to = namespace(to)?;
+    let drop_target = request.boolean("dropTarget")?;
+    let need = need(&from, &to, drop_target);
+    Ok(Prepared::new(need, async move {
         let command = Replicated::RenameCollection {
-            from: namespace(values::string("renameCollection", request.target)?)?,
-            to: namespace(to)?,
-            drop_target: request.boolean("dropTarget")?,
+            from,
+            to,
+            drop_target,
         };
         match write_path::propose_for(invocation, &command).await? {
             Reply::Catalog(_) => Ok(DocumentWriter::new().into()),
             Reply::Failed(error) => Err(error.into()),
             other => Err(write_path::unexpected(&other)),
         }
-    })
+    }))
+}
+
+/// The privileges to copy the collection and drop the original always suffice. Within a database,
+/// so does `renameCollectionSameDB`, unless the new name would give the user read access.
+fn need(from: &Namespace, to: &Namespace, drop_target: bool) -> Need {
+    let mut need = Need::collection(from, actions!("find", "dropCollection"))
+        .and(Need::collection(to, actions!("insert", "createIndex")));
+    if from.database == to.database {
+        need = need.or(Need::all([
+            Need::collection(from, actions!("renameCollectionSameDB")),
+            Need::collection(to, actions!("renameCollectionSameDB")),
+            Need::read(from).or(Need::cannot_read(to)),
+        ]));
+    }
+    if drop_target {
+        need = need.and(Need::collection(to, actions!("dropCollection")));
+    }
+    need
 }
 
 fn namespace(name: &str) -> Result<Namespace, Failure> {

@@ -4,8 +4,8 @@ use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;
 use state_machine::Snapshot;
 
-use super::users::listed_roles;
-use super::{Access, Command, CommandFuture};
+use super::users::{listed_roles, on_roles, optional_roles};
+use super::{Access, Command, CommandFuture, Handler, Prepared};
 use crate::mongo_wire::dispatch::{Answer, Invocation};
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
@@ -16,14 +16,14 @@ use crate::mongo_wire::security::roles::{
     RoleName, RoleRecord, built_in, made_in, record, resolve, write_names,
 };
 use crate::mongo_wire::security::store::Change;
-use crate::mongo_wire::security::{self, DATABASE, ROLES, USERS, unauthorized};
+use crate::mongo_wire::security::{self, DATABASE, Need, ROLES, USERS, actions, unauthorized};
 use crate::mongo_wire::{read_point, values};
 
 const fn change(
     name: &'static str,
     help: &'static str,
     known: &'static [&'static str],
-    run: for<'a> fn(&'a Invocation<'a>) -> CommandFuture<'a>,
+    handler: Handler,
 ) -> Command {
     Command {
         fields: Some(Fields {
@@ -31,7 +31,7 @@ const fn change(
             refused: &["authenticationRestrictions"],
         }),
         access: Access::Write,
-        ..Command::new(name, help, run)
+        ..Command::with_handler(name, help, handler)
     }
 }
 
@@ -39,44 +39,45 @@ pub(super) static CREATE: Command = change(
     "createRole",
     "make a role",
     &["privileges", "roles"],
-    create,
+    Handler::Parsed(create),
 );
 pub(super) static UPDATE: Command = change(
     "updateRole",
     "change a role",
     &["privileges", "roles"],
-    update,
+    Handler::Parsed(update),
 );
-pub(super) static DROP: Command = change("dropRole", "remove a role", &[], drop_one);
+pub(super) static DROP: Command =
+    change("dropRole", "remove a role", &[], Handler::Fixed(drop_one));
 pub(super) static DROP_ALL: Command = change(
     "dropAllRolesFromDatabase",
     "remove all roles that were made in a database",
     &[],
-    drop_all,
+    Handler::Fixed(drop_all),
 );
 pub(super) static GRANT_PRIVILEGES: Command = change(
     "grantPrivilegesToRole",
     "let a role do more",
     &["privileges"],
-    grant_privileges,
+    Handler::Parsed(grant_privileges),
 );
 pub(super) static REVOKE_PRIVILEGES: Command = change(
     "revokePrivilegesFromRole",
     "let a role do less",
     &["privileges"],
-    revoke_privileges,
+    Handler::Parsed(revoke_privileges),
 );
 pub(super) static GRANT_ROLES: Command = change(
     "grantRolesToRole",
     "let a role inherit from others",
     &["roles"],
-    grant_roles,
+    Handler::Parsed(grant_roles),
 );
 pub(super) static REVOKE_ROLES: Command = change(
     "revokeRolesFromRole",
     "let a role inherit from fewer others",
     &["roles"],
-    revoke_roles,
+    Handler::Parsed(revoke_roles),
 );
 pub(super) static INFO: Command = Command {
     fields: Some(Fields {
@@ -115,11 +116,27 @@ fn privileges(request: &Request<'_>) -> Result<Option<Vec<Privilege>>, Failure> 
         .transpose()
 }
 
-fn inherited(request: &Request<'_>) -> Result<Option<Vec<RoleName>>, Failure> {
-    let roles = request.field("roles")?;
-    roles
-        .map(|roles| RoleName::parse_all(roles, request.database))
-        .transpose()
+/// Granting or revoking a privilege is an action on its database, or on `admin` if it spans several.
+fn on_privileges(privileges: &[Privilege], actions: Actions) -> Need {
+    Need::all(
+        privileges
+            .iter()
+            .map(|privilege| match &privilege.resource {
+                Resource::Collections { database, .. } if !database.is_empty() => {
+                    Need::database(database, actions)
+                }
+                _ => Need::database(DATABASE, actions),
+            }),
+    )
+}
+
+/// Like [`on_privileges`], but an empty list still needs a privilege: the role is rewritten.
+fn on_changed_privileges(role: &RoleName, privileges: &[Privilege], actions: Actions) -> Need {
+    if privileges.is_empty() {
+        Need::database(&role.database, actions)
+    } else {
+        on_privileges(privileges, actions)
+    }
 }
 
 /// Refuses a role that would grant what roles of its database cannot, or that would inherit from
@@ -177,43 +194,57 @@ pub(super) fn write_privileges(fields: &mut DocumentWriter, name: &str, all: &[P
     fields.end();
 }
 
-fn create<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let name = named(request)?;
-        let made = RoleRecord {
-            privileges: privileges(request)?.ok_or_else(|| request.missing("privileges"))?,
-            roles: inherited(request)?.ok_or_else(|| request.missing("roles"))?,
-        };
+fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let name = named(request)?;
+    let made = RoleRecord {
+        privileges: privileges(request)?.ok_or_else(|| request.missing("privileges"))?,
+        roles: optional_roles(request)?.ok_or_else(|| request.missing("roles"))?,
+    };
+    let need = Need::all([
+        Need::database(&name.database, actions!("createRole")),
+        on_roles(&made.roles, actions!("grantRole")),
+        on_privileges(&made.privileges, actions!("grantRole")),
+    ]);
+    Ok(Prepared::new(need, async move {
         let change = Change::begin(invocation).await?;
         if record(&change.snapshot, &name)?.is_some() {
             let text = format!("Role \"{name}\" already exists");
             return Err(Failure::new(Code::Location(51002), text));
         }
         put(&change, &name, &made).await
-    })
+    }))
 }
 
 fn existing(change: &Change<'_>, name: &RoleName) -> Result<RoleRecord, Failure> {
     record(&change.snapshot, name)?.ok_or_else(|| name.not_found())
 }
 
-fn update<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let name = named(request)?;
-        let (privileges, roles) = (privileges(request)?, inherited(request)?);
-        if privileges.is_none() && roles.is_none() {
-            return Err(Failure::bad_value(
-                "Must specify at least one field to update in updateRole",
-            ));
-        }
+fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let name = named(request)?;
+    let (privileges, roles) = (privileges(request)?, optional_roles(request)?);
+    if privileges.is_none() && roles.is_none() {
+        return Err(Failure::bad_value(
+            "Must specify at least one field to update in updateRole",
+        ));
+    }
+    let need = Need::all([
+        // The replaced roles and privileges can belong to any database.
+        Need::any_database(actions!("revokeRole")),
+        on_roles(roles.as_deref().unwrap_or_default(), actions!("grantRole")),
+        on_privileges(
+            privileges.as_deref().unwrap_or_default(),
+            actions!("grantRole"),
+        ),
+    ]);
+    Ok(Prepared::new(need, async move {
         let change = Change::begin(invocation).await?;
         let mut role = existing(&change, &name)?;
         role.privileges = privileges.unwrap_or(role.privileges);
         role.roles = roles.unwrap_or(role.roles);
         put(&change, &name, &role).await
-    })
+    }))
 }
 
 fn drop_one<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -261,25 +292,27 @@ async fn remove(change: &Change<'_>, roles: &[RoleName]) -> Result<(), Failure> 
     Ok(())
 }
 
-fn grant_privileges<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let name = named(request)?;
-        let more = privileges(request)?.ok_or_else(|| request.missing("privileges"))?;
+fn grant_privileges<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let name = named(request)?;
+    let more = privileges(request)?.ok_or_else(|| request.missing("privileges"))?;
+    let need = on_changed_privileges(&name, &more, actions!("grantRole"));
+    Ok(Prepared::new(need, async move {
         let change = Change::begin(invocation).await?;
         let mut role = existing(&change, &name)?;
         let mut grants = Grants(std::mem::take(&mut role.privileges));
         more.into_iter().for_each(|it| grants.add(it));
         role.privileges = grants.0;
         put(&change, &name, &role).await
-    })
+    }))
 }
 
-fn revoke_privileges<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let name = named(request)?;
-        let less = privileges(request)?.ok_or_else(|| request.missing("privileges"))?;
+fn revoke_privileges<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let name = named(request)?;
+    let less = privileges(request)?.ok_or_else(|| request.missing("privileges"))?;
+    let need = on_changed_privileges(&name, &less, actions!("revokeRole"));
+    Ok(Prepared::new(need, async move {
         let change = Change::begin(invocation).await?;
         let mut role = existing(&change, &name)?;
         for privilege in &mut role.privileges {
@@ -290,13 +323,14 @@ fn revoke_privileges<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         role.privileges
             .retain(|privilege| !privilege.actions.is_empty());
         put(&change, &name, &role).await
-    })
+    }))
 }
 
-fn grant_roles<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let (name, more) = (named(request)?, listed_roles(request)?);
+fn grant_roles<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let (name, more) = (named(request)?, listed_roles(request)?);
+    let need = on_roles(&more, actions!("grantRole"));
+    Ok(Prepared::new(need, async move {
         let change = Change::begin(invocation).await?;
         let mut role = existing(&change, &name)?;
         for inherited in more {
@@ -305,18 +339,19 @@ fn grant_roles<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
         }
         put(&change, &name, &role).await
-    })
+    }))
 }
 
-fn revoke_roles<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let (name, less) = (named(request)?, listed_roles(request)?);
+fn revoke_roles<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let (name, less) = (named(request)?, listed_roles(request)?);
+    let need = on_roles(&less, actions!("revokeRole"));
+    Ok(Prepared::new(need, async move {
         let change = Change::begin(invocation).await?;
         let mut role = existing(&change, &name)?;
         role.roles.retain(|inherited| !less.contains(inherited));
         put(&change, &name, &role).await
-    })
+    }))
 }
 
 fn info<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

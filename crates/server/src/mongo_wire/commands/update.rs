@@ -6,7 +6,7 @@ use query::Hint;
 use query::write::{BulkStatement, UpdateStatement, WritePlanner};
 
 use super::count::write_count;
-use super::{Access, Command, CommandFuture, insert};
+use super::{Access, Command, Prepared, bulk_write, insert};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
@@ -29,14 +29,15 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::new("update", "change documents", run)
+    ..Command::parsed("update", "change documents", prepare)
 };
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let updates = invocation.request.required_documents("updates")?;
-        let options = insert::options(invocation, updates.len())?;
-        let statements = updates.into_iter().map(parse).collect::<Result<_, _>>()?;
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let updates = invocation.request.required_documents("updates")?;
+    let options = insert::options(invocation, updates.len())?;
+    let statements: Vec<_> = updates.into_iter().map(parse).collect::<Result<_, _>>()?;
+    let need = insert::need(&options, bulk_write::actions_of(&statements));
+    Ok(Prepared::new(need, async move {
         let outcome = write_path::run(invocation, WritePlanner::bulk(options, statements)).await?;
         let attempted = outcome.statements.len() as u64;
         Counters::add(&invocation.server.counters.updates, attempted);
@@ -56,7 +57,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         insert::write_errors(&outcome, &mut fields);
         Ok(fields.into())
-    })
+    }))
 }
 
 /// What counts as left out when it is null; of `bulkWrite`'s updates too.

@@ -5,29 +5,28 @@ use bson::raw::RawBsonRef;
 use platform::{Entropy, OsEntropy};
 
 use super::roles::write_privileges;
-use super::{Access, Command, CommandFuture};
+use super::{Access, Command, CommandFuture, Handler, Prepared};
 use crate::mongo_wire::dispatch::{Answer, Invocation};
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::security::actions::Actions;
-use crate::mongo_wire::security::privileges::Target;
 use crate::mongo_wire::security::roles::{RoleName, resolve, write_names};
 use crate::mongo_wire::security::store::Change;
 use crate::mongo_wire::security::users::{self, Credentials, EXTERNAL, Mechanism, User, UserName};
-use crate::mongo_wire::security::{self, USERS, unauthorized};
+use crate::mongo_wire::security::{Need, USERS, actions, unauthorized};
 use crate::mongo_wire::{read_point, values};
 
 const fn change(
     name: &'static str,
     help: &'static str,
     fields: Fields,
-    run: for<'a> fn(&'a Invocation<'a>) -> CommandFuture<'a>,
+    handler: Handler,
 ) -> Command {
     Command {
         fields: Some(fields),
         access: Access::Write,
-        ..Command::new(name, help, run)
+        ..Command::with_handler(name, help, handler)
     }
 }
 
@@ -44,21 +43,33 @@ const NONE: Fields = Fields {
     refused: &[],
 };
 
-pub(super) static CREATE: Command = change("createUser", "make a user", WHOLE, create);
-pub(super) static UPDATE: Command = change("updateUser", "change a user", WHOLE, update);
-pub(super) static DROP: Command = change("dropUser", "remove a user", NONE, drop_one);
+pub(super) static CREATE: Command =
+    change("createUser", "make a user", WHOLE, Handler::Parsed(create));
+pub(super) static UPDATE: Command = change(
+    "updateUser",
+    "change a user",
+    WHOLE,
+    Handler::Parsed(update),
+);
+pub(super) static DROP: Command =
+    change("dropUser", "remove a user", NONE, Handler::Fixed(drop_one));
 pub(super) static DROP_ALL: Command = change(
     "dropAllUsersFromDatabase",
     "remove all users of a database",
     NONE,
-    drop_all,
+    Handler::Fixed(drop_all),
 );
-pub(super) static GRANT: Command = change("grantRolesToUser", "give roles to a user", ROLES, grant);
+pub(super) static GRANT: Command = change(
+    "grantRolesToUser",
+    "give roles to a user",
+    ROLES,
+    Handler::Parsed(grant),
+);
 pub(super) static REVOKE: Command = change(
     "revokeRolesFromUser",
     "take roles from a user",
     ROLES,
-    revoke,
+    Handler::Parsed(revoke),
 );
 pub(super) static INFO: Command = Command {
     fields: Some(Fields {
@@ -72,7 +83,7 @@ pub(super) static INFO: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("usersInfo", "users and their roles", info)
+    ..Command::parsed("usersInfo", "users and their roles", info)
 };
 
 /// The user that a command names.
@@ -86,21 +97,24 @@ fn named(request: &Request<'_>) -> Result<UserName, Failure> {
     }
 }
 
-fn create<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let name = named(request)?;
-        if name.database == "local" {
-            return Err(Failure::bad_value(
-                "Cannot create users in the local database",
-            ));
-        }
-        let roles = request
-            .field("roles")?
-            .ok_or_else(|| request.missing("roles"))?;
-        let roles = RoleName::parse_all(roles, request.database)?;
+fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let name = named(request)?;
+    if name.database == "local" {
+        return Err(Failure::bad_value(
+            "Cannot create users in the local database",
+        ));
+    }
+    let roles = request
+        .field("roles")?
+        .ok_or_else(|| request.missing("roles"))?;
+    let roles = RoleName::parse_all(roles, request.database)?;
+    let password = request.string("pwd")?;
+    let need = Need::database(&name.database, actions!("createUser"))
+        .and(on_roles(&roles, actions!("grantRole")));
+    Ok(Prepared::new(need, async move {
         let credentials = match (
-            credentials(request, &name).await?,
+            credentials(request, &name, password).await?,
             name.database == EXTERNAL,
         ) {
             (None, true) => Vec::new(),
@@ -119,7 +133,7 @@ fn create<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let change = Change::begin(invocation).await?;
         // Nobody was there when this was allowed; by now somebody may be.
         let is_first = invocation.session.login().is_none() && invocation.server.settings.auth;
-        if is_first && users::is_any(&change.snapshot)? {
+        if is_first && users::ever_existed(&change.snapshot) {
             return Err(unauthorized("createUser", request));
         }
         if name.find(&change.snapshot)?.is_some() {
@@ -135,7 +149,7 @@ fn create<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             custom_data: request.document("customData")?.map(ToOwned::to_owned),
         };
         put(&change, &user).await
-    })
+    }))
 }
 
 async fn put(change: &Change<'_>, user: &User) -> Result<Answer, Failure> {
@@ -153,6 +167,7 @@ fn check_roles(change: &Change<'_>, roles: &[RoleName]) -> Result<(), Failure> {
 async fn credentials(
     request: &Request<'_>,
     name: &UserName,
+    password: Option<&str>,
 ) -> Result<Option<Vec<Credentials>>, Failure> {
     let digested = request.field("digestPassword")?;
     if digested
@@ -178,7 +193,7 @@ async fn credentials(
     } else {
         mechanisms.extend(Mechanism::ALL);
     }
-    let Some(password) = request.string("pwd")? else {
+    let Some(password) = password else {
         return Ok(None);
     };
     if password.is_empty() {
@@ -200,20 +215,47 @@ async fn credentials(
     Ok(Some(derived.ok_or_else(unfit)?))
 }
 
-fn update<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let name = named(request)?;
-        let credentials = credentials(request, &name).await?;
-        let roles = request.field("roles")?;
-        let custom_data = request.document("customData")?;
-        let mechanisms = request.field("mechanisms")?;
-        if credentials.is_none() && roles.is_none() && custom_data.is_none() && mechanisms.is_none()
-        {
-            return Err(Failure::bad_value(
-                "Must specify at least one field to update in updateUser",
-            ));
+fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let name = named(request)?;
+    let password = request.string("pwd")?;
+    let roles = optional_roles(request)?;
+    let custom_data = request.document("customData")?;
+    let mechanisms = request.field("mechanisms")?;
+    if password.is_none() && roles.is_none() && custom_data.is_none() && mechanisms.is_none() {
+        return Err(Failure::bad_value(
+            "Must specify at least one field to update in updateUser",
+        ));
+    }
+    let any_or_own = |any, own| {
+        let any = Need::database(&name.database, any);
+        if is_current_user(invocation, &name) {
+            any.or(Need::database(&name.database, own))
+        } else {
+            any
         }
+    };
+    let mut needs = Vec::new();
+    if password.is_some() || mechanisms.is_some() {
+        needs.push(any_or_own(
+            actions!("changePassword"),
+            actions!("changeOwnPassword"),
+        ));
+    }
+    if custom_data.is_some() {
+        needs.push(any_or_own(
+            actions!("changeCustomData"),
+            actions!("changeOwnCustomData"),
+        ));
+    }
+    if let Some(roles) = &roles {
+        // The roles that the list replaces can belong to any database.
+        needs.push(Need::any_database(actions!("revokeRole")));
+        needs.push(on_roles(roles, actions!("grantRole")));
+    }
+    let need = Need::all(needs);
+    Ok(Prepared::new(need, async move {
+        let credentials = credentials(request, &name, password).await?;
         let change = Change::begin(invocation).await?;
         let mut user = existing(&change, &name)?;
         match (credentials, mechanisms) {
@@ -222,14 +264,14 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             (None, None) => {}
         }
         if let Some(roles) = roles {
-            user.roles = RoleName::parse_all(roles, request.database)?;
+            user.roles = roles;
             check_roles(&change, &user.roles)?;
         }
         if let Some(data) = custom_data {
             user.custom_data = Some(data.to_owned());
         }
         put(&change, &user).await
-    })
+    }))
 }
 
 /// Without the password only fewer mechanisms are possible.
@@ -283,10 +325,11 @@ fn drop_all<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-fn grant<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let (name, roles) = (named(request)?, listed_roles(request)?);
+fn grant<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let (name, roles) = (named(request)?, listed_roles(request)?);
+    let need = on_roles(&roles, actions!("grantRole"));
+    Ok(Prepared::new(need, async move {
         let change = Change::begin(invocation).await?;
         let mut user = existing(&change, &name)?;
         check_roles(&change, &roles)?;
@@ -296,19 +339,42 @@ fn grant<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
         }
         put(&change, &user).await
-    })
+    }))
 }
 
-fn revoke<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let (name, roles) = (named(request)?, listed_roles(request)?);
+fn revoke<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let (name, roles) = (named(request)?, listed_roles(request)?);
+    let need = on_roles(&roles, actions!("revokeRole"));
+    Ok(Prepared::new(need, async move {
         let change = Change::begin(invocation).await?;
         let mut user = existing(&change, &name)?;
         check_roles(&change, &roles)?;
         user.roles.retain(|role| !roles.contains(role));
         put(&change, &user).await
-    })
+    }))
+}
+
+fn is_current_user(invocation: &Invocation<'_>, name: &UserName) -> bool {
+    let login = invocation.session.login();
+    login.is_some_and(|login| login.name == *name)
+}
+
+/// Granting or revoking a role is an action on the database that defines the role.
+pub(super) fn on_roles(roles: &[RoleName], actions: Actions) -> Need {
+    Need::all(
+        roles
+            .iter()
+            .map(|role| Need::database(&role.database, actions)),
+    )
+}
+
+/// The `roles` field, if present.
+pub(super) fn optional_roles(request: &Request<'_>) -> Result<Option<Vec<RoleName>>, Failure> {
+    let roles = request.field("roles")?;
+    roles
+        .map(|roles| RoleName::parse_all(roles, request.database))
+        .transpose()
 }
 
 /// The roles that a command about them cannot do without.
@@ -375,33 +441,27 @@ impl Asked {
         }
     }
 
-    /// Whether this client may look at all that he asks for: himself always.
-    fn is_allowed(&self, invocation: &Invocation<'_>) -> Result<bool, Failure> {
-        let login = invocation.session.login();
-        let may = |target| security::may(invocation, target, Actions::of(&["viewUser"]));
+    /// Users can always view themselves.
+    fn need(&self, invocation: &Invocation<'_>) -> Need {
+        let view = actions!("viewUser");
         match self {
-            Asked::All => may(Target::Database(String::new())),
-            Asked::Of(database) => may(Target::Database(database.clone())),
+            Asked::All => Need::any_database(view),
+            Asked::Of(database) => Need::database(database, view),
             Asked::Named(names) => {
-                for name in names {
-                    let is_himself = login.as_ref().is_some_and(|login| login.name == *name);
-                    if !is_himself && !may(Target::Database(name.database.clone()))? {
-                        return Ok(false);
-                    }
-                }
-                Ok(true)
+                let others = names
+                    .iter()
+                    .filter(|name| !is_current_user(invocation, name));
+                Need::all(others.map(|name| Need::database(&name.database, view)))
             }
         }
     }
 }
 
-fn info<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        let asked = Asked::parse(request)?;
-        if !asked.is_allowed(invocation)? {
-            return Err(unauthorized("usersInfo", request));
-        }
+fn info<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let asked = Asked::parse(request)?;
+    let need = asked.need(invocation);
+    Ok(Prepared::new(need, async move {
         let filter = request.document("filter")?;
         let filter = filter
             .map(query_language::filter::Filter::parse)
@@ -452,5 +512,5 @@ fn info<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         fields.end();
         Ok(fields.into())
-    })
+    }))
 }

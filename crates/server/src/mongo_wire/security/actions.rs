@@ -131,6 +131,14 @@ const WORDS: usize = NAMES.len().div_ceil(64);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Actions([u64; WORDS]);
 
+/// The set of the named actions. An unknown name is a compile error.
+macro_rules! action_set {
+    ($($name:literal),+) => {
+        const { $crate::mongo_wire::security::actions::Actions::of(&[$($name),+]) }
+    };
+}
+pub(crate) use action_set;
+
 const fn place_of(name: &str) -> Option<usize> {
     let mut at = 0;
     while at < NAMES.len() {
@@ -200,6 +208,16 @@ impl Actions {
             at += 1;
         }
         Actions(words)
+    }
+
+    /// Adds `other` if `condition` holds.
+    pub(crate) fn and_if(self, condition: bool, other: Actions) -> Actions {
+        if condition { self.and(other) } else { self }
+    }
+
+    /// Adds the action that a write needs if it bypasses document validation.
+    pub(crate) fn bypassing(self, bypass_validation: bool) -> Actions {
+        self.and_if(bypass_validation, action_set!("bypassDocumentValidation"))
     }
 
     pub(crate) fn hold(&self, all: Actions) -> bool {

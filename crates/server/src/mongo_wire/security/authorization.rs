@@ -1,6 +1,6 @@
-//! May this client do this?
+//! Checks the privileges that a command needs against those of the connection's user.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use sha2::{Digest, Sha256};
 use state_machine::Namespace;
@@ -10,9 +10,9 @@ use super::audit::Event;
 use super::needs::{self, Needs};
 use super::privileges::{Grants, Need, Target};
 use super::roles::resolve;
-use super::users::{self, UserName};
+use super::users;
 use super::{DATABASE, Login};
-use crate::mongo_wire::commands::{self, Command};
+use crate::mongo_wire::commands::Command;
 use crate::mongo_wire::connection::Session;
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::failure::{Code, Failure};
@@ -27,84 +27,103 @@ pub(crate) struct CachedGrants {
     grants: Arc<Grants>,
 }
 
-/// Refuses a command that this client may not run.
+/// The privileges under which a command runs. Empty until the command is authorized, and always
+/// without `--auth`.
+#[derive(Debug, Default)]
+pub(crate) struct Clearance(OnceLock<Arc<Need>>);
+
+impl Clearance {
+    /// Whether `failure` denied the command before it could have any effect.
+    pub(crate) fn was_denied(&self, failure: &Failure) -> bool {
+        failure.code == Code::Unauthorized && self.0.get().is_none()
+    }
+
+    fn grant(&self, need: Need) {
+        let first = self.0.set(Arc::new(need));
+        assert!(first.is_ok(), "a command is authorized once");
+    }
+}
+
+/// Checks authentication and fixed privileges, before the command's arguments are parsed.
 pub(crate) fn authorize(
     server: &Server,
     session: &Session,
     command: &Command,
     request: &Request<'_>,
+    clearance: &Clearance,
 ) -> Result<(), Failure> {
     if !server.settings.auth {
         return Ok(());
     }
-    let Some(needed) = needed(command, request)? else {
-        return Ok(());
-    };
-    let Some(grants) = grants(server, session)? else {
-        return match is_first_user(server, session, command, request)? {
-            true => Ok(()),
-            false => Err(Failure::new(
-                Code::Unauthorized,
-                format!("Command {} requires authentication", command.name),
-            )),
-        };
-    };
-    if needed.iter().all(|need| grants.allow(need))
-        || is_about_himself(session.login().as_ref(), &grants, request)
-    {
-        return Ok(());
+    if command.derives_privileges() {
+        return check(server, session, command, request, &Need::LOGIN);
     }
-    let mut namespace = String::new();
-    write_namespace(request, &mut namespace);
-    let event = Event::refusal(command.name, &namespace);
-    server.audit.note(session, &event);
-    Err(unauthorized(command.name, request))
+    let need = match needs::of(command.name) {
+        None => return Err(unauthorized(command.name, request)),
+        Some(Needs::Nothing) => return Ok(()),
+        Some(Needs::Login) => Need::LOGIN,
+        Some(Needs::Collection(actions)) => needs::on_collection(request, *actions),
+        Some(Needs::Database(actions)) => Need::database(request.database, *actions),
+        Some(Needs::Cluster(actions)) => Need::cluster(*actions),
+        Some(Needs::Several(need)) => need(),
+    };
+    check(server, session, command, request, &need)
+        .inspect_err(|failure| audit_denial(server, session, command, request, failure))?;
+    clearance.grant(need);
+    Ok(())
 }
 
-/// The rights that a command needs; `None` if not even a login.
-fn needed(command: &Command, request: &Request<'_>) -> Result<Option<Vec<Need>>, Failure> {
-    let Some(needs) = needs::of(command.name) else {
-        return Err(unauthorized(command.name, request));
-    };
-    let actions_on = |target, actions: &Actions| {
-        vec![Need {
-            target,
-            actions: *actions,
-        }]
-    };
-    Ok(Some(match needs {
-        Needs::Nothing => return Ok(None),
-        Needs::Login => Vec::new(),
-        Needs::Collection(actions) => vec![needs::on_collection(request, *actions)],
-        Needs::Database(actions) => {
-            actions_on(Target::Database(request.database.to_owned()), actions)
-        }
-        Needs::Cluster(actions) => actions_on(Target::Cluster, actions),
-        Needs::Of(needs) => needs(request)?,
-    }))
+/// Checks the privileges that a command derived from its parsed arguments.
+pub(crate) fn authorize_parsed(
+    invocation: &Invocation<'_>,
+    command: &Command,
+    need: Need,
+) -> Result<(), Failure> {
+    let (server, session) = (invocation.server, invocation.session);
+    if server.settings.auth {
+        check(server, session, command, &invocation.request, &need)?;
+        invocation.clearance.grant(need);
+    }
+    Ok(())
 }
 
-/// Whose a cursor is, and the rights that he needed for it: he needs them for each batch.
+fn check(
+    server: &Server,
+    session: &Session,
+    command: &Command,
+    request: &Request<'_>,
+    need: &Need,
+) -> Result<(), Failure> {
+    match grants(server, session)? {
+        Some(grants) if grants.allow(need) => Ok(()),
+        Some(_) => Err(unauthorized(command.name, request)),
+        None if is_localhost_exception(server, session, command, request) => Ok(()),
+        None => Err(Failure::new(
+            Code::Unauthorized,
+            format!("Command {} requires authentication", command.name),
+        )),
+    }
+}
+
+/// The owner of a cursor, and the privileges that each of its batches needs.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ownership {
     owner: Option<Arc<Login>>,
-    needed: Arc<[Need]>,
+    need: Option<Arc<Need>>,
 }
 
 impl Ownership {
-    /// Of what a command makes.
+    /// For a cursor that this command opens.
     pub(crate) fn of(invocation: &Invocation<'_>) -> Result<Ownership, Failure> {
         if !invocation.server.settings.auth {
             return Ok(Ownership::default());
         }
-        let command = commands::find(invocation.request.name);
-        let needed = match command {
-            Some(command) => needed(command, &invocation.request)?,
-            None => None,
+        let Some(need) = invocation.clearance.0.get() else {
+            return Err(unauthorized(invocation.request.name, &invocation.request));
         };
         Ok(Ownership {
             owner: invocation.session.login(),
-            needed: needed.unwrap_or_default().into(),
+            need: Some(Arc::clone(need)),
         })
     }
 
@@ -125,7 +144,7 @@ impl Ownership {
             return Ok(());
         }
         let grants = grants(server, session)?.unwrap_or_default();
-        match self.needed.iter().all(|need| grants.allow(need)) {
+        match self.need.as_ref().is_some_and(|need| grants.allow(need)) {
             true => Ok(()),
             false => Err(unauthorized("getMore", &invocation.request)),
         }
@@ -176,41 +195,17 @@ pub(crate) fn grants(server: &Server, session: &Session) -> Result<Option<Arc<Gr
     Ok(Some(grants))
 }
 
-/// Until there is a user, whoever sits at the machine may make the first one, in `admin`.
-fn is_first_user(
+/// An unauthenticated client on the loopback interface may create the cluster's first user.
+fn is_localhost_exception(
     server: &Server,
     session: &Session,
     command: &Command,
     request: &Request<'_>,
-) -> Result<bool, Failure> {
-    let is_made = command.name == "createUser" && request.database == DATABASE;
-    Ok(is_made
+) -> bool {
+    command.name == "createUser"
+        && request.database == DATABASE
         && session.peer.ip().is_loopback()
-        && !users::is_any(&server.node.reader().snapshot())?)
-}
-
-/// Whether he changes his own password or data, as he may if a role says so.
-fn is_about_himself(login: Option<&Arc<Login>>, grants: &Grants, request: &Request<'_>) -> bool {
-    let is_named = login.is_some_and(|login| {
-        let name = UserName::new(
-            request.target.as_str().unwrap_or_default(),
-            request.database,
-        );
-        login.name == name
-    });
-    let actions = request
-        .own_fields()
-        .try_fold(Actions::default(), |actions, field| {
-            Some(actions.and(match field {
-                "pwd" => Actions::of(&["changeOwnPassword"]),
-                "customData" => Actions::of(&["changeOwnCustomData"]),
-                _ => return None,
-            }))
-        });
-    let target = Target::Database(request.database.to_owned());
-    request.name == "updateUser"
-        && is_named
-        && actions.is_some_and(|actions| grants.allow(&Need { target, actions }))
+        && !users::ever_existed(&server.node.reader().snapshot())
 }
 
 /// Whether this client may do something, for commands that show what one may see.
@@ -224,7 +219,7 @@ pub(crate) fn may(
         return Ok(true);
     }
     let grants = grants(server, session)?;
-    Ok(grants.is_some_and(|grants| grants.allow(&Need { target, actions })))
+    Ok(grants.is_some_and(|grants| grants.allow(&Need::Holds(target, actions))))
 }
 
 /// What a client may see of the catalog.
@@ -245,10 +240,7 @@ impl Visible {
     }
 
     pub(crate) fn has_database(&self, name: &str) -> bool {
-        let list = Need {
-            target: Target::Cluster,
-            actions: Actions::of(&["listDatabases"]),
-        };
+        let list = Need::cluster(Actions::of(&["listDatabases"]));
         let grants = self.grants.as_ref();
         grants.is_none_or(|grants| grants.allow(&list) || grants.touch(name))
     }
@@ -277,13 +269,30 @@ pub(crate) fn own_session(session: &Session, given: &[u8]) -> Option<[u8; 16]> {
     digest[..16].try_into().ok()
 }
 
-/// Notes a change of users, roles or members.
-pub(crate) fn note_change(
+/// Audits `failure` if it denies an authenticated user.
+fn audit_denial(
+    server: &Server,
+    session: &Session,
+    command: &Command,
+    request: &Request<'_>,
+    failure: &Failure,
+) {
+    if failure.code == Code::Unauthorized && session.login().is_some() {
+        let mut namespace = String::new();
+        write_namespace(request, &mut namespace);
+        let event = Event::refusal(command.name, &namespace);
+        server.audit.note(session, &event);
+    }
+}
+
+/// Audits a finished command that was denied, or that changes users, roles or members.
+pub(crate) fn audit_outcome(
     invocation: &Invocation<'_>,
     command: &Command,
     failure: Option<&Failure>,
 ) {
     const CHANGES: &[&str] = &[
+        "_mergeAuthzCollections",
         "cstorePromoteMember",
         "cstoreRemoveMembers",
         "cstoreTransferLeadership",
@@ -303,10 +312,22 @@ pub(crate) fn note_change(
         "updateRole",
         "updateUser",
     ];
+    let request = &invocation.request;
+    if let Some(failure) = failure {
+        audit_denial(
+            invocation.server,
+            invocation.session,
+            command,
+            request,
+            failure,
+        );
+        if invocation.clearance.was_denied(failure) {
+            return;
+        }
+    }
     if !CHANGES.contains(&command.name) {
         return;
     }
-    let request = &invocation.request;
     let what = match request.target.as_str() {
         Some(name) => format!("{name}@{}", request.database),
         None => request.database.to_owned(),

@@ -1,9 +1,15 @@
-//! The roles that are always there, as MongoDB documents them.
+//! The built-in roles. `tests/authorization` compares what they allow with MongoDB 8.0.
 
 use super::actions::Actions;
 use super::privileges::{Grants, Privilege, Resource};
+use super::{ROLES, USERS, actions};
+use crate::mongo_wire::member_collections::{CONFIGURATION, PROFILE};
 use crate::mongo_wire::system_version;
 
+/// MongoDB stores JavaScript functions here; its tools read the collection.
+const SCRIPTS: &str = "system.js";
+
+const FIND: Actions = actions!("find");
 const READ: Actions = Actions::of(&[
     "changeStream",
     "collStats",
@@ -14,6 +20,7 @@ const READ: Actions = Actions::of(&[
     "listCollections",
     "listIndexes",
     "listSearchIndexes",
+    "planCacheRead",
 ]);
 const READ_WRITE: Actions = READ.and(Actions::of(&[
     "convertToCapped",
@@ -58,6 +65,11 @@ const DB_ADMIN: Actions = Actions::of(&[
     "updateSearchIndex",
     "validate",
 ]);
+const PROFILE_ADMIN: Actions = READ.and(actions!(
+    "convertToCapped",
+    "createCollection",
+    "dropCollection"
+));
 const USER_ADMIN: Actions = Actions::of(&[
     "changeCustomData",
     "changePassword",
@@ -149,36 +161,24 @@ const BACKUP: Actions = Actions::of(&[
     "serverStatus",
     "setUserWriteBlockMode",
 ]);
-const BACKUP_OF_DATABASES: Actions = Actions::of(&[
-    "changeStream",
+const BACKUP_METADATA: Actions = actions!(
     "collStats",
-    "find",
     "listCollections",
     "listIndexes",
-    "listSearchIndexes",
-]);
-const RESTORE_OF_DATABASES: Actions = Actions::of(&[
+    "listSearchIndexes"
+);
+const RESTORE: Actions = Actions::of(&[
     "bypassDocumentValidation",
-    "changeCustomData",
-    "changePassword",
     "collMod",
     "convertToCapped",
     "createCollection",
     "createIndex",
-    "createRole",
     "createSearchIndexes",
-    "createUser",
     "dropCollection",
-    "dropRole",
-    "dropUser",
     "forceUUID",
-    "grantRole",
     "insert",
-    "listCollections",
-    "revokeRole",
+    "updateSearchIndex",
     "useUUID",
-    "viewRole",
-    "viewUser",
 ]);
 
 /// Roles of every database.
@@ -201,108 +201,139 @@ pub(super) const OF_ADMIN: [&str; 12] = [
 
 /// What a built-in role grants; `None` if there is none of this name in this database.
 pub(super) fn grants(role: &str, database: &str) -> Option<Grants> {
+    let mut privileges = of_database(role, database);
+    if privileges.is_none() && database == "admin" {
+        privileges = of_admin(role);
+    }
     let mut grants = Grants::default();
-    let own = |actions| Privilege {
-        resource: Resource::database(database),
-        actions,
-    };
-    match role {
-        "read" => grants.add(own(READ)),
-        "readWrite" => grants.add(own(READ_WRITE)),
-        "dbAdmin" => grants.add(own(DB_ADMIN)),
-        "userAdmin" => grants.add(own(USER_ADMIN)),
-        "dbOwner" => grants.add(own(READ_WRITE.and(DB_ADMIN).and(USER_ADMIN))),
-        _ if database == "admin" => return of_admin(role),
-        _ => return None,
+    for privilege in privileges? {
+        grants.add(privilege);
     }
     Some(grants)
 }
 
-fn of_admin(role: &str) -> Option<Grants> {
-    let mut grants = Grants::default();
-    let mut add = |resource, actions| grants.add(Privilege { resource, actions });
-    let any = || Resource::database("");
-    let list = Actions::of(&["listDatabases"]);
-    match role {
-        "readAnyDatabase" => {
-            add(any(), READ);
-            add(Resource::Cluster, list);
-        }
-        "readWriteAnyDatabase" => {
-            add(any(), READ_WRITE);
-            add(Resource::Cluster, list);
-        }
-        "dbAdminAnyDatabase" => {
-            add(any(), DB_ADMIN);
-            add(Resource::Cluster, list.and(Actions::of(&["applyOps"])));
-        }
-        "userAdminAnyDatabase" => {
-            add(any(), USER_ADMIN);
-            add(Resource::Cluster, list);
-            let own = Actions::of(&["find", "collStats", "listIndexes", "dbStats"]);
-            add(Resource::collection("admin", super::USERS), own);
-            add(Resource::collection("admin", super::ROLES), own);
-        }
-        "clusterMonitor" => {
-            add(Resource::Cluster, CLUSTER_MONITOR);
-            add(any(), MONITOR_OF_DATABASES);
-            add(Resource::database("config"), READ);
-            add(Resource::database("local"), MONITOR_OF_DATABASES);
-        }
-        "clusterManager" => add(Resource::Cluster, CLUSTER_MANAGER),
-        "hostManager" => {
-            add(Resource::Cluster, HOST_MANAGER);
-            add(any(), Actions::of(&["killCursors"]));
-        }
-        "clusterAdmin" => {
-            for part in ["clusterMonitor", "clusterManager", "hostManager"] {
-                of_admin(part)?
-                    .0
-                    .into_iter()
-                    .for_each(|it| add(it.resource, it.actions));
-            }
-            add(any(), Actions::of(&["dropDatabase"]));
-        }
-        "backup" => {
-            add(Resource::Cluster, BACKUP);
-            for database in ["", "config", "local"] {
-                add(Resource::database(database), BACKUP_OF_DATABASES);
-            }
-            for name in [super::USERS, super::ROLES, system_version::NAME] {
-                add(Resource::collection("admin", name), BACKUP_OF_DATABASES);
-            }
-        }
-        "restore" => {
-            add(
-                Resource::Cluster,
-                Actions::of(&["getParameter", "applyOps"]),
-            );
-            add(any(), RESTORE_OF_DATABASES);
-        }
-        "root" => {
-            for part in [
-                "readWriteAnyDatabase",
-                "dbAdminAnyDatabase",
-                "userAdminAnyDatabase",
-                "clusterAdmin",
-                "backup",
-                "restore",
-            ] {
-                of_admin(part)?
-                    .0
-                    .into_iter()
-                    .for_each(|it| add(it.resource, it.actions));
-            }
-        }
-        "__system" => add(Resource::Any, Actions::ALL),
+/// An empty name is a wildcard; see [`Resource::Collections`].
+fn on(database: &str, collection: &str, actions: Actions) -> Privilege {
+    let resource = Resource::collection(database, collection);
+    Privilege { resource, actions }
+}
+
+fn on_cluster(actions: Actions) -> Privilege {
+    let resource = Resource::Cluster;
+    Privilege { resource, actions }
+}
+
+fn on_everything(actions: Actions) -> Privilege {
+    let resource = Resource::Any;
+    Privilege { resource, actions }
+}
+
+fn of_database(role: &str, database: &str) -> Option<Vec<Privilege>> {
+    let own = |collection, actions| on(database, collection, actions);
+    let of = |role| of_database(role, database);
+    Some(match role {
+        "read" => vec![own("", READ), own(SCRIPTS, READ)],
+        "readWrite" => vec![own("", READ_WRITE), own(SCRIPTS, READ_WRITE)],
+        "dbAdmin" => vec![own("", DB_ADMIN), own(PROFILE, PROFILE_ADMIN)],
+        "userAdmin" => vec![own("", USER_ADMIN)],
+        "dbOwner" => [of("readWrite")?, of("dbAdmin")?, of("userAdmin")?].concat(),
         _ => return None,
-    }
-    Some(grants)
+    })
+}
+
+fn of_admin(role: &str) -> Option<Vec<Privilege>> {
+    let list = actions!("listDatabases");
+    let write = actions!("insert", "remove", "update");
+    let everywhere =
+        |role, cluster| Some([of_database(role, "")?, vec![on_cluster(cluster)]].concat());
+    Some(match role {
+        "readAnyDatabase" => everywhere("read", list)?,
+        "readWriteAnyDatabase" => everywhere("readWrite", list)?,
+        "dbAdminAnyDatabase" => everywhere("dbAdmin", list.and(actions!("applyOps")))?,
+        "userAdminAnyDatabase" => vec![
+            on("", "", USER_ADMIN),
+            on_cluster(list),
+            on("config", "", USER_ADMIN),
+            on("local", "", USER_ADMIN),
+            on("", USERS, READ),
+            on("admin", ROLES, READ),
+            on("admin", system_version::NAME, READ),
+        ],
+        "clusterMonitor" => vec![
+            on_cluster(CLUSTER_MONITOR),
+            on("", "", MONITOR_OF_DATABASES),
+            on("", PROFILE, FIND),
+            on("config", "", READ.and(MONITOR_OF_DATABASES)),
+            on("local", "", READ.and(MONITOR_OF_DATABASES)),
+            on("local", CONFIGURATION, FIND),
+        ],
+        "clusterManager" => vec![
+            on_cluster(CLUSTER_MANAGER),
+            on("config", "", READ.and(write)),
+            on("local", "", write),
+            on("local", CONFIGURATION, READ),
+        ],
+        "hostManager" => vec![
+            on_cluster(HOST_MANAGER),
+            on("", "", actions!("killCursors")),
+        ],
+        "clusterAdmin" => [
+            of_admin("clusterMonitor")?,
+            of_admin("clusterManager")?,
+            of_admin("hostManager")?,
+            vec![on("", "", actions!("dropDatabase"))],
+        ]
+        .concat(),
+        "backup" => backup(),
+        "restore" => restore(),
+        "root" => [
+            of_admin("readWriteAnyDatabase")?,
+            of_admin("dbAdminAnyDatabase")?,
+            of_admin("userAdminAnyDatabase")?,
+            of_admin("clusterAdmin")?,
+            backup(),
+            restore(),
+            vec![on_everything(actions!("validate"))],
+        ]
+        .concat(),
+        "__system" => vec![on_everything(Actions::ALL)],
+        _ => return None,
+    })
+}
+
+fn backup() -> Vec<Privilege> {
+    vec![
+        on_cluster(BACKUP),
+        on_everything(BACKUP_METADATA),
+        on("", "", actions!("changeStream", "find")),
+        on("config", "", FIND),
+        on("local", "", FIND),
+        on("", PROFILE, FIND),
+        on("", SCRIPTS, FIND),
+        on("", USERS, FIND),
+        on("admin", ROLES, FIND),
+        on("admin", system_version::NAME, FIND),
+    ]
+}
+
+fn restore() -> Vec<Privilege> {
+    vec![
+        on_cluster(actions!("applyOps", "getParameter")),
+        on_everything(actions!("listCollections")),
+        on("", "", RESTORE.and(USER_ADMIN)),
+        on("config", "", RESTORE),
+        on("local", "", RESTORE),
+        on("", SCRIPTS, RESTORE),
+        on("", USERS, FIND),
+        on("admin", system_version::NAME, RESTORE.and(FIND)),
+        // The staging collections of `mongorestore` and `cstore restore`.
+        on("admin", "temproles", FIND),
+        on("admin", "tempusers", FIND),
+    ]
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::privileges::{Need, Target};
     use super::*;
 
     #[test]
@@ -314,17 +345,5 @@ mod tests {
         );
         assert!(OF_ADMIN.iter().all(|role| grants(role, "admin").is_some()));
         assert!(OF_ADMIN.iter().all(|role| grants(role, "shop").is_none()));
-    }
-
-    #[test]
-    fn who_reads_does_not_write() {
-        let need = |name: &str| Need {
-            target: Target::collection("shop", "orders"),
-            actions: Actions::parse([name].into_iter()).expect("an action"),
-        };
-        let read = grants("read", "shop").expect("it is there");
-        assert!(read.allow(&need("find")) && !read.allow(&need("insert")));
-        let root = grants("root", "admin").expect("it is there");
-        assert!(root.allow(&need("insert")) && root.allow(&need("dropCollection")));
     }
 }

@@ -1,12 +1,13 @@
-//! Who a client is, and what he may do: users and roles in MongoDB's form, kept as documents of
-//! `admin.system.users` and `admin.system.roles`, replicated like any other.
+//! Authentication and authorization. Users and roles are replicated documents in MongoDB's format,
+//! in `admin.system.users` and `admin.system.roles`.
 //!
-//! One table ([`needs`]) says for each command what it needs; `authorization` asks for it before the
-//! command runs, on every connection anew, so that what is revoked is revoked at once. Without `--auth`
-//! everybody may do everything.
+//! This module never interprets a command's arguments. A command whose privileges depend on them
+//! returns a [`Need`] from the same parse that it then executes (`commands::Prepared`). Any other
+//! command has a row in [`needs`], or is denied. Every command and cursor batch is checked against
+//! the user's current roles, so revocation is immediate. Without `--auth` nothing is checked.
 //!
-//! Cursors remember who opened them. Sessions need not: what a logged-in client calls his session is
-//! another for everybody else ([`own_session`]), and with it its transactions and retryable writes.
+//! Cursors record their owner. Session ids are scoped to the user instead ([`own_session`]), which
+//! also isolates transactions and retryable writes.
 
 pub(crate) mod actions;
 pub(crate) mod audit;
@@ -14,18 +15,19 @@ mod authorization;
 mod builtin_roles;
 pub(crate) mod login;
 pub(crate) mod needs;
-mod pipelines;
 pub(crate) mod privileges;
 pub(crate) mod roles;
 mod scram;
 pub(crate) mod store;
 pub(crate) mod users;
 
+pub(crate) use actions::action_set as actions;
 pub(crate) use authorization::{
-    CachedGrants, Ownership, Visible, authorize, grants, is_owner, may, note_change, own_session,
-    unauthorized,
+    CachedGrants, Clearance, Ownership, Visible, audit_outcome, authorize, authorize_parsed,
+    grants, is_owner, may, own_session, unauthorized,
 };
 pub(crate) use login::{Login, LoginState, Logins};
+pub(crate) use privileges::Need;
 
 /// Where users and roles stand.
 pub(crate) const DATABASE: &str = "admin";

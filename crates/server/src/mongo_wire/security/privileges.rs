@@ -3,6 +3,7 @@
 use bson::raw::{RawBsonRef, RawDocument};
 use state_machine::Namespace;
 
+use super::actions;
 use super::actions::Actions;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
@@ -27,6 +28,8 @@ pub(crate) enum Resource {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Target {
     Cluster,
+    /// Every database except `local` and `config`.
+    AnyDatabase,
     /// The database as a whole.
     Database(String),
     Collection {
@@ -42,11 +45,61 @@ pub(crate) struct Privilege {
     pub actions: Actions,
 }
 
-/// Actions that are needed.
+/// The condition that a user's privileges must meet for a command to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Need {
-    pub target: Target,
-    pub actions: Actions,
+pub(crate) enum Need {
+    Holds(Target, Actions),
+    /// The user cannot read this collection, so data placed there is not disclosed to the user.
+    CannotRead(Target),
+    All(Vec<Need>),
+    Any(Vec<Need>),
+}
+
+impl Need {
+    /// Met by every authenticated user.
+    pub(crate) const LOGIN: Need = Need::All(Vec::new());
+
+    pub(crate) fn cluster(actions: Actions) -> Need {
+        Need::Holds(Target::Cluster, actions)
+    }
+
+    pub(crate) fn any_database(actions: Actions) -> Need {
+        Need::Holds(Target::AnyDatabase, actions)
+    }
+
+    pub(crate) fn database(database: &str, actions: Actions) -> Need {
+        Need::Holds(Target::Database(database.to_owned()), actions)
+    }
+
+    pub(crate) fn collection(namespace: &Namespace, actions: Actions) -> Need {
+        Need::Holds(
+            Target::collection(&namespace.database, &namespace.collection),
+            actions,
+        )
+    }
+
+    pub(crate) fn read(namespace: &Namespace) -> Need {
+        Need::collection(namespace, actions!("find"))
+    }
+
+    pub(crate) fn cannot_read(namespace: &Namespace) -> Need {
+        Need::CannotRead(Target::collection(
+            &namespace.database,
+            &namespace.collection,
+        ))
+    }
+
+    pub(crate) fn all(needs: impl IntoIterator<Item = Need>) -> Need {
+        Need::All(needs.into_iter().collect())
+    }
+
+    pub(crate) fn and(self, other: Need) -> Need {
+        Need::All(vec![self, other])
+    }
+
+    pub(crate) fn or(self, other: Need) -> Need {
+        Need::Any(vec![self, other])
+    }
 }
 
 impl Target {
@@ -92,12 +145,14 @@ impl Resource {
                     collection: asked,
                 },
             ) => {
-                is_in(database, asked_database)
-                    && match collection.is_empty() {
-                        true => !asked.starts_with("system."),
-                        false => collection == asked,
-                    }
+                if collection.is_empty() {
+                    is_in(database, asked_database) && !asked.starts_with("system.")
+                } else {
+                    // A collection name without a database also matches in `local` and `config`.
+                    collection == asked && (database.is_empty() || database == asked_database)
+                }
             }
+            (_, Target::AnyDatabase) => *self == Resource::database(""),
             (
                 Resource::Collections {
                     database,
@@ -206,10 +261,19 @@ pub(crate) struct Grants(pub Vec<Privilege>);
 
 impl Grants {
     pub(crate) fn allow(&self, need: &Need) -> bool {
+        match need {
+            Need::Holds(target, actions) => self.hold(target, *actions),
+            Need::CannotRead(target) => !self.hold(target, actions!("find")),
+            Need::All(needs) => needs.iter().all(|need| self.allow(need)),
+            Need::Any(needs) => needs.iter().any(|need| self.allow(need)),
+        }
+    }
+
+    fn hold(&self, target: &Target, actions: Actions) -> bool {
         // Several privileges may together grant what is needed.
-        let granted = self.0.iter().filter(|it| it.resource.covers(&need.target));
+        let granted = self.0.iter().filter(|it| it.resource.covers(target));
         let granted = granted.fold(Actions::default(), |all, it| all.and(it.actions));
-        granted.hold(need.actions)
+        granted.hold(actions)
     }
 
     /// Whether anything may be done with collections of a database.
@@ -249,7 +313,7 @@ mod tests {
     fn allows(resource: Resource, target: Target) -> bool {
         let actions = Actions::of(&["find"]);
         let grants = Grants(vec![Privilege { resource, actions }]);
-        grants.allow(&Need { target, actions })
+        grants.allow(&Need::Holds(target, actions))
     }
 
     #[test]

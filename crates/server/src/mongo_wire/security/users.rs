@@ -5,11 +5,11 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawDocument};
 use platform::{Entropy, OsEntropy};
-use state_machine::Snapshot;
+use state_machine::{Namespace, Snapshot};
 
-use super::USERS;
 use super::roles::{self, RoleName, all_stored, stored};
 pub(crate) use super::scram::{Credentials, Mechanism};
+use super::{DATABASE, USERS};
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 
@@ -78,9 +78,12 @@ pub(crate) fn all(snapshot: &Snapshot) -> Result<Vec<User>, Failure> {
         .collect()
 }
 
-/// Whether there is any: until then whoever sits at the machine makes the first.
-pub(crate) fn is_any(snapshot: &Snapshot) -> Result<bool, Failure> {
-    Ok(!all_stored(snapshot, USERS)?.is_empty())
+/// Whether the cluster has ever had a user. The first user creates the collection, which cannot be
+/// dropped, so the answer survives `dropUser`, restarts and failovers.
+pub(crate) fn ever_existed(snapshot: &Snapshot) -> bool {
+    snapshot
+        .collection(&Namespace::new(DATABASE, USERS))
+        .is_some()
 }
 
 /// An id for a new user.

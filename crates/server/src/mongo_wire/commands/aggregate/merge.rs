@@ -14,6 +14,8 @@ use state_machine::{CommandError, IndexEntry, Namespace, Snapshot};
 use super::writing::checked;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::unknown_field;
+use crate::mongo_wire::security::actions;
+use crate::mongo_wire::security::actions::Actions;
 use crate::mongo_wire::values;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -113,6 +115,16 @@ impl Merge {
         }
         merge.check_modes(context)?;
         Ok(merge)
+    }
+
+    /// The actions that the stage performs on its target.
+    pub(super) fn actions(&self) -> Actions {
+        Actions::default()
+            .and_if(self.matched != WhenMatched::Fail, actions!("update"))
+            .and_if(
+                self.not_matched == WhenNotMatched::Insert,
+                actions!("insert"),
+            )
     }
 
     fn when_matched(&mut self, value: RawBsonRef<'_>) -> Result<(), Failure> {

@@ -7,18 +7,24 @@ mod sources;
 mod writing;
 
 use bson::raw::{RawBsonRef, RawDocument};
-use bson::{RawArrayBuf, RawDocumentBuf};
-use query::{AggregateRequest, Interrupt};
+use bson::{RawArray, RawArrayBuf};
+use query::{AggregateRequest, ExplainedCommand, Interrupt};
+use query_language::Context;
+use query_language::aggregation::foreign_reads;
 use state_machine::{Namespace, Snapshot};
 
+use self::sources::SourcePipeline;
+use self::writing::Output;
 use super::find::{context, hint, spilling};
-use super::{Access, Command, CommandFuture};
+use super::{Access, Command, Prepared};
 use crate::mongo_wire::batches::{self, Shape};
-use crate::mongo_wire::change_streams;
+use crate::mongo_wire::change_streams::{self, StreamOptions};
 use crate::mongo_wire::cursors::Rows;
-use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::dispatch::{Answer, Invocation};
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
+use crate::mongo_wire::security::Need;
+use crate::mongo_wire::server::Server;
 use crate::mongo_wire::{member_collections, read_point, values, write_path};
 
 pub(super) static COMMAND: Command = Command {
@@ -37,73 +43,123 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
-    ..Command::new("aggregate", "documents through a pipeline", run)
+    ..Command::parsed("aggregate", "documents through a pipeline", prepare)
 };
 
-fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let request = &invocation.request;
-        if request.boolean("explain")? {
-            return super::explain::of_aggregate(invocation).await;
-        }
-        let pipeline = pipeline(request)?;
-        if let Some(options) = change_streams::options(&pipeline)? {
-            return change_streams::open(invocation, options, &pipeline[1..]).await;
-        }
-        let target = writing::target(request.database, &pipeline, &context(request)?)?;
-        if target.is_some() && invocation.transaction.is_some() {
-            return Err(Failure::new(
-                Code::OperationNotSupportedInTransaction,
-                "$out and $merge cannot be used in a transaction",
-            ));
-        }
-        // A last stage that writes is not one of those that are read through.
-        let read = pipeline.len() - usize::from(target.is_some());
-        if let Some(rows) = sources::open(invocation, &pipeline[..read]).await? {
-            let name = match request.target {
-                RawBsonRef::String(name) => name,
-                _ => "$cmd.aggregate",
-            };
-            let namespace = Namespace::new(request.database, name);
-            return match target {
-                Some(target) => writing::run(invocation, target, namespace, |_| Ok(rows)).await,
-                None => batches::first(invocation, shape(request)?, namespace, |_| Ok(rows)),
-            };
-        }
-        let mut aggregate = parse(request)?;
-        aggregate.context = spilling(invocation.server, request, aggregate.context)?;
-        let mut shape = shape(request)?;
-        if let Some(target) = target {
-            aggregate.pipeline = writing::without_last(&aggregate.pipeline)?;
-            aggregate.interrupt = write_path::interrupt(invocation);
-            let namespace = aggregate.namespace.clone();
-            let rows = |snapshot: &Snapshot| {
-                let extended =
-                    member_collections::extend_for(invocation.server, request, snapshot)?;
-                Ok(match extended {
-                    Some(extended) => Box::new(query::aggregate(&extended, aggregate)?) as Rows,
-                    None => Box::new(query::aggregate(snapshot, aggregate)?) as Rows,
-                })
-            };
-            return writing::run(invocation, target, namespace, rows).await;
-        }
-        let view = read_point::view(invocation).await?;
-        shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);
-        batches::first(
-            invocation,
-            shape,
-            aggregate.namespace.clone(),
-            |interrupt| {
-                Ok(Box::new(query::aggregate(
-                    &*view,
-                    AggregateRequest {
-                        interrupt,
-                        ..aggregate
-                    },
-                )?))
-            },
-        )
-    })
+/// The collection name of `{aggregate: 1}`. No real collection can have it.
+const NO_COLLECTION: &str = "$cmd.aggregate";
+
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    if request.boolean("explain")? {
+        return super::explain::of_aggregate(invocation);
+    }
+    let pipeline = pipeline(request)?;
+    if let Some(options) = change_streams::options(&pipeline)? {
+        let options = StreamOptions::parse(request, options)?;
+        return Ok(Prepared::new(options.need(), async move {
+            change_streams::open(invocation, options, &pipeline[1..]).await
+        }));
+    }
+    let output = Output::parse(request, &pipeline)?;
+    if output.is_some() && invocation.transaction.is_some() {
+        return Err(Failure::new(
+            Code::OperationNotSupportedInTransaction,
+            "$out and $merge cannot be used in a transaction",
+        ));
+    }
+    let write_need = output.as_ref().map_or(Need::LOGIN, Output::need);
+    let stages = &pipeline[..pipeline.len() - usize::from(output.is_some())];
+    if let Some(source) = SourcePipeline::parse(invocation, stages)? {
+        let need = source.need(invocation)?.and(write_need);
+        return Ok(Prepared::new(need, run_source(invocation, source, output)));
+    }
+    let aggregate = parse(invocation.server, request, stages)?;
+    let need = read_need(invocation.server, &aggregate)?.and(write_need);
+    Ok(Prepared::new(need, run(invocation, aggregate, output)))
+}
+
+/// The privileges to read the input of a pipeline and every collection that its stages name.
+fn read_need(server: &Server, aggregate: &AggregateRequest) -> Result<Need, Failure> {
+    let AggregateRequest {
+        namespace,
+        pipeline,
+        context,
+        ..
+    } = aggregate;
+    let foreign = foreign_need(server, &namespace.database, pipeline, context)?;
+    if namespace.collection == NO_COLLECTION {
+        return Ok(foreign);
+    }
+    Ok(Need::read(namespace).and(foreign))
+}
+
+fn foreign_need(
+    server: &Server,
+    database: &str,
+    stages: &RawArray,
+    context: &Context,
+) -> Result<Need, Failure> {
+    // Without `--auth` the result is not used, so the parse can be skipped.
+    if !server.settings.auth {
+        return Ok(Need::LOGIN);
+    }
+    let names = batches::long(true, || foreign_reads(stages, context))?.into_iter();
+    Ok(Need::all(
+        names.map(|name| Need::read(&Namespace::new(database, name))),
+    ))
+}
+
+async fn run_source(
+    invocation: &Invocation<'_>,
+    source: SourcePipeline<'_>,
+    output: Option<Output>,
+) -> Result<Answer, Failure> {
+    let request = &invocation.request;
+    let rows = source.open(invocation).await?;
+    let name = request.target.as_str().unwrap_or(NO_COLLECTION);
+    let namespace = Namespace::new(request.database, name);
+    match output {
+        Some(output) => writing::run(invocation, output, namespace, |_| Ok(rows)).await,
+        None => batches::first(invocation, shape(request)?, namespace, |_| Ok(rows)),
+    }
+}
+
+async fn run(
+    invocation: &Invocation<'_>,
+    mut aggregate: AggregateRequest,
+    output: Option<Output>,
+) -> Result<Answer, Failure> {
+    let request = &invocation.request;
+    let mut shape = shape(request)?;
+    if let Some(output) = output {
+        aggregate.interrupt = write_path::interrupt(invocation);
+        let namespace = aggregate.namespace.clone();
+        let rows = |snapshot: &Snapshot| {
+            let extended = member_collections::extend_for(invocation.server, request, snapshot)?;
+            Ok(match extended {
+                Some(extended) => Box::new(query::aggregate(&extended, aggregate)?) as Rows,
+                None => Box::new(query::aggregate(snapshot, aggregate)?) as Rows,
+            })
+        };
+        return writing::run(invocation, output, namespace, rows).await;
+    }
+    let view = read_point::view(invocation).await?;
+    shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);
+    batches::first(
+        invocation,
+        shape,
+        aggregate.namespace.clone(),
+        |interrupt| {
+            Ok(Box::new(query::aggregate(
+                &*view,
+                AggregateRequest {
+                    interrupt,
+                    ..aggregate
+                },
+            )?))
+        },
+    )
 }
 
 /// Whether the last stage is one that writes.
@@ -125,17 +181,18 @@ fn pipeline<'a>(request: &Request<'a>) -> Result<Vec<&'a RawDocument>, Failure> 
     }
 }
 
-/// Takes a last stage that writes away from the pipeline, for `explain`.
-pub(super) fn take_writing_stage(
+/// Parses the command for `explain`, which shows a final `$out` or `$merge` without running it.
+pub(super) fn explained(
+    server: &Server,
     request: &Request<'_>,
-    aggregate: &mut AggregateRequest,
-) -> Result<Option<RawDocumentBuf>, Failure> {
-    let stages = pipeline(request)?;
-    if writing::target(request.database, &stages, &context(request)?)?.is_none() {
-        return Ok(None);
-    }
-    aggregate.pipeline = writing::without_last(&aggregate.pipeline)?;
-    Ok(stages.last().map(|stage| (*stage).to_owned()))
+) -> Result<(ExplainedCommand, Need), Failure> {
+    let mut stages = pipeline(request)?;
+    let output = Output::parse(request, &stages)?;
+    let shown = stages.pop_if(|_| output.is_some()).map(ToOwned::to_owned);
+    let aggregate = parse(server, request, &stages)?;
+    let write_need = output.as_ref().map_or(Need::LOGIN, Output::need);
+    let need = read_need(server, &aggregate)?.and(write_need);
+    Ok((ExplainedCommand::Aggregate(aggregate, shown), need))
 }
 
 fn shape(request: &Request<'_>) -> Result<Shape, Failure> {
@@ -155,18 +212,23 @@ fn shape(request: &Request<'_>) -> Result<Shape, Failure> {
     })
 }
 
-/// Whether the pipeline begins with `$documents`.
-fn makes_documents(request: &Request<'_>) -> Result<bool, Failure> {
-    let stages = pipeline(request)?;
+/// Parses the reading part of the command; `stages` excludes a final `$out` or `$merge`.
+fn parse(
+    server: &Server,
+    request: &Request<'_>,
+    stages: &[&RawDocument],
+) -> Result<AggregateRequest, Failure> {
     let first = stages.first().and_then(|stage| stage.iter().next());
-    Ok(matches!(first, Some(Ok((name, _))) if name == "$documents"))
-}
-
-/// Reads the command; shared with `explain`.
-pub(super) fn parse(request: &Request<'_>) -> Result<AggregateRequest, Failure> {
+    let makes_documents = matches!(first, Some(Ok((name, _))) if name == "$documents");
     let collection = match request.target {
+        RawBsonRef::String(_) if makes_documents => {
+            return Err(Failure::new(
+                Code::InvalidNamespace,
+                "$documents requires {aggregate: 1}, not a collection name",
+            ));
+        }
         RawBsonRef::String(_) => request.collection()?,
-        _ if makes_documents(request)? => "$cmd.aggregate",
+        _ if makes_documents => NO_COLLECTION,
         // A pipeline without a collection begins with a stage that makes documents; those are
         // `sources`'.
         _ => {
@@ -176,15 +238,11 @@ pub(super) fn parse(request: &Request<'_>) -> Result<AggregateRequest, Failure> 
             ));
         }
     };
-    let mut stages = RawArrayBuf::new();
-    for stage in pipeline(request)? {
-        stages.push(stage);
-    }
     Ok(AggregateRequest {
         namespace: Namespace::new(request.database, collection),
-        pipeline: stages,
+        pipeline: stages.iter().copied().collect::<RawArrayBuf>(),
         hint: hint(request)?,
-        context: context(request)?,
+        context: spilling(server, request, context(request)?)?,
         interrupt: Interrupt::never(),
     })
 }

@@ -17,41 +17,95 @@ use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::unknown_field;
+use crate::mongo_wire::security::{Need, actions, needs};
 use crate::mongo_wire::server::wall_ms;
 use crate::mongo_wire::values;
 
-/// The rows of such a pipeline; `None` when the first stage is none of them.
-pub(super) async fn open(
-    invocation: &Invocation<'_>,
-    pipeline: &[&RawDocument],
-) -> Result<Option<Rows>, Failure> {
-    check_places(pipeline)?;
-    let Some(first) = pipeline.first().and_then(|stage| stage.iter().next()) else {
-        return Ok(None);
-    };
-    let (stage, options) = first?;
-    check_api(invocation, stage.as_str())?;
-    let documents = match stage.as_str() {
-        "$collStats" => {
-            let options = values::document("$collStats", options)?;
-            vec![collection_stats::row(invocation, options).await?]
-        }
-        "$indexStats" => index_stats::rows(invocation, options).await?,
-        "$planCacheStats" => plan_cache_stats::rows(invocation, options).await?,
-        "$currentOp" => current_op::rows(invocation, options)?,
-        "$listLocalSessions" => local_sessions(invocation, options)?,
-        "$listSearchIndexes" => return Err(unsupported::search_not_enabled()),
-        _ => return Ok(None),
-    };
-    let mut rest = RawArrayBuf::new();
-    for stage in &pipeline[1..] {
-        rest.push(*stage);
+/// A parsed pipeline that begins with such a stage.
+pub(super) struct SourcePipeline<'a> {
+    source: Source,
+    options: RawBsonRef<'a>,
+    rest: RawArrayBuf,
+}
+
+#[derive(Clone, Copy)]
+enum Source {
+    CollStats,
+    IndexStats,
+    PlanCacheStats,
+    CurrentOp,
+    LocalSessions,
+    SearchIndexes,
+}
+
+impl<'a> SourcePipeline<'a> {
+    /// `None` if the pipeline begins with another stage.
+    pub(super) fn parse(
+        invocation: &Invocation<'_>,
+        pipeline: &[&'a RawDocument],
+    ) -> Result<Option<Self>, Failure> {
+        check_places(pipeline)?;
+        let Some(first) = pipeline.first().and_then(|stage| stage.iter().next()) else {
+            return Ok(None);
+        };
+        let (stage, options) = first?;
+        check_api(invocation, stage.as_str())?;
+        let source = match stage.as_str() {
+            "$collStats" => Source::CollStats,
+            "$indexStats" => Source::IndexStats,
+            "$planCacheStats" => Source::PlanCacheStats,
+            "$currentOp" => Source::CurrentOp,
+            "$listLocalSessions" => Source::LocalSessions,
+            "$listSearchIndexes" => Source::SearchIndexes,
+            _ => return Ok(None),
+        };
+        let rest = pipeline[1..].iter().copied().collect();
+        Ok(Some(SourcePipeline {
+            source,
+            options,
+            rest,
+        }))
     }
-    let rest = Pipeline::parse(&rest, &context(&invocation.request)?)?;
-    let rows = rest.run(Box::new(documents.into_iter().map(Ok)));
-    Ok(Some(Box::new(
-        rows.map(|row| row.map(Row::from).map_err(QueryError::from)),
-    )))
+
+    pub(super) fn need(&self, invocation: &Invocation<'_>) -> Result<Need, Failure> {
+        let request = &invocation.request;
+        let on_collection = |actions| needs::on_collection(request, actions);
+        let source = match self.source {
+            Source::CollStats => on_collection(actions!("collStats")),
+            Source::IndexStats => on_collection(actions!("indexStats")),
+            Source::PlanCacheStats => on_collection(actions!("planCacheRead")),
+            Source::SearchIndexes => on_collection(actions!("listSearchIndexes")),
+            // These stages restrict their rows to what the user may see.
+            Source::CurrentOp | Source::LocalSessions => Need::LOGIN,
+        };
+        let rest = super::foreign_need(
+            invocation.server,
+            request.database,
+            &self.rest,
+            &context(request)?,
+        )?;
+        Ok(source.and(rest))
+    }
+
+    pub(super) async fn open(self, invocation: &Invocation<'_>) -> Result<Rows, Failure> {
+        let options = self.options;
+        let documents = match self.source {
+            Source::CollStats => {
+                let options = values::document("$collStats", options)?;
+                vec![collection_stats::row(invocation, options).await?]
+            }
+            Source::IndexStats => index_stats::rows(invocation, options).await?,
+            Source::PlanCacheStats => plan_cache_stats::rows(invocation, options).await?,
+            Source::CurrentOp => current_op::rows(invocation, options)?,
+            Source::LocalSessions => local_sessions(invocation, options)?,
+            Source::SearchIndexes => return Err(unsupported::search_not_enabled()),
+        };
+        let rest = Pipeline::parse(&self.rest, &context(&invocation.request)?)?;
+        let rows = rest.run(Box::new(documents.into_iter().map(Ok)));
+        Ok(Box::new(
+            rows.map(|row| row.map(Row::from).map_err(QueryError::from)),
+        ))
+    }
 }
 
 /// What can only come first.

@@ -6,7 +6,6 @@
 //! dropped; after a fail-over in its middle a collection `tmp.agg_out.…` stays, which may be
 //! dropped.
 
-use bson::RawArrayBuf;
 use bson::oid::ObjectId;
 use bson::raw::RawDocument;
 use query::Row;
@@ -20,7 +19,8 @@ use crate::mongo_wire::cursors::Rows;
 use crate::mongo_wire::dispatch::{Answer, Invocation};
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{ReadLevel, unknown_field};
+use crate::mongo_wire::request::{ReadLevel, Request, unknown_field};
+use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::{read_point, values, write_path};
 
@@ -33,14 +33,44 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 const LOOK_BACK_DOCUMENTS: usize = 100_000;
 const LOOK_BACK_BYTES: usize = 16 << 20;
 
+/// A parsed `$out` or `$merge` stage.
+pub(super) struct Output {
+    target: Target,
+    bypass_validation: bool,
+}
+
+impl Output {
+    /// `None` if the pipeline does not write.
+    pub(super) fn parse(
+        request: &Request<'_>,
+        pipeline: &[&RawDocument],
+    ) -> Result<Option<Output>, Failure> {
+        let Some(target) = target(request.database, pipeline, &super::context(request)?)? else {
+            return Ok(None);
+        };
+        Ok(Some(Output {
+            target,
+            bypass_validation: request.boolean("bypassDocumentValidation")?,
+        }))
+    }
+
+    pub(super) fn need(&self) -> Need {
+        let (namespace, actions) = match &self.target {
+            Target::Out(namespace) => (namespace, actions!("insert", "remove")),
+            Target::Merge(merge) => (&merge.into, merge.actions()),
+        };
+        Need::collection(namespace, actions.bypassing(self.bypass_validation))
+    }
+}
+
 /// Where the results go.
-pub(super) enum Target {
+enum Target {
     Out(Namespace),
     Merge(Box<Merge>),
 }
 
 /// The last stage, if it writes. Such a stage anywhere else is refused.
-pub(super) fn target(
+fn target(
     database: &str,
     pipeline: &[&RawDocument],
     context: &Context,
@@ -133,7 +163,7 @@ pub(super) fn checked(namespace: Namespace) -> Result<Namespace, Failure> {
 /// to `rows`; the reply is an empty cursor.
 pub(super) async fn run(
     invocation: &Invocation<'_>,
-    target: Target,
+    output: Output,
     source: Namespace,
     rows: impl FnOnce(&Snapshot) -> Result<Rows, Failure> + Send,
 ) -> Result<Answer, Failure> {
@@ -145,8 +175,12 @@ pub(super) async fn run(
     }
     let snapshot = read_point::leader_snapshot(invocation.server).await?;
     let rows = rows(&snapshot)?;
-    match target {
-        Target::Out(target) => replace(invocation, &snapshot, target, rows).await?,
+    let terms = WriteTerms {
+        bypass_validation: output.bypass_validation,
+        ..WriteTerms::default()
+    };
+    match output.target {
+        Target::Out(target) => replace(invocation, &snapshot, target, terms, rows).await?,
         Target::Merge(merge) => {
             let into = merge.into.clone();
             let context = super::context(&invocation.request)?;
@@ -161,7 +195,7 @@ pub(super) async fn run(
             let terms = WriteTerms {
                 variables: context.constants(),
                 supplied: true,
-                ..WriteTerms::default()
+                ..terms
             };
             let check = |outcome: &StatementOutcome| merge.check(outcome);
             let mode = Mode {
@@ -217,10 +251,7 @@ async fn write(
         documents += batch.len();
         bytes += batch_bytes;
         let mut options = WriteOptions::new(into.clone());
-        options.terms = WriteTerms {
-            bypass_validation: invocation.request.boolean("bypassDocumentValidation")?,
-            ..terms.clone()
-        };
+        options.terms = terms.clone();
         options.ordered = !mode.goes_on;
         options.interrupt = write_path::interrupt(invocation);
         let planner = WritePlanner::bulk(options, batch);
@@ -252,6 +283,7 @@ async fn replace(
     invocation: &Invocation<'_>,
     snapshot: &Snapshot,
     target: Namespace,
+    terms: WriteTerms,
     rows: Rows,
 ) -> Result<(), Failure> {
     if snapshot.catalog().is_view(&target) {
@@ -260,7 +292,7 @@ async fn replace(
     let server = invocation.server;
     let name = format!("tmp.agg_out.{}", ObjectId::new());
     let temporary = Namespace::new(&*target.database, name);
-    let filled = fill(invocation, snapshot, &target, &temporary, rows).await;
+    let filled = fill(invocation, snapshot, &target, &temporary, terms, rows).await;
     if let Err(failure) = filled {
         let drop = Replicated::DropCollection {
             namespace: temporary,
@@ -277,6 +309,7 @@ async fn fill(
     snapshot: &Snapshot,
     target: &Namespace,
     temporary: &Namespace,
+    terms: WriteTerms,
     rows: Rows,
 ) -> Result<(), Failure> {
     let server = invocation.server;
@@ -305,7 +338,6 @@ async fn fill(
         StatementOutcome::Failed(error) => Err(as_of_target(error.clone(), target).into()),
         _ => Ok(()),
     };
-    let terms = WriteTerms::default();
     let mode = Mode {
         goes_on: false,
         check: &check,
@@ -343,16 +375,4 @@ async fn catalog(server: &Server, command: &Replicated) -> Result<(), Failure> {
         Reply::Failed(error) => Err(error.into()),
         other => Err(write_path::unexpected(&other)),
     }
-}
-
-/// The stages before the last one.
-pub(super) fn without_last(pipeline: &RawArrayBuf) -> Result<RawArrayBuf, Failure> {
-    let mut stages = Vec::new();
-    for stage in pipeline {
-        stages.push(stage?);
-    }
-    stages.pop();
-    let mut kept = RawArrayBuf::new();
-    stages.into_iter().for_each(|stage| kept.push(stage));
-    Ok(kept)
 }

@@ -1,0 +1,43 @@
+//! Lists the other collections that a pipeline reads, for authorization.
+//!
+//! The list comes from the parser that execution uses: a stage gets access to a collection only by
+//! declaring it (`stages::other_collections`). Views are not resolved.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, mpsc};
+
+use bson::raw::RawArray;
+use document::DocumentError;
+
+use super::Pipeline;
+use crate::context::{Collections, Context, DocumentStream};
+
+/// The collections that `stages` read besides their input, at any depth. Fails if they do not parse.
+pub fn foreign_reads(
+    stages: &RawArray,
+    context: &Context,
+) -> Result<BTreeSet<String>, DocumentError> {
+    let (sender, declared) = mpsc::channel();
+    let recorder = Arc::new(Recorder(sender));
+    Pipeline::parse(stages, &context.clone().with_collections(recorder))?;
+    Ok(declared.try_iter().collect())
+}
+
+#[derive(Debug)]
+struct Recorder(mpsc::Sender<String>);
+
+impl Collections for Recorder {
+    fn declare(&self, collection: &str) {
+        let sent = self.0.send(collection.to_owned());
+        sent.expect("the receiver outlives the parse");
+    }
+
+    fn aggregate(
+        &self,
+        _: Option<&str>,
+        _: &RawArray,
+        _: &Context,
+    ) -> Result<DocumentStream, DocumentError> {
+        unreachable!("the recorded pipeline is dropped without running")
+    }
+}

@@ -1,0 +1,71 @@
+//! The `viewOn` and `pipeline` options of `create` and `collMod`, and the privileges they need.
+//!
+//! Reading a view needs no privilege on its sources, so those are checked when it is defined.
+
+use bson::raw::{RawArray, RawBsonRef};
+use query_language::Context;
+use query_language::aggregation::foreign_reads;
+use state_machine::Namespace;
+
+use crate::mongo_wire::failure::{Code, Failure};
+use crate::mongo_wire::request::Request;
+use crate::mongo_wire::security::Need;
+use crate::mongo_wire::values;
+
+/// The parts of a view definition that a command gives; at least one is present.
+#[derive(Clone, Copy)]
+pub(super) struct ViewDefinition<'a> {
+    pub on: Option<&'a str>,
+    pub pipeline: Option<&'a RawArray>,
+}
+
+impl<'a> ViewDefinition<'a> {
+    /// `None` if the command does not define a view.
+    pub(super) fn parse(request: &Request<'a>) -> Result<Option<Self>, Failure> {
+        let pipeline = request
+            .field("pipeline")?
+            .map(|value| values::array("pipeline", value))
+            .transpose()?;
+        let on = request.string("viewOn")?;
+        if let Some(pipeline) = pipeline {
+            refuse_writing_stages(pipeline)?;
+        }
+        Ok((on.is_some() || pipeline.is_some()).then_some(ViewDefinition { on, pipeline }))
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.on.is_some() && self.pipeline.is_some()
+    }
+
+    /// A user who can read the view must be able to read its sources. A user who cannot, such as
+    /// one with the role `restore`, may define it on anything except users and roles.
+    pub(super) fn need(&self, view: &Namespace) -> Result<Need, Failure> {
+        let mut sources = Vec::from_iter(self.on.map(str::to_owned));
+        if let Some(pipeline) = self.pipeline {
+            sources.extend(foreign_reads(pipeline, &Context::checking())?);
+        }
+        Ok(Need::all(sources.into_iter().map(|source| {
+            let source = Namespace::new(&view.database, source);
+            if source.is_about_access() {
+                Need::read(&source)
+            } else {
+                Need::read(&source).or(Need::cannot_read(view))
+            }
+        })))
+    }
+}
+
+fn refuse_writing_stages(pipeline: &RawArray) -> Result<(), Failure> {
+    for stage in pipeline {
+        if let RawBsonRef::Document(stage) = stage?
+            && let Some(Ok((name, _))) = stage.iter().next()
+            && matches!(name.as_str(), "$out" | "$merge")
+        {
+            return Err(Failure::new(
+                Code::OptionNotSupportedOnView,
+                format!("The aggregation stage {name} in a view definition is not allowed"),
+            ));
+        }
+    }
+    Ok(())
+}

@@ -19,7 +19,7 @@ use crate::mongo_wire::{oplog, values};
 pub(super) static COMMAND: Command = Command {
     access: Access::Write,
     fields: None,
-    ..Command::parsed("applyOps", "apply entries of an oplog", prepare)
+    ..Command::parsed("applyOps", "apply oplog entries", prepare)
 };
 
 /// Options that MongoDB no longer has, with its numbers for that.

@@ -44,7 +44,7 @@ pub(super) static COMMAND: Command = Command {
     access: Access::Write,
     admin_only: true,
     in_api_1: true,
-    ..Command::parsed("bulkWrite", "writes on several collections", prepare)
+    ..Command::parsed("bulkWrite", "write to several collections", prepare)
 };
 
 /// A run of operations on one collection.

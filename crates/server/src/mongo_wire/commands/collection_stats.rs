@@ -22,7 +22,7 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("collStats", "how much a collection holds", run)
+    ..Command::new("collStats", "report collection statistics", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -24,7 +24,7 @@ pub(super) static COMMAND: Command = Command {
         known: &["force", "dryRun", "freeSpaceTargetMB"],
         refused: &[],
     }),
-    ..Command::new("compact", "merge this member's tables", run)
+    ..Command::new("compact", "compact this member's SSTables", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

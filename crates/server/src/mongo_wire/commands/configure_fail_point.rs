@@ -15,7 +15,11 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     admin_only: true,
-    ..Command::new("configureFailPoint", "make commands fail, for tests", run)
+    ..Command::new(
+        "configureFailPoint",
+        "configure a fail point for tests",
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -7,7 +7,7 @@ use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::server::Server;
 
 pub(super) static COMMAND: Command =
-    Command::lenient("connPoolStats", "connections to the other members", run);
+    Command::lenient("connPoolStats", "report peer connection statistics", run);
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {

@@ -14,11 +14,7 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     in_api_1: true,
-    ..Command::new(
-        "connectionStatus",
-        "who is authenticated on this connection",
-        run,
-    )
+    ..Command::new("connectionStatus", "show the authenticated user", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -51,7 +51,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::parsed("create", "a new collection", prepare)
+    ..Command::parsed("create", "create a collection or view", prepare)
 };
 
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {

@@ -35,7 +35,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::new("createIndexes", "new indexes on a collection", run)
+    ..Command::new("createIndexes", "create indexes", run)
 };
 
 /// What the first answer said: how the collection was before.

@@ -14,17 +14,17 @@ use crate::mongo_wire::{read_point, values};
 
 pub(super) static BEGIN: Command = Command {
     admin_only: true,
-    ..Command::new("cstoreBackup", "begins a backup of the whole state", begin)
+    ..Command::new("cstoreBackup", "start a full backup", begin)
 };
 
 pub(super) static NEXT: Command = Command {
     admin_only: true,
-    ..Command::new("cstoreBackupNext", "the next chunks of a backup", next)
+    ..Command::new("cstoreBackupNext", "read the next chunks of a backup", next)
 };
 
 pub(super) static END: Command = Command {
     admin_only: true,
-    ..Command::new("cstoreBackupEnd", "gives a backup up", end)
+    ..Command::new("cstoreBackupEnd", "abort a backup", end)
 };
 
 fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

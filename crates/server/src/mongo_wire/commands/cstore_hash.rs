@@ -23,11 +23,7 @@ pub(super) static COMMAND: Command = Command {
         known: &["atIndex", "verifyIndexes"],
         refused: &[],
     }),
-    ..Command::new(
-        "cstoreHash",
-        "the hash of every collection at one log index",
-        run,
-    )
+    ..Command::new("cstoreHash", "hash every collection at one log index", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

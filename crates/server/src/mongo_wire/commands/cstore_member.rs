@@ -43,7 +43,7 @@ pub(super) static REMOVE: Command = Command {
     admin_only: true,
     ..Command::new(
         "cstoreRemoveMembers",
-        "take members out of the cluster",
+        "remove members from the cluster",
         run_remove,
     )
 };
@@ -54,7 +54,11 @@ pub(super) static PROMOTE: Command = Command {
         refused: &[],
     }),
     admin_only: true,
-    ..Command::new("cstorePromoteMember", "make a learner vote", run_promote)
+    ..Command::new(
+        "cstorePromoteMember",
+        "promote a learner to voter",
+        run_promote,
+    )
 };
 
 pub(super) static TRANSFER: Command = Command {
@@ -65,7 +69,7 @@ pub(super) static TRANSFER: Command = Command {
     admin_only: true,
     ..Command::new(
         "cstoreTransferLeadership",
-        "hand the lead to another member",
+        "transfer leadership to another member",
         run_transfer,
     )
 };

@@ -13,7 +13,7 @@ const COLLECTIONS_MAX: usize = 20;
 
 pub(super) static COMMAND: Command = Command::new(
     "cstoreStatus",
-    "the members, their roles and positions",
+    "report members, roles and log positions",
     run,
 );
 

@@ -35,11 +35,7 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::parsed(
-        "dataSize",
-        "how much a range of a collection holds",
-        prepare,
-    )
+    ..Command::parsed("dataSize", "report the size of a key range", prepare)
 };
 
 /// When to stop counting; `None`: not before the end.

@@ -19,7 +19,7 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("dbHash", "a hash of every collection of a database", run)
+    ..Command::new("dbHash", "hash each collection of a database", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -19,7 +19,7 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("dbStats", "how much a database holds", run)
+    ..Command::new("dbStats", "report database statistics", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

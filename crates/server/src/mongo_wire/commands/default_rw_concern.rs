@@ -21,7 +21,7 @@ pub(super) static GET: Command = Command {
     admin_only: true,
     ..Command::new(
         "getDefaultRWConcern",
-        "the read and write concern of commands that name none",
+        "get the default read and write concern",
         get,
     )
 };
@@ -35,7 +35,7 @@ pub(super) static SET: Command = Command {
     admin_only: true,
     ..Command::new(
         "setDefaultRWConcern",
-        "set the read and write concern of commands that name none",
+        "set the default read and write concern",
         set,
     )
 };

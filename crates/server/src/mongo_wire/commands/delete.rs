@@ -29,7 +29,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::parsed("delete", "remove documents", prepare)
+    ..Command::parsed("delete", "delete documents", prepare)
 };
 
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {

@@ -19,7 +19,7 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("distinct", "the different values of a field", run)
+    ..Command::new("distinct", "list the distinct values of a field", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -37,7 +37,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
-    ..Command::parsed("explain", "how a command would be carried out", prepare)
+    ..Command::parsed("explain", "show a command's execution plan", prepare)
 };
 
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {

@@ -48,7 +48,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
-    ..Command::new("find", "documents that match a filter", run)
+    ..Command::new("find", "find documents that match a filter", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -42,7 +42,7 @@ pub(super) static COMMAND: Command = Command {
     in_api_1: true,
     ..Command::parsed(
         "findAndModify",
-        "change or remove one document and return it",
+        "update or delete one document and return it",
         prepare,
     )
 };

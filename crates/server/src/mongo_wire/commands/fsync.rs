@@ -23,16 +23,12 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     admin_only: true,
-    ..Command::new(
-        "fsync",
-        "write everything to tables, and leave those alone",
-        run,
-    )
+    ..Command::new("fsync", "flush to disk, and optionally block writes", run)
 };
 
 pub(super) static UNLOCK: Command = Command {
     admin_only: true,
-    ..Command::lenient("fsyncUnlock", "take back a lock of fsync", unlock)
+    ..Command::lenient("fsyncUnlock", "release an fsync lock", unlock)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -6,7 +6,7 @@ use crate::mongo_wire::document_writer::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::new("getCmdLineOpts", "how this process was started", run)
+    ..Command::new("getCmdLineOpts", "show the startup options", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

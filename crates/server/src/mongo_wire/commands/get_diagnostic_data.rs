@@ -10,7 +10,7 @@ pub(super) static COMMAND: Command = Command {
     admin_only: true,
     ..Command::lenient(
         "getDiagnosticData",
-        "serverStatus, replSetGetStatus and connPoolStats of one moment",
+        "report serverStatus, replSetGetStatus and connPoolStats together",
         run,
     )
 };

@@ -14,7 +14,7 @@ use crate::mongo_wire::system_version;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::lenient("getParameter", "settings by name", run)
+    ..Command::lenient("getParameter", "get server parameters", run)
 };
 
 /// What can be asked for.

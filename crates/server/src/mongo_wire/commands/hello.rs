@@ -31,12 +31,12 @@ use crate::mongo_wire::values;
 
 pub(super) static HELLO: Command = Command {
     in_api_1: true,
-    ..Command::lenient("hello", "who this member is", run)
+    ..Command::lenient("hello", "report this member's role and topology", run)
 };
 
 pub(super) static IS_MASTER: Command = Command {
     aliases: &["ismaster"],
-    ..Command::lenient("isMaster", "who this member is, in the old form", run)
+    ..Command::lenient("isMaster", "legacy form of hello", run)
 };
 
 /// Whether `name` is one of the handshake's spellings.

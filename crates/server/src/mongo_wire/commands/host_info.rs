@@ -7,7 +7,7 @@ use crate::mongo_wire::server::wall_ms;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::new("hostInfo", "the machine this runs on", run)
+    ..Command::new("hostInfo", "report host information", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -35,7 +35,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::parsed("insert", "put documents in", prepare)
+    ..Command::parsed("insert", "insert documents", prepare)
 };
 
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {

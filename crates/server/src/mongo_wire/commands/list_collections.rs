@@ -19,7 +19,11 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
-    ..Command::parsed("listCollections", "the collections of a database", prepare)
+    ..Command::parsed(
+        "listCollections",
+        "list the collections of a database",
+        prepare,
+    )
 };
 
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {

@@ -5,7 +5,7 @@ use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 
 pub(super) static COMMAND: Command =
-    Command::lenient("listCommands", "the commands of this server", run);
+    Command::lenient("listCommands", "list the supported commands", run);
 
 fn run<'a>(_: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async {

@@ -23,7 +23,7 @@ pub(super) static COMMAND: Command = Command {
     access: Access::Read,
     admin_only: true,
     in_api_1: true,
-    ..Command::parsed("listDatabases", "the databases", prepare)
+    ..Command::parsed("listDatabases", "list the databases", prepare)
 };
 
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {

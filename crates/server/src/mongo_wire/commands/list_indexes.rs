@@ -17,7 +17,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
-    ..Command::new("listIndexes", "the indexes of a collection", run)
+    ..Command::new("listIndexes", "list the indexes of a collection", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

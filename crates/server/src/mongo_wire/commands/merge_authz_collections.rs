@@ -27,7 +27,7 @@ pub(super) static COMMAND: Command = Command {
     admin_only: true,
     ..Command::parsed(
         "_mergeAuthzCollections",
-        "take over users and roles of a dump",
+        "import users and roles from a dump",
         prepare,
     )
 };

@@ -6,7 +6,7 @@ use crate::mongo_wire::document_writer::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     in_api_1: true,
-    ..Command::new("ping", "whether this member answers", run)
+    ..Command::new("ping", "check that this member responds", run)
 };
 
 fn run<'a>(_: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -19,7 +19,7 @@ pub(super) static CLEAR: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("planCacheClear", "forget which plans were best", clear)
+    ..Command::new("planCacheClear", "clear a collection's plan cache", clear)
 };
 
 pub(super) static SET_FILTER: Command = Command::lenient(

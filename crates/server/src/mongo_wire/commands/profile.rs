@@ -24,7 +24,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     ..Command::parsed(
         "profile",
-        "which operations are profiled, and which are logged as slow",
+        "configure the profiler and the slow operation log",
         prepare,
     )
 };

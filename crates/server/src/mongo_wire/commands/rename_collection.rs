@@ -17,7 +17,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     admin_only: true,
-    ..Command::parsed("renameCollection", "another name for a collection", prepare)
+    ..Command::parsed("renameCollection", "rename a collection", prepare)
 };
 
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {

@@ -13,7 +13,11 @@ use crate::mongo_wire::server::{Server, timestamp_of, wall_ms};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::lenient("replSetGetStatus", "the members and how far each is", run)
+    ..Command::lenient(
+        "replSetGetStatus",
+        "report each member's replication progress",
+        run,
+    )
 };
 
 /// MongoDB's member states.

@@ -19,7 +19,11 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     admin_only: true,
-    ..Command::new("replSetStepDown", "hand leadership to another member", run)
+    ..Command::new(
+        "replSetStepDown",
+        "transfer leadership to another member",
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

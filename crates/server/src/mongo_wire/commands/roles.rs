@@ -37,13 +37,13 @@ const fn change(
 
 pub(super) static CREATE: Command = change(
     "createRole",
-    "make a role",
+    "create a role",
     &["privileges", "roles"],
     Handler::Parsed(create),
 );
 pub(super) static UPDATE: Command = change(
     "updateRole",
-    "change a role",
+    "update a role",
     &["privileges", "roles"],
     Handler::Parsed(update),
 );
@@ -51,31 +51,31 @@ pub(super) static DROP: Command =
     change("dropRole", "remove a role", &[], Handler::Fixed(drop_one));
 pub(super) static DROP_ALL: Command = change(
     "dropAllRolesFromDatabase",
-    "remove all roles that were made in a database",
+    "remove all user-defined roles of a database",
     &[],
     Handler::Fixed(drop_all),
 );
 pub(super) static GRANT_PRIVILEGES: Command = change(
     "grantPrivilegesToRole",
-    "let a role do more",
+    "grant privileges to a role",
     &["privileges"],
     Handler::Parsed(grant_privileges),
 );
 pub(super) static REVOKE_PRIVILEGES: Command = change(
     "revokePrivilegesFromRole",
-    "let a role do less",
+    "revoke privileges from a role",
     &["privileges"],
     Handler::Parsed(revoke_privileges),
 );
 pub(super) static GRANT_ROLES: Command = change(
     "grantRolesToRole",
-    "let a role inherit from others",
+    "grant inherited roles to a role",
     &["roles"],
     Handler::Parsed(grant_roles),
 );
 pub(super) static REVOKE_ROLES: Command = change(
     "revokeRolesFromRole",
-    "let a role inherit from fewer others",
+    "revoke inherited roles from a role",
     &["roles"],
     Handler::Parsed(revoke_roles),
 );
@@ -89,7 +89,7 @@ pub(super) static INFO: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("rolesInfo", "roles and what they grant", info)
+    ..Command::new("rolesInfo", "list roles and their privileges", info)
 };
 
 fn named(request: &Request<'_>) -> Result<RoleName, Failure> {

@@ -10,10 +10,15 @@ use crate::mongo_wire::security::login::{self, Step};
 use crate::mongo_wire::security::users::EXTERNAL;
 use crate::mongo_wire::values;
 
-pub(super) static START: Command = Command::lenient("saslStart", "begin to log in", start);
-pub(super) static CONTINUE: Command = Command::lenient("saslContinue", "go on with a login", go_on);
-pub(super) static AUTHENTICATE: Command =
-    Command::lenient("authenticate", "log in by a certificate", authenticate);
+pub(super) static START: Command =
+    Command::lenient("saslStart", "start SASL authentication", start);
+pub(super) static CONTINUE: Command =
+    Command::lenient("saslContinue", "continue SASL authentication", go_on);
+pub(super) static AUTHENTICATE: Command = Command::lenient(
+    "authenticate",
+    "authenticate with an X.509 certificate",
+    authenticate,
+);
 pub(super) static LOGOUT: Command = Command::lenient("logout", "log out", logout);
 
 fn start<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

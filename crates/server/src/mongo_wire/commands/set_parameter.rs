@@ -13,7 +13,7 @@ use crate::mongo_wire::values;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::lenient("setParameter", "change settings by name", run)
+    ..Command::lenient("setParameter", "set server parameters", run)
 };
 
 const TTL_PERIOD: &str = "ttlMonitorSleepSecs";

@@ -6,7 +6,7 @@ use crate::mongo_wire::document_writer::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::lenient("top", "how long commands took, by collection", run)
+    ..Command::lenient("top", "report command time by collection", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

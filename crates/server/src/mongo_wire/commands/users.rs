@@ -43,11 +43,15 @@ const NONE: Fields = Fields {
     refused: &[],
 };
 
-pub(super) static CREATE: Command =
-    change("createUser", "make a user", WHOLE, Handler::Parsed(create));
+pub(super) static CREATE: Command = change(
+    "createUser",
+    "create a user",
+    WHOLE,
+    Handler::Parsed(create),
+);
 pub(super) static UPDATE: Command = change(
     "updateUser",
-    "change a user",
+    "update a user",
     WHOLE,
     Handler::Parsed(update),
 );
@@ -61,13 +65,13 @@ pub(super) static DROP_ALL: Command = change(
 );
 pub(super) static GRANT: Command = change(
     "grantRolesToUser",
-    "give roles to a user",
+    "grant roles to a user",
     ROLES,
     Handler::Parsed(grant),
 );
 pub(super) static REVOKE: Command = change(
     "revokeRolesFromUser",
-    "take roles from a user",
+    "revoke roles from a user",
     ROLES,
     Handler::Parsed(revoke),
 );
@@ -83,7 +87,7 @@ pub(super) static INFO: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::parsed("usersInfo", "users and their roles", info)
+    ..Command::parsed("usersInfo", "list users and their roles", info)
 };
 
 /// The user that a command names.

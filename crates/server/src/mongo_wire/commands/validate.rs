@@ -23,7 +23,7 @@ pub(super) static COMMAND: Command = Command {
         ],
     }),
     access: Access::Read,
-    ..Command::new("validate", "whether indexes and documents agree", run)
+    ..Command::new("validate", "check that indexes match the documents", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

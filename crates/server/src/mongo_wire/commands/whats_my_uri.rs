@@ -5,7 +5,7 @@ use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 
 pub(super) static COMMAND: Command =
-    Command::lenient("whatsmyuri", "the client's address as seen here", run);
+    Command::lenient("whatsmyuri", "show the client's address", run);
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {

@@ -212,7 +212,13 @@ pub(crate) async fn by_certificate(
     };
     let name = UserName::new(subject, EXTERNAL);
     if claimed.is_some_and(|claimed| claimed != subject) {
-        fail(server, session, &name, "the certificate is another user's").await;
+        fail(
+            server,
+            session,
+            &name,
+            "certificate subject does not match the user",
+        )
+        .await;
         return Err(Failure::new(
             Code::AuthenticationFailed,
             "There is no x.509 client certificate matching the user.",
@@ -312,7 +318,7 @@ pub(crate) async fn go_on(
                 true => refused(),
                 false => Failure::new(
                     Code::NotPrimaryOrSecondary,
-                    "node is recovering: it has started, and may not know all users yet",
+                    "node is recovering: its user data may be out of date",
                 ),
             });
         }

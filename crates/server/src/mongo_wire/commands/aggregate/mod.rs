@@ -43,7 +43,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
-    ..Command::parsed("aggregate", "documents through a pipeline", prepare)
+    ..Command::parsed("aggregate", "run an aggregation pipeline", prepare)
 };
 
 /// The collection name of `{aggregate: 1}`. No real collection can have it.

@@ -21,7 +21,7 @@ use crate::mongo_wire::server::{Counters, Server, wall_ms};
 use crate::mongo_wire::values;
 
 pub(super) static COMMAND: Command =
-    Command::lenient("serverStatus", "counters of this process", run);
+    Command::lenient("serverStatus", "report server statistics", run);
 
 /// What a section is written from.
 struct Source<'a> {

@@ -133,9 +133,7 @@ pub(crate) fn check(command: &Command, request: &Request<'_>) -> Result<(), Fail
     };
     let shows = match collection {
         PROFILE => "the profiler's records",
-        _ if is_configuration(request.database, collection) => {
-            "Report the replica set configuration"
-        }
+        _ if is_configuration(request.database, collection) => "the members",
         _ if oplog::is_name(request.database, collection) => "the replicated log",
         _ => return Ok(()),
     };

@@ -11,7 +11,11 @@ use crate::mongo_wire::server::Server;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::lenient("replSetGetConfig", "the members", run)
+    ..Command::lenient(
+        "replSetGetConfig",
+        "show the replica set configuration",
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -15,6 +15,8 @@ use consensus::GroupId;
 
 /// First bytes of every frame.
 pub const MAGIC: u32 = u32::from_le_bytes(*b"cspf");
+// The first byte of a connection distinguishes a plaintext frame from TLS.
+const _: () = assert!(MAGIC.to_le_bytes()[0] != tls::FIRST_BYTE);
 /// Version of the frame layout itself; protocol versions are agreed in the handshake.
 pub const FRAME_VERSION: u8 = 1;
 

@@ -32,7 +32,7 @@ pub fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
         }
         match accepted {
             Ok((stream, _)) => {
-                if shared.open_connections() < shared.limits.inbound_connections_max {
+                if shared.make_room() {
                     let shared = Arc::clone(shared);
                     // Without a thread the connection is closed; the peer dials again.
                     let _ = spawn("peer-inbound".to_owned(), move || serve(stream, &shared));
@@ -47,6 +47,7 @@ fn serve(stream: TcpStream, shared: &Arc<Shared>) {
     let Some(registered) = shared.register(&stream) else {
         return;
     };
+    shared.begin_handshake(&registered);
     // Whoever connects gets its reason as a frame where it can read one; here the error has no further use.
     let _ = converse(stream, shared, &registered);
     registered.shut_down();

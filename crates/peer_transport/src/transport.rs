@@ -55,6 +55,8 @@ struct Connections {
     open: BTreeMap<u64, TcpStream>,
     /// Those whose other end has proved to know the members' secret.
     proven: BTreeSet<u64>,
+    /// Inbound connections that have not completed their handshake.
+    handshaking: BTreeSet<u64>,
     /// The newest connection of each kind from each peer.
     latest: BTreeMap<(NodeId, Purpose), u64>,
 }
@@ -247,8 +249,24 @@ impl Shared {
         self.stopping.load(Ordering::Acquire)
     }
 
-    pub fn open_connections(&self) -> usize {
-        self.connections.lock().open.len()
+    /// Whether there is room for another inbound connection. At the limit, the oldest incomplete
+    /// handshake is evicted, so that idle connections cannot lock members out.
+    pub fn make_room(&self) -> bool {
+        let mut connections = self.connections.lock();
+        if connections.open.len() < self.limits.inbound_connections_max {
+            return true;
+        }
+        let oldest = connections.handshaking.pop_first();
+        let Some(stream) = oldest.and_then(|id| connections.open.remove(&id)) else {
+            return false;
+        };
+        let _ = stream.shutdown(Shutdown::Both);
+        true
+    }
+
+    /// Makes the connection evictable until [`Shared::check_proof`].
+    pub fn begin_handshake(&self, registered: &Registration<'_>) {
+        self.connections.lock().handshaking.insert(registered.id);
     }
 
     /// Makes the connection known, so that `stop` ends it; `None` when stopping already.
@@ -272,6 +290,7 @@ impl Shared {
         channel: &Channel,
     ) -> Result<(), ConnectionError> {
         let mut connections = self.connections.lock();
+        connections.handshaking.remove(&registered.id);
         if channel.is_proven() {
             connections.proven.insert(registered.id);
         } else if self.security.demands_proof() {
@@ -325,6 +344,7 @@ impl Drop for Registration<'_> {
         let mut connections = self.shared.connections.lock();
         connections.open.remove(&self.id);
         connections.proven.remove(&self.id);
+        connections.handshaking.remove(&self.id);
     }
 }
 

@@ -200,3 +200,28 @@ fn a_sender_stays_within_the_receivers_window() {
     assert!(told.recv_timeout(PATIENCE).expect("told"));
     assert_eq!(produced.load(Ordering::Acquire), 64);
 }
+
+#[test]
+fn idle_connections_do_not_lock_a_member_out() {
+    let limits = Limits {
+        inbound_connections_max: 8,
+        connect_timeout: 2 * PATIENCE,
+        ..Limits::default()
+    };
+    let crowded = node_at("127.0.0.1:0", 1, 2, limits);
+    let connect = || TcpStream::connect(&crowded.address.0).expect("it listens");
+    let idle = Mutex::new(Vec::new());
+    wait_until("the limit closes a connection", || {
+        let mut idle = idle.lock();
+        let stream = connect();
+        stream
+            .set_read_timeout(Some(Duration::from_millis(1)))
+            .expect("set");
+        idle.push(stream);
+        idle.iter()
+            .position(|stream| matches!(stream.peek(&mut [0]), Ok(0)))
+    });
+    let member = node(1, 1);
+    member.knows(2, &crowded.address);
+    member.wait_for_health(2, "the member connects", |health| health.connected);
+}

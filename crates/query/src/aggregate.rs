@@ -14,7 +14,7 @@ use query_language::projection::TopLevelFields;
 use state_machine::{Namespace, ReadableState};
 
 use crate::count::count_matches;
-use crate::cursor::{FindCursor, FindRows};
+use crate::cursor::{FindCursor, SharedRows};
 use crate::find::{ParsedFind, in_collation_of, in_text_of};
 use crate::interrupt::Interrupt;
 use crate::pipeline_rows::{InputFailure, PipelineRows};
@@ -54,7 +54,7 @@ pub fn aggregate(
         return Ok(FindCursor::of_find(rows));
     }
     let lending = RowLender {
-        rows,
+        rows: SharedRows::new(rows),
         interrupt: interrupt.clone(),
         lent: None,
         input_failure: Arc::clone(&input_failure),
@@ -243,7 +243,7 @@ impl Collections for OtherCollections {
 
 /// Lends rows to the first stage.
 struct RowLender {
-    rows: FindRows,
+    rows: SharedRows,
     interrupt: Interrupt,
     lent: Option<Row>,
     input_failure: InputFailure,
@@ -259,7 +259,8 @@ impl RowLender {
 
 impl LendDocuments for RowLender {
     fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>> {
-        match self.rows.next_row() {
+        self.lent = None;
+        match self.rows.next_input() {
             Ok(Some(row)) => Some(Ok(self.lent.insert(row))),
             Ok(None) => {
                 self.interrupt.reads_from(None);
@@ -273,7 +274,7 @@ impl LendDocuments for RowLender {
         &mut self,
         needed: Option<&TopLevelFields>,
     ) -> Option<Result<RawDocumentBuf, DocumentError>> {
-        let Some(next) = self.rows.next() else {
+        let Some(next) = self.rows.next_input().transpose() else {
             self.interrupt.reads_from(None);
             return None;
         };

@@ -1,9 +1,13 @@
 //! The rows of a read, pulled one by one.
 
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use query_language::spill::SortedDocuments;
 
+use crate::interrupt::Suspend;
 use crate::pipeline_rows::PipelineRows;
 use crate::request::QueryError;
 use crate::row::Row;
@@ -19,14 +23,14 @@ pub struct FindCursor {
 }
 
 enum Rows {
-    Find(Box<FindRows>),
+    Find(SharedRows),
     Pipeline(Box<PipelineRows>),
 }
 
 impl FindCursor {
     pub(crate) fn of_find(rows: FindRows) -> FindCursor {
         FindCursor {
-            rows: Some(Rows::Find(Box::new(rows))),
+            rows: Some(Rows::Find(SharedRows::new(rows))),
         }
     }
 
@@ -42,7 +46,7 @@ impl Iterator for FindCursor {
 
     fn next(&mut self) -> Option<Self::Item> {
         let next = match self.rows.as_mut()? {
-            Rows::Find(rows) => rows.next(),
+            Rows::Find(rows) => rows.next_row().transpose(),
             Rows::Pipeline(rows) => rows.next(),
         };
         if !matches!(next, Some(Ok(_))) {
@@ -60,6 +64,48 @@ impl std::fmt::Debug for FindCursor {
             .debug_struct("FindCursor")
             .field("finished", &self.rows.is_none())
             .finish()
+    }
+}
+
+/// Rows that the operation's owner can suspend even when they are nested inside a pipeline. The
+/// lock is never contended: the owner suspends only between two rows.
+pub(crate) struct SharedRows(Arc<Mutex<SharedState>>);
+
+struct SharedState {
+    rows: FindRows,
+    /// Size of the document that a pipeline read last, which a stage such as `$unwind` may hold.
+    in_pipeline_bytes: usize,
+}
+
+impl SharedRows {
+    pub fn new(rows: FindRows) -> SharedRows {
+        let interrupt = rows.scan.interrupt.clone();
+        let shared = Arc::new(Mutex::new(SharedState {
+            rows,
+            in_pipeline_bytes: 0,
+        }));
+        let weak = Arc::downgrade(&shared);
+        interrupt.opened(weak);
+        SharedRows(shared)
+    }
+
+    fn next_row(&self) -> Result<Option<Row>, QueryError> {
+        self.0.lock().rows.next_row()
+    }
+
+    /// The next input document of a pipeline.
+    pub fn next_input(&self) -> Result<Option<Row>, QueryError> {
+        let mut state = self.0.lock();
+        let row = state.rows.next_row()?;
+        state.in_pipeline_bytes = row.as_ref().map_or(0, |row| row.as_bytes().len());
+        Ok(row)
+    }
+}
+
+impl Suspend for Mutex<SharedState> {
+    fn suspend(&self) -> usize {
+        let mut state = self.lock();
+        state.rows.scan.suspend() + state.in_pipeline_bytes
     }
 }
 

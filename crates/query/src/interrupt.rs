@@ -1,8 +1,8 @@
 //! How a time limit or a kill reaches running work, and how the work says how it goes, without this
 //! crate knowing a clock or a client.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use crate::PlanSummary;
 use crate::read_source::ReadSource;
@@ -32,6 +32,18 @@ pub trait Owner: Send + Sync {
 
     /// So many more index entries and documents were looked at.
     fn examined(&self, _keys: u64, _documents: u64) {}
+
+    /// The operation has opened a scan, which the owner may suspend between two rows. A pipeline
+    /// opens one for each read of another collection.
+    fn opened(&self, _scan: Weak<dyn Suspend>) {}
+}
+
+/// A scan that can release its storage engine resources while its cursor is idle.
+pub trait Suspend: Send + Sync {
+    /// Releases engine iterators; the next read reopens them at the same position. Returns an
+    /// estimate of the data-dependent memory that remains in use, in bytes, excluding memory that
+    /// is charged to a pool.
+    fn suspend(&self) -> usize;
 }
 
 /// What an operation knows of its owner. The default has none: nothing stops it.
@@ -69,6 +81,10 @@ impl Owner for CountingOwner {
     fn examined(&self, keys: u64, documents: u64) {
         self.examined.fetch_add(keys + documents, Ordering::Relaxed);
         self.owner.examined(keys, documents);
+    }
+
+    fn opened(&self, scan: Weak<dyn Suspend>) {
+        self.owner.opened(scan);
     }
 }
 
@@ -120,6 +136,12 @@ impl Interrupt {
     pub(crate) fn reads_from(&self, source: Option<ReadSource>) {
         if let Some(owner) = self.owner.as_ref().filter(|_| !self.is_for_stage) {
             owner.reads_from(source);
+        }
+    }
+
+    pub(crate) fn opened(&self, scan: Weak<dyn Suspend>) {
+        if let Some(owner) = &self.owner {
+            owner.opened(scan);
         }
     }
 

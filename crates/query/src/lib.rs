@@ -49,7 +49,7 @@ pub use cursor::FindCursor;
 pub use distinct::distinct;
 pub use explain::{ExplainedWrite, ReturnedDocument, WriteEffect, explain};
 pub use find::find;
-pub use interrupt::{Interrupt, InterruptReason, Owner};
+pub use interrupt::{Interrupt, InterruptReason, Owner, Suspend};
 pub use planner::{PLAN_CACHE_BYTES_MAX, PLAN_CACHE_ENTRIES_MAX, PlanSummary};
 pub use read_source::ReadSource;
 pub use request::{

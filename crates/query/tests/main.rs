@@ -15,6 +15,7 @@ mod plan_golden;
 mod planning_anew;
 mod point_read;
 mod support;
+mod suspension;
 mod text_model;
 mod update_rules;
 mod write_planning;

@@ -1,13 +1,12 @@
 //! The entries of an index scan, one at a time, and the documents they lead to.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::Bound;
 
-use state_machine::EntryScan;
 use state_machine::Slice;
 use state_machine::{ReadableState, keyspace};
 
 use super::key_check::KeyCheck;
+use super::range::RangeScan;
 use super::step::ScanStep;
 use crate::planner::bounds::KeyRange;
 use crate::planner::plan::IndexScan;
@@ -19,7 +18,7 @@ pub(crate) type Entry = (Slice, Slice);
 /// A running scan of one index.
 pub(crate) struct Entries {
     ranges: VecDeque<KeyRange>,
-    current: Option<EntryScan>,
+    current: Option<RangeScan>,
     direction: ScanDirection,
     check: Option<KeyCheck>,
     /// Entries are the documents themselves.
@@ -52,7 +51,7 @@ impl Entries {
     pub fn next(&mut self, state: &dyn ReadableState) -> Result<ScanStep<Entry>, QueryError> {
         loop {
             if let Some(current) = &mut self.current {
-                if let Some(entry) = advance(current, self.direction)? {
+                if let Some(entry) = current.next(state)? {
                     return Ok(self.checked(entry));
                 }
                 self.current = None;
@@ -69,11 +68,18 @@ impl Entries {
                     }
                 }
                 Some(KeyRange::Span(from, to)) => {
-                    let to = to.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-                    self.current = Some(state.range(Bound::Included(&from), to));
+                    self.current = Some(RangeScan::new(state, from, to, self.direction));
                 }
             }
         }
+    }
+
+    /// See [`crate::Suspend`].
+    pub fn suspend(&mut self) -> usize {
+        if let Some(current) = &mut self.current {
+            current.suspend();
+        }
+        self.ranges.capacity() * size_of::<KeyRange>() + self.seen.as_ref().map_or(0, id_set_bytes)
     }
 
     fn checked(&self, entry: Entry) -> ScanStep<Entry> {
@@ -113,13 +119,8 @@ impl Entries {
     }
 }
 
-pub(crate) fn advance(
-    scan: &mut EntryScan,
-    direction: ScanDirection,
-) -> Result<Option<Entry>, QueryError> {
-    let entry = match direction {
-        ScanDirection::Forward => scan.next(),
-        ScanDirection::Backward => scan.next_back(),
-    };
-    Ok(entry.transpose()?)
+/// Estimates the memory of a set of ids from one sample.
+pub(super) fn id_set_bytes(ids: &BTreeSet<Vec<u8>>) -> usize {
+    // B-tree nodes are about half full.
+    ids.len() * (2 * size_of::<Vec<u8>>() + ids.last().map_or(0, Vec::len))
 }

@@ -3,13 +3,11 @@
 //! kept in memory.
 
 use std::cmp::Ordering;
-use std::ops::Bound;
 
-use state_machine::EntryScan;
 use state_machine::Slice;
 use state_machine::{ReadableState, keyspace};
 
-use super::entries::advance;
+use super::range::RangeScan;
 use super::step::ScanStep;
 use crate::planner::bounds::KeyRange;
 use crate::planner::plan::{IndexScan, IntersectionScan};
@@ -30,7 +28,7 @@ struct Side {
     /// What all keys begin with; the `_id` follows.
     prefix: Vec<u8>,
     end: Option<Vec<u8>>,
-    entries: Option<EntryScan>,
+    entries: Option<RangeScan>,
     /// The key it stands at.
     head: Option<Slice>,
     keys: u64,
@@ -43,6 +41,13 @@ impl Intersection {
             sides: scan.sides.map(Side::new),
             keys: 0,
             seeks: 0,
+        }
+    }
+
+    /// Releases the engine iterators of both sides.
+    pub fn suspend(&mut self) {
+        for entries in self.sides.iter_mut().flat_map(|side| &mut side.entries) {
+            entries.suspend();
         }
     }
 
@@ -103,9 +108,14 @@ impl Side {
     fn advance(&mut self, state: &dyn ReadableState) -> Result<bool, QueryError> {
         let entries = match &mut self.entries {
             Some(entries) => entries,
-            none => none.insert(state.range(Bound::Included(&self.prefix), upto(&self.end))),
+            none => none.insert(RangeScan::new(
+                state,
+                self.prefix.clone(),
+                self.end.clone(),
+                ScanDirection::Forward,
+            )),
         };
-        let Some((key, _)) = advance(entries, ScanDirection::Forward)? else {
+        let Some((key, _)) = entries.next(state)? else {
             return Ok(false);
         };
         self.keys += 1;
@@ -120,15 +130,16 @@ impl Side {
         let seeks = self.passed_over > PASSED_OVER_MAX;
         if seeks {
             let from = [self.prefix.as_slice(), ahead.id()].concat();
-            self.entries = Some(state.range(Bound::Included(&from), upto(&self.end)));
+            self.entries = Some(RangeScan::new(
+                state,
+                from,
+                self.end.clone(),
+                ScanDirection::Forward,
+            ));
             self.passed_over = 0;
         }
         seeks
     }
-}
-
-fn upto(end: &Option<Vec<u8>>) -> Bound<&[u8]> {
-    end.as_deref().map_or(Bound::Unbounded, Bound::Excluded)
 }
 
 /// The document with this `_id`; an entry without one cannot be a row, and verifying the index

@@ -4,18 +4,17 @@
 pub(crate) mod entries;
 pub(crate) mod intersection;
 pub(crate) mod key_check;
+mod range;
 pub(crate) mod row_transform;
 pub(crate) mod sorting;
 pub(crate) mod step;
 mod union;
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bson::RawDocumentBuf;
 use query_language::filter::Filter;
 use query_language::sort::SortSpec;
-use state_machine::EntryScan;
 use state_machine::Slice;
 use state_machine::{ReadableState, keyspace};
 
@@ -24,8 +23,9 @@ use crate::planner::covering::Covering;
 use crate::planner::plan::Access;
 use crate::request::{QueryError, ScanDirection};
 use crate::row::Row;
-use entries::{Entries, advance};
+use entries::Entries;
 use intersection::Intersection;
+use range::RangeScan;
 use step::{ScanCounts, ScanStep};
 use union::Union;
 
@@ -41,7 +41,7 @@ pub(crate) struct Scan {
     /// Set where entries give rows, which then match.
     covering: Option<Covering>,
     source: Source,
-    interrupt: Interrupt,
+    pub interrupt: Interrupt,
     steps: u32,
     pub counts: ScanCounts,
     /// What the owner knows of that.
@@ -51,7 +51,7 @@ pub(crate) struct Scan {
 enum Source {
     Finished,
     Id(Vec<u8>),
-    Documents(EntryScan, ScanDirection),
+    Documents(RangeScan),
     Entries(Box<Entries>),
     Union(Union),
     Intersection(Box<Intersection>),
@@ -80,7 +80,7 @@ impl Scan {
                 Source::Id(keyspace::document_key(collection_id, id.as_raw_bson_ref()))
             }
             Access::Collection(direction) => {
-                Source::Documents(documents_of(state, collection_id), direction)
+                Source::Documents(documents_of(state, collection_id, direction))
             }
             Access::Index(scan) => Source::Entries(Box::new(Entries::new(scan))),
             Access::Union(scan) => Source::Union(Union::new(scan, sort)),
@@ -125,7 +125,7 @@ impl Scan {
                     self.source = Source::Finished;
                     found
                 }
-                Source::Documents(documents, _) => documents.next().transpose()?.is_some(),
+                Source::Documents(documents) => documents.next(&*self.state)?.is_some(),
                 Source::Entries(entries) => match entries.next(&*self.state)? {
                     ScanStep::Item(_) => true,
                     ScanStep::Skipped => {
@@ -142,6 +142,18 @@ impl Scan {
             count += 1;
         }
         Ok(count)
+    }
+
+    /// See [`crate::Suspend`].
+    pub fn suspend(&mut self) -> usize {
+        match &mut self.source {
+            Source::Finished | Source::Id(_) => {}
+            Source::Documents(documents) => documents.suspend(),
+            Source::Intersection(intersection) => intersection.suspend(),
+            Source::Entries(entries) => return entries.suspend(),
+            Source::Union(union) => return union.suspend(),
+        }
+        0
     }
 
     /// Says to the owner what was looked at since the last time.
@@ -225,7 +237,7 @@ impl Scan {
                 self.counts.keys += 1;
                 document.map_or(ScanStep::End, ScanStep::Item)
             }
-            Source::Documents(documents, direction) => match advance(documents, *direction)? {
+            Source::Documents(documents) => match documents.next(state)? {
                 Some((_, document)) => ScanStep::Item(document),
                 None => ScanStep::End,
             },
@@ -276,10 +288,14 @@ impl Scan {
 }
 
 /// All documents of a collection in the order of their `_id`s.
-fn documents_of(state: &dyn ReadableState, collection_id: u32) -> EntryScan {
+fn documents_of(
+    state: &dyn ReadableState,
+    collection_id: u32,
+    direction: ScanDirection,
+) -> RangeScan {
     let prefix = keyspace::documents_prefix(collection_id);
-    let end = keyspace::prefix_end(&prefix);
-    state.range(Bound::Included(&prefix), end.as_ref().map(Vec::as_slice))
+    let end = crate::planner::bounds::end_of(&prefix);
+    RangeScan::new(state, prefix.to_vec(), end, direction)
 }
 
 impl Iterator for Scan {

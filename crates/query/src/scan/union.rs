@@ -9,7 +9,7 @@ use query_language::sort::SortSpec;
 use state_machine::ReadableState;
 use state_machine::Slice;
 
-use super::entries::{Entries, FetchedDocument};
+use super::entries::{Entries, FetchedDocument, id_set_bytes};
 use super::step::{ScanCounts, ScanStep};
 use crate::planner::plan::UnionScan;
 use crate::request::QueryError;
@@ -90,6 +90,14 @@ impl Union {
             }
             None => Ok(ScanStep::End),
         }
+    }
+
+    /// See [`crate::Suspend`].
+    pub fn suspend(&mut self) -> usize {
+        let branches: usize = self.branches.iter_mut().map(Entries::suspend).sum();
+        let heads = self.merge.iter().flat_map(|merge| merge.heads.values());
+        let heads: usize = heads.map(|head| head.document.len()).sum();
+        size_of_val(&self.branches[..]) + branches + heads + id_set_bytes(&self.seen)
     }
 
     fn give(&mut self, fetched: FetchedDocument) -> ScanStep<Slice> {

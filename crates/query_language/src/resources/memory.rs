@@ -5,6 +5,7 @@
 //! ends with an error: nobody waits, for those who hold memory may themselves wait for a client. So
 //! those who can go to disk leave a quarter of the pool to those who cannot.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -12,8 +13,13 @@ use document::{DocumentError, ErrorKind};
 
 /// What a stage may hold though the pool is used up.
 pub const SHARE_BYTES_FREE: usize = 1 << 20;
-/// Shares are counted in steps of this size.
+/// Shares are counted in steps of this size; smaller ones in powers of two.
 const STEP_BYTES: usize = 256 << 10;
+
+thread_local! {
+    /// Net bytes that this thread has charged to pools, wrapping.
+    static CHARGED: Cell<usize> = const { Cell::new(0) };
+}
 
 /// The memory of all stages of a node.
 #[derive(Debug)]
@@ -46,6 +52,14 @@ impl MemoryPool {
             Need::MaySpill => self.bytes_max - self.bytes_max / 4,
             Need::Memory => self.bytes_max,
         }
+    }
+
+    /// Runs `work` and returns the net change of pool memory that it caused on this thread. This
+    /// attributes the memory of all stages of a pipeline to the cursor that drives it.
+    pub fn measure<T>(work: impl FnOnce() -> T) -> (T, isize) {
+        let before = CHARGED.get();
+        let result = work();
+        (result, CHARGED.get().wrapping_sub(before).cast_signed())
     }
 
     /// What stages hold now, in bytes.
@@ -107,14 +121,14 @@ impl MemoryShare {
         let Some(pool) = &self.pool else {
             return bytes <= self.bytes_max;
         };
-        let wanted = bytes.next_multiple_of(STEP_BYTES);
+        let wanted = round_up(bytes);
         if wanted == self.counted {
             return bytes <= self.bytes_max;
         }
         if wanted <= self.counted {
             pool.held
                 .fetch_sub(self.counted - wanted, Ordering::Relaxed);
-            self.counted = wanted;
+            self.set_counted(wanted);
             return bytes <= self.bytes_max;
         }
         let more = wanted - self.counted;
@@ -125,7 +139,7 @@ impl MemoryShare {
                 is_free.then_some(held + more)
             });
         if granted.is_ok() {
-            self.counted = wanted;
+            self.set_counted(wanted);
         }
         granted.is_ok() && bytes <= self.bytes_max
     }
@@ -133,20 +147,33 @@ impl MemoryShare {
 
 impl MemoryShare {
     /// Counts `bytes` that cannot be done without, whatever the limits.
-    pub(crate) fn count(&mut self, bytes: usize) {
-        if let Some(pool) = &self.pool {
+    pub fn count(&mut self, bytes: usize) {
+        if let Some(pool) = self.pool.as_ref().filter(|_| bytes != self.counted) {
             pool.held.fetch_sub(self.counted, Ordering::Relaxed);
-            self.counted = bytes.next_multiple_of(STEP_BYTES);
-            pool.held.fetch_add(self.counted, Ordering::Relaxed);
+            pool.held.fetch_add(bytes, Ordering::Relaxed);
+            self.set_counted(bytes);
         }
+    }
+
+    fn set_counted(&mut self, bytes: usize) {
+        CHARGED.set(CHARGED.get().wrapping_sub(self.counted).wrapping_add(bytes));
+        self.counted = bytes;
     }
 }
 
 impl Drop for MemoryShare {
     fn drop(&mut self) {
-        if let Some(pool) = &self.pool {
-            pool.held.fetch_sub(self.counted, Ordering::Relaxed);
-        }
+        self.count(0);
+    }
+}
+
+/// Rounding keeps updates of the shared counter rare. Small shares round finely, so that thousands
+/// of idle cursors with a small sort do not exhaust the pool.
+fn round_up(bytes: usize) -> usize {
+    match bytes {
+        0 => 0,
+        1..STEP_BYTES => bytes.next_power_of_two(),
+        _ => bytes.next_multiple_of(STEP_BYTES),
     }
 }
 

@@ -1,0 +1,77 @@
+//! A key range scan that can release its engine iterator and resume later.
+//!
+//! An engine iterator pins memtables, SSTables and a block per level, which an idle cursor must
+//! not do. Resuming is exact because a [`ReadableState`] never changes.
+
+use std::ops::Bound;
+
+use state_machine::{EntryScan, ReadableState, Slice};
+
+use super::entries::Entry;
+use crate::request::{QueryError, ScanDirection};
+
+/// A running scan in one direction.
+pub(super) struct RangeScan {
+    from: Bound<Vec<u8>>,
+    to: Bound<Vec<u8>>,
+    direction: ScanDirection,
+    /// `None` while suspended.
+    iterator: Option<EntryScan>,
+    /// The last key that `iterator` returned.
+    last_key: Option<Slice>,
+}
+
+impl RangeScan {
+    /// Scans from `from` (inclusive) to `to` (exclusive).
+    pub fn new(
+        state: &dyn ReadableState,
+        from: Vec<u8>,
+        to: Option<Vec<u8>>,
+        direction: ScanDirection,
+    ) -> RangeScan {
+        let from = Bound::Included(from);
+        let to = to.map_or(Bound::Unbounded, Bound::Excluded);
+        RangeScan {
+            iterator: Some(open(state, &from, &to)),
+            from,
+            to,
+            direction,
+            last_key: None,
+        }
+    }
+
+    /// The next entry. `state` must be the state that the scan was created on.
+    pub fn next(&mut self, state: &dyn ReadableState) -> Result<Option<Entry>, QueryError> {
+        let iterator = self
+            .iterator
+            .get_or_insert_with(|| open(state, &self.from, &self.to));
+        let entry = match self.direction {
+            ScanDirection::Forward => iterator.next(),
+            ScanDirection::Backward => iterator.next_back(),
+        };
+        let entry = entry.transpose()?;
+        if let Some((key, _)) = &entry {
+            self.last_key = Some(key.clone());
+        }
+        Ok(entry)
+    }
+
+    /// Releases the iterator and keeps only the position.
+    pub fn suspend(&mut self) {
+        self.iterator = None;
+        if let Some(key) = self.last_key.take() {
+            let position = Bound::Excluded(key.to_vec());
+            match self.direction {
+                ScanDirection::Forward => self.from = position,
+                ScanDirection::Backward => self.to = position,
+            }
+        }
+    }
+}
+
+fn open(state: &dyn ReadableState, from: &Bound<Vec<u8>>, to: &Bound<Vec<u8>>) -> EntryScan {
+    state.range(
+        from.as_ref().map(Vec::as_slice),
+        to.as_ref().map(Vec::as_slice),
+    )
+}

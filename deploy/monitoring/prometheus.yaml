@@ -11,3 +11,7 @@ scrape_configs:
     # Where members have an admin_token_file, the same word in a file that Prometheus can read:
     # authorization:
     #   credentials_file: /etc/prometheus/cstore.token
+    # If the members have a certificate, use TLS so that the token is not sent in plaintext:
+    # scheme: https
+    # tls_config:
+    #   ca_file: /etc/prometheus/cstore-ca.pem

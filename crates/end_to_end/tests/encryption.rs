@@ -90,6 +90,23 @@ async fn an_open_cluster_is_closed_while_it_works() {
     let load = Load::start(&client, 4);
     restart_all(&mut cluster, &load, &protected("require")).await;
 
+    let health = |ca_file: &Path| {
+        let mut command = std::process::Command::new(end_to_end::cstore());
+        command.args([
+            "health",
+            "--live",
+            "--admin",
+            cluster.admin_listen(0),
+            "--tls-ca-file",
+            text(ca_file),
+        ]);
+        command.output().expect("it runs").status.success()
+    };
+    assert!(health(&ca_file));
+    assert!(!health(
+        &files.write("other.pem", &Authority::new("other").pem())
+    ));
+
     // Neither somebody who has nothing gets in, nor who has a certificate like the members' but not their secret.
     let stranger = cluster.add_member_through(&[0, 1, 2]);
     wait_for_log(&cluster, stranger, "this cluster requires TLS").await;

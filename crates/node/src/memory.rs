@@ -53,8 +53,6 @@ const MEMTABLE_OVERHEAD: u64 = 135;
 const FOLLOWERS_MAX: u64 = (consensus::VOTERS_MAX - 1) as u64;
 /// Bytes of entries the leader sends in one append.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
-/// What an open cursor may hold: a block of each level, and a row that did not fit its batch.
-const CURSOR_BYTES: u64 = 64 << 10;
 /// Largest message of a client.
 const MESSAGE_BYTES_MAX: u64 = 48 * MIB;
 
@@ -189,14 +187,9 @@ impl MemoryBudget {
         usize::try_from(share(self.bytes, QUERIES)).unwrap_or(usize::MAX)
     }
 
-    /// Cursors that may be open.
-    pub fn cursors(self) -> usize {
-        usize::try_from(share(self.bytes, CURSORS) / CURSOR_BYTES).unwrap_or(usize::MAX)
-    }
-
-    /// What so many open cursors are counted as.
-    pub fn cursors_bytes(cursors: usize) -> u64 {
-        cursors as u64 * CURSOR_BYTES
+    /// Bytes that small idle cursors may hold together. Large ones count as queries.
+    pub fn cursor_bytes(self) -> usize {
+        usize::try_from(share(self.bytes, CURSORS)).unwrap_or(usize::MAX)
     }
 }
 
@@ -236,7 +229,7 @@ mod tests {
             let queues = budget.queues();
             assert!(queues.uncommitted_bytes < queues.unsynced_bytes);
             assert!(queues.inflight_bytes >= APPEND_BYTES_MAX);
-            assert!(budget.cursors() >= 300);
+            assert!(budget.cursor_bytes() >= 20 << 20);
         }
     }
 

@@ -45,6 +45,8 @@ pub struct Settings {
     pub audit_log: Option<Arc<File>>,
     /// What whoever asks the admin port for more than the member's health has to show.
     pub admin_token: Option<String>,
+    /// Whether the admin port serves only the health routes without TLS.
+    pub admin_require_tls: bool,
     /// Milliseconds beyond which an operation is logged as slow; negative: every one.
     pub slow_ms: i32,
     /// Time between two looks for documents that expire.

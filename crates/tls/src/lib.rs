@@ -33,7 +33,7 @@ pub use session::Session;
 pub use watched::{Tell, Watched};
 
 /// First byte of a TLS connection: the type of the record that opens its handshake (RFC 8446,
-/// section 5.1). Neither the MongoDB protocol nor the members' begins with it.
+/// section 5.1). No peer frame or HTTP request begins with it, but a MongoDB message can.
 pub const FIRST_BYTE: u8 = 0x16;
 
 /// Why there is no encrypted connection, or nothing to make one with.

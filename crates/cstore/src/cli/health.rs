@@ -3,8 +3,11 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
+
+use tls::{ClientOptions, ClientTls};
 
 use super::CliError;
 
@@ -16,19 +19,25 @@ const ANSWER_BYTES_MAX: u64 = 64 << 10;
 /// The flags of `health`.
 #[derive(clap::Args, Debug)]
 #[command(
-    long_about = "Asks one node whether it can serve: it knows who leads, and has applied what was committed before it started. \
-Prints the answer; the exit code is 0 if it can, else 1."
+    long_about = "Check whether a node is ready: it is a voting member and has caught up with the leader. \
+Prints the status, and exits with 0 if the node is ready or 1 if it is not."
 )]
 pub(crate) struct HealthArgs {
-    /// The node's address for health and metrics (--admin-listen)
+    /// Address of the node's admin port (--admin-listen)
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:28017")]
     admin: String,
-    /// Ask only whether the process works, with or without a cluster
+    /// Check only that the process responds (liveness)
     #[arg(long)]
     live: bool,
-    /// Ask again for so long, until the answer is yes
+    /// Retry for up to this long until the check succeeds
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait: u64,
+    /// Connect with TLS
+    #[arg(long)]
+    tls: bool,
+    /// Verify the node's certificate against this CA file; implies --tls
+    #[arg(long, value_name = "FILE")]
+    tls_ca_file: Option<PathBuf>,
 }
 
 pub(crate) fn run(args: &HealthArgs) -> Result<ExitCode, CliError> {
@@ -36,9 +45,17 @@ pub(crate) fn run(args: &HealthArgs) -> Result<ExitCode, CliError> {
         true => "/health/live",
         false => "/health/ready",
     };
+    let options = ClientOptions {
+        ca_file: args.tls_ca_file.clone(),
+        ..ClientOptions::default()
+    };
+    let tls = (args.tls || options.ca_file.is_some()).then(|| ClientTls::load(&options));
+    let tls = tls
+        .transpose()
+        .map_err(|error| CliError::Failed(error.to_string()))?;
     let until = Instant::now() + Duration::from_secs(args.wait);
     loop {
-        match ask(&args.admin, path) {
+        match ask(&args.admin, path, tls.as_ref()) {
             Ok(answer) => {
                 super::print(&format!("{answer}\n"))?;
                 return Ok(ExitCode::SUCCESS);
@@ -50,24 +67,37 @@ pub(crate) fn run(args: &HealthArgs) -> Result<ExitCode, CliError> {
 }
 
 /// What the node says if its answer is yes, else why it is not.
-fn ask(address: &str, path: &str) -> Result<String, String> {
-    let mut stream = connect(address)?;
-    let failed = |error: std::io::Error| format!("no answer: {error}");
+fn ask(address: &str, path: &str, tls: Option<&ClientTls>) -> Result<String, String> {
+    let stream = connect(address)?;
+    let failed = |error: std::io::Error| format!("no response: {error}");
     stream.set_read_timeout(Some(TIMEOUT)).map_err(failed)?;
     stream.set_write_timeout(Some(TIMEOUT)).map_err(failed)?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).map_err(failed)?;
-    let mut answer = Vec::new();
-    let mut stream = stream.take(ANSWER_BYTES_MAX);
-    stream.read_to_end(&mut answer).map_err(failed)?;
-    understand(&String::from_utf8_lossy(&answer))
+    let response = match tls {
+        Some(tls) => {
+            let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+            let stream = tls
+                .connect(host, stream)
+                .map_err(|error| error.to_string())?;
+            exchange(stream, &request)
+        }
+        None => exchange(stream, &request),
+    };
+    understand(&String::from_utf8_lossy(&response.map_err(failed)?))
+}
+
+fn exchange(mut stream: impl Read + Write, request: &str) -> std::io::Result<Vec<u8>> {
+    stream.write_all(request.as_bytes())?;
+    let mut response = Vec::new();
+    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut response)?;
+    Ok(response)
 }
 
 fn connect(address: &str) -> Result<TcpStream, String> {
     let addresses = address
         .to_socket_addrs()
-        .map_err(|error| format!("not an address ({error}); write HOST:PORT"))?;
-    let mut last = "the name has no address".to_owned();
+        .map_err(|error| format!("invalid address ({error}); expected HOST:PORT"))?;
+    let mut last = "the host name did not resolve".to_owned();
     for address in addresses {
         match TcpStream::connect_timeout(&address, TIMEOUT) {
             Ok(stream) => return Ok(stream),
@@ -78,7 +108,7 @@ fn connect(address: &str) -> Result<TcpStream, String> {
 }
 
 fn understand(answer: &str) -> Result<String, String> {
-    let unknown = || "something else than a node answers there".to_owned();
+    let unknown = || "unexpected response; is this the admin port of a node?".to_owned();
     let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(unknown)?;
     let mut words = head.split(' ');
     let is_http = words.next().is_some_and(|word| word.starts_with("HTTP/1."));
@@ -133,6 +163,8 @@ mod tests {
             admin: address.clone(),
             live: false,
             wait,
+            tls: false,
+            tls_ca_file: None,
         };
         assert_eq!(run(&args(60)).ok(), Some(ExitCode::SUCCESS));
         answering.join().expect("asked twice");

@@ -75,6 +75,10 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "FILE")]
     #[arg(help_heading = "Security")]
     pub admin_token_file: Option<PathBuf>,
+    /// Serve the dashboard and metrics over HTTPS only; health probes may still use HTTP. Requires
+    /// --tls-mode allow or require.
+    #[arg(long)]
+    pub admin_require_tls: bool,
     /// Keyfile with the shared secret that authenticates members to each other; must not be
     /// world-readable. Enforced once every member has it.
     #[arg(long, value_name = "FILE")]

@@ -78,8 +78,13 @@ async fn serve(settings: Settings) -> Result<(), ServeError> {
         // A joining node may wait long to be admitted; nothing of it needs a clean stop.
         () = stop.received() => return Ok(()),
     };
+    let scheme = if settings.server.admin_require_tls {
+        "https"
+    } else {
+        "http"
+    };
     let serves = format!(
-        "cstore {} serves clients on {} (replica set {}), members on {}, dashboard on http://{}/",
+        "cstore {} serves clients on {} (replica set {}), members on {}, dashboard on {scheme}://{}/",
         env!("CARGO_PKG_VERSION"),
         settings.server.advertise,
         settings.server.replica_set,

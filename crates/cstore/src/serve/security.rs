@@ -59,6 +59,9 @@ fn encryption(
     let mode = match options.tls_mode {
         TlsMode::Disabled => {
             return match (certificate, authorities) {
+                (None, None) if options.admin_require_tls => Err(ProtectionError::Idle {
+                    flag: "admin-require-tls",
+                }),
                 (None, None) => Ok(None),
                 // Whoever gives them believes that they protect something.
                 (Some(_), _) => Err(ProtectionError::Idle {

@@ -129,6 +129,7 @@ impl Settings {
                     .as_deref()
                     .map(read_token)
                     .transpose()?,
+                admin_require_tls: options.admin_require_tls,
                 strict_transactions: options.transactions == TransactionLevel::Strict,
                 slow_ms: options.slow_ms,
                 ttl_period: Duration::from_secs(options.ttl_seconds.into()),

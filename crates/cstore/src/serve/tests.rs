@@ -94,6 +94,12 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "connections_max = 8",
         "connections_max: 7",
     ),
+    (
+        "--admin-require-tls",
+        "admin_require_tls = true",
+        "admin_require_tls = false",
+        "admin_require_tls: true",
+    ),
     ("--auth", "auth = true", "auth = false", "auth: true"),
     (
         "--admin-token-file=FILES/secret",
@@ -314,6 +320,12 @@ fn each_option_is_a_flag_and_a_key_and_the_flag_wins() {
                 "--tls-mode=allow",
                 "--tls-certificate-key-file=FILES/a.pem",
             ],
+            "--admin-require-tls" => &[
+                "--data-dir=d",
+                "--tls-mode=allow",
+                "--tls-certificate-key-file=FILES/a.pem",
+                "--tls-ca-file=FILES/ca.pem",
+            ],
             _ => &["--data-dir=d"],
         };
         let flags = [base, &[*flag]].concat();
@@ -328,6 +340,15 @@ fn each_option_is_a_flag_and_a_key_and_the_flag_wins() {
         );
         assert_ne!(started_with(base, other).expect(other), by_flag, "{other}");
     }
+}
+
+#[test]
+fn requiring_tls_on_the_admin_port_needs_a_certificate() {
+    let error = started_with(&["--data-dir=d", "--admin-require-tls"], "").expect_err("rejected");
+    assert!(
+        error.contains("--admin-require-tls") && error.contains("--tls-mode"),
+        "{error}"
+    );
 }
 
 #[test]

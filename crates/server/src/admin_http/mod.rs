@@ -1,9 +1,10 @@
 //! The admin port: the dashboard, `/health/live`, `/health/ready` and `/metrics` (Prometheus text)
-//! over HTTP/1.1.
+//! over HTTP/1.1, and over TLS on the same port if the member has a certificate.
 //!
 //! Answers GET and HEAD, one request per connection, and reads at most a few kilobytes of it. Shows
-//! no documents. Can ask for a token, but for the health of the member.
+//! no documents. The health routes require neither the token nor TLS.
 
+mod connections;
 mod dashboard;
 mod metrics;
 mod readiness;
@@ -12,56 +13,42 @@ mod storage_metrics;
 use std::borrow::Cow;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use platform::panics;
 use subtle::ConstantTimeEq;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
 
 use crate::mongo_wire::{Server, containment};
+pub(crate) use connections::serve;
 
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const REQUESTS_MAX: usize = 64;
 /// What browsers are told with every response: nothing is loaded from elsewhere, no script or style
 /// stands in a page, no other page frames this one, and nothing of it is kept.
 const SAFETY_HEADERS: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; \
      img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'\r\n\
      X-Content-Type-Options: nosniff\r\nReferrer-Policy: no-referrer\r\nCache-Control: no-store\r\n";
 
-/// Answers requests until the task is dropped.
-pub(crate) async fn serve(server: Arc<Server>, listener: TcpListener) {
-    let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
-    loop {
-        let permit = requests
-            .clone()
-            .acquire_owned()
-            .await
-            .expect("the semaphore is never closed");
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                let server = server.clone();
-                tokio::spawn(async move {
-                    // A client that went away or dawdles gets nothing.
-                    let _ = timeout(REQUEST_TIMEOUT, answer(&server, stream)).await;
-                    drop(permit);
-                });
-            }
-            Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
-        }
-    }
+/// The context of one request.
+struct Connection {
+    is_encrypted: bool,
+    /// The client connected to a loopback address.
+    is_loopback: bool,
+    /// Bounds the blocking threads of all requests.
+    renderers: Arc<Semaphore>,
 }
 
-async fn answer(server: &Arc<Server>, mut stream: TcpStream) -> std::io::Result<()> {
+async fn answer(
+    server: &Arc<Server>,
+    connection: Connection,
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+) -> std::io::Result<()> {
     let mut request = Vec::new();
     while !request.windows(4).any(|end| end == b"\r\n\r\n") {
         if request.len() >= REQUEST_BYTES_MAX {
             return write(
                 &mut stream,
-                &Response::text(431, "the request is too long\n"),
+                &Response::text(431, "request headers too large\n"),
                 true,
             )
             .await;
@@ -82,14 +69,18 @@ async fn answer(server: &Arc<Server>, mut stream: TcpStream) -> std::io::Result<
         words.next().unwrap_or_default(),
     );
     let with_body = method != "HEAD";
-    if matches!(method, "GET" | "HEAD") && path.split('?').next() == Some("/health/ready") {
-        return write(&mut stream, &readiness::check(server).await, with_body).await;
+    if let Some(response) = health(server, method, path).await {
+        return write(&mut stream, &response, with_body).await;
+    }
+    if server.settings.admin_require_tls && !connection.is_encrypted {
+        let response = Response::text(403, "TLS is required; use https://\n");
+        return write(&mut stream, &response, with_body).await;
     }
     if let Some(query) = dashboard::activity_query(method, path)
         && may_see_all
     {
         let is_misled = server.settings.admin_token.is_none()
-            && stream.local_addr()?.ip().is_loopback()
+            && connection.is_loopback
             && !dashboard::names_this_machine(&request, &server.settings.admin_advertise);
         if is_misled {
             return write(&mut stream, &dashboard::refusal(), with_body).await;
@@ -98,14 +89,16 @@ async fn answer(server: &Arc<Server>, mut stream: TcpStream) -> std::io::Result<
         return match panics::catch_async(answering).await {
             Ok(response) => write(&mut stream, &response, with_body).await,
             Err(panic) => {
-                containment::tell(&server.notices, "an answer of the admin port", &panic);
+                containment::tell(&server.notices, "an admin request", &panic);
                 Ok(())
             }
         };
     }
     let (server, method, path) = (Arc::clone(server), method.to_owned(), path.to_owned());
     let notices = server.notices.clone();
-    let responding = containment::blocking(&notices, "an answer of the admin port", move || {
+    let permit = connection.renderers.acquire_owned().await;
+    let responding = containment::blocking(&notices, "an admin request", move || {
+        let _permit = permit;
         respond(&server, &method, &path, may_see_all)
     });
     // A task that panicked has told so.
@@ -113,6 +106,15 @@ async fn answer(server: &Arc<Server>, mut stream: TcpStream) -> std::io::Result<
         return Ok(());
     };
     write(&mut stream, &response, with_body).await
+}
+
+/// Health probes need no blocking thread, so they never queue behind other requests.
+async fn health(server: &Server, method: &str, path: &str) -> Option<Response> {
+    match (method, path.split('?').next()?) {
+        ("GET" | "HEAD", "/health/live") => Some(Response::text(200, "live\n")),
+        ("GET" | "HEAD", "/health/ready") => Some(readiness::check(server).await),
+        _ => None,
+    }
 }
 
 /// A response: status, type and body.
@@ -152,13 +154,12 @@ fn header(request: &[u8], wanted: &str) -> Option<String> {
 
 fn respond(server: &Server, method: &str, path: &str, may_see_all: bool) -> Response {
     if method != "GET" && method != "HEAD" {
-        return Response::text(405, "only GET and HEAD are answered here\n");
+        return Response::text(405, "method not allowed; use GET or HEAD\n");
     }
     match path.split('?').next().unwrap_or_default() {
-        "/health/live" => Response::text(200, "live\n"),
         dashboard::ACTIVITY | "/metrics" if !may_see_all => Response::text(
             401,
-            "this needs the token of --admin-token-file, as 'Authorization: Bearer TOKEN'\n",
+            "unauthorized; send the token from --admin-token-file as 'Authorization: Bearer TOKEN'\n",
         ),
         "/metrics" => Response {
             status: 200,
@@ -168,14 +169,14 @@ fn respond(server: &Server, method: &str, path: &str, may_see_all: bool) -> Resp
         path => dashboard::file(path).unwrap_or_else(|| {
             Response::text(
                 404,
-                "not found; there are / (the dashboard), /health/live, /health/ready and /metrics\n",
+                "not found; available routes: / (dashboard), /health/live, /health/ready and /metrics\n",
             )
         }),
     }
 }
 
 async fn write(
-    stream: &mut TcpStream,
+    stream: &mut (impl AsyncWrite + Unpin),
     response: &Response,
     with_body: bool,
 ) -> std::io::Result<()> {

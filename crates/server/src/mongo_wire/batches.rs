@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bson::{RawDocumentBuf, Timestamp};
-use query::{Interrupt, InterruptReason, Owner, QueryError, Row};
+use query::{Interrupt, InterruptReason, Owner, QueryError};
 use state_machine::Namespace;
 use tokio::time::Instant;
 
 use super::change_streams::{ChangeFeed, ChangeStream, Look, Tail};
 use super::control::Control;
+use super::cursor_budget::Opener;
 use super::cursors::{OpenCursor, Rows, Source};
 use super::dispatch::{Answer, Invocation};
 use super::document_writer::DocumentWriter;
@@ -77,9 +78,23 @@ pub(crate) fn first_of(
     control.limit(remaining(invocation));
     invocation.session.operation.runs_under(&control);
     let run = || {
-        let source = open(control.interrupt())?;
+        let source = || open(control.interrupt());
+        let opener = Opener {
+            client: invocation.session.client_id(),
+            connection: invocation.session.id,
+        };
+        let request = &invocation.request;
+        let sequences = request.sequences.iter().flat_map(|it| it.documents());
+        let bytes = request.body.as_bytes().len() + sequences.map(<[u8]>::len).sum::<usize>();
         let name = namespace.to_string();
-        let mut cursor = OpenCursor::new(name.clone(), source, shape.limit, control.clone());
+        let mut cursor = OpenCursor::open(
+            name.clone(),
+            source,
+            shape.limit,
+            control.clone(),
+            opener,
+            bytes,
+        )?;
         cursor.no_timeout = shape.no_timeout;
         cursor.session = invocation.request.options.lsid.map(<[u8]>::to_vec);
         cursor.ownership = Ownership::of(invocation)?;
@@ -87,11 +102,11 @@ pub(crate) fn first_of(
         let size = shape
             .batch_size
             .unwrap_or(FIRST_BATCH_DOCUMENTS_DEFAULT as u64);
-        let capacity = invocation.server.budget.reserve_batch();
+        let mut capacity = invocation.server.budget.batch(!shape.single_batch);
         let mut fields = DocumentWriter::with_capacity(FIRST_BATCH_BYTES_USUAL);
         fields.begin_document("cursor");
         fields.begin_array("firstBatch");
-        let more = cursor.fill(&mut fields, Some(size), &capacity)?;
+        let more = cursor.fill(&mut fields, Some(size), &mut capacity)?;
         fields.end();
         if let Some(token) = cursor.resume_token() {
             fields.document("postBatchResumeToken", &token);
@@ -103,7 +118,10 @@ pub(crate) fn first_of(
                 true => None,
                 false => remaining(invocation),
             };
-            invocation.server.cursors.keep(cursor)?
+            if !cursor.suspend(invocation.server) {
+                return Err(cursor_limit(!invocation.write.has_proposed()));
+            }
+            invocation.server.cursors.keep(cursor)
         } else {
             0
         };
@@ -113,13 +131,26 @@ pub(crate) fn first_of(
             fields.timestamp("atClusterTime", time);
         }
         fields.end();
-        let reservation = Some(capacity.settle(fields.len()));
+        let reservation = Some(capacity.reservation);
         Ok(Answer {
             reservation,
             ..Answer::from(fields)
         })
     };
     long(shape.may_be_long, run)
+}
+
+/// A command that has written, or has consumed rows of its cursor, must not be retried.
+fn cursor_limit(is_retryable: bool) -> Failure {
+    let message = "open cursors have reached their memory limit; close unused cursors and change streams, or raise --memory";
+    if is_retryable {
+        Failure {
+            message: message.to_owned(),
+            ..Failure::overloaded()
+        }
+    } else {
+        Failure::new(Code::ExceededMemoryLimit, message)
+    }
 }
 
 /// How long a cursor that waits for rows does so when the client does not say it.
@@ -154,8 +185,7 @@ pub(crate) async fn next(
         let rows = await_rows(tail, &control, changes, await_time(invocation));
         control.wait(rows).await?;
     }
-    // Whoever waits takes no memory from others.
-    let capacity = invocation.server.budget.reserve_batch();
+    let mut capacity = invocation.server.budget.batch(true);
     let mut fields = DocumentWriter::new();
     fields.begin_document("cursor");
     fields.begin_array("nextBatch");
@@ -164,7 +194,7 @@ pub(crate) async fn next(
             Err(Failure::max_time_expired())
         }
         _ => long(cursor.may_be_long(), || {
-            cursor.fill(&mut fields, batch_size, &capacity)
+            cursor.fill(&mut fields, batch_size, &mut capacity)
         }),
     };
     cursor.time_left = cursor
@@ -180,11 +210,14 @@ pub(crate) async fn next(
     fields.end();
     if more {
         cursor.control.limit(None);
+        if !cursor.suspend(invocation.server) {
+            return Err(cursor_limit(false));
+        }
         cursor.give_back();
     } else {
         drop(cursor);
     }
-    let reservation = Some(capacity.settle(fields.len()));
+    let reservation = Some(capacity.reservation);
     Ok(Answer {
         reservation,
         repeat: (more && invocation.request.exhaust_allowed).then_some(id),
@@ -298,9 +331,6 @@ pub(crate) fn of_documents_by(
     batch_size: Option<u64>,
 ) -> Result<Answer, Failure> {
     let namespace = Namespace::new(invocation.request.database, collection);
-    let rows = documents
-        .into_iter()
-        .map(|document| Ok(Row::from(document)));
     let shape = Shape {
         batch_size,
         limit: None,
@@ -309,7 +339,9 @@ pub(crate) fn of_documents_by(
         may_be_long: false,
         at_cluster_time: None,
     };
-    first(invocation, shape, namespace, |_| Ok(Box::new(rows)))
+    first_of(invocation, shape, namespace, |_| {
+        Ok(Source::Documents(documents.into_iter()))
+    })
 }
 
 /// `cursor: {batchSize: n}`, when the command has one.

@@ -1,116 +1,186 @@
-//! The memory that large messages and replies of all connections may take together.
+//! The memory budget for large messages and replies of all connections.
 //!
-//! Small ones are not counted. A large message waits for memory before it is read; a large reply is
-//! given a smaller batch when memory is short, so that clients which never read cannot exhaust the
-//! machine.
+//! It has two pools, so that no connection waits for memory that a slow peer holds:
+//!
+//! - The *transfer pool* may be held while waiting on a socket, and is never waited for. When it is
+//!   exhausted, cursor batches shrink and messages are spooled to disk ([`super::spool`]).
+//! - The *execution pool* is waited for, and holds completely received messages while their
+//!   commands run. One client can take only a part of it.
+//!
+//! The exception is a member without disk space for spooling: it uses the execution pool for
+//! transfers too. Messages of up to [`UNCOUNTED_BYTES_MAX`] are not counted.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::clients::Client;
 use super::limits::{BATCH_BYTES_MAX, MESSAGE_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 
-const UNIT_BYTES: usize = 4096;
+/// One client's allowance, and a remainder for the others.
+const EXECUTION_BYTES_MIN: usize = MESSAGE_BYTES_MAX + (8 << 20);
 
-/// Shared by all connections.
-#[derive(Debug, Clone)]
-pub(crate) struct Budget {
-    free: Arc<Semaphore>,
-    units: usize,
-}
-
-/// Memory taken; given back when dropped.
-#[derive(Debug, Default)]
-pub(crate) struct Reservation {
-    _permit: Option<OwnedSemaphorePermit>,
-}
-
-/// How many bytes a batch may take, and the memory for it.
+/// Shared by all connections. A permit is a byte.
 #[derive(Debug)]
-pub(crate) struct BatchCapacity {
-    pub bytes_max: usize,
+pub(crate) struct Budget {
+    transfer: Arc<Semaphore>,
+    execution: Arc<Semaphore>,
+    bytes: usize,
+}
+
+/// Memory of the transfer pool; released when dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Reservation(Option<OwnedSemaphorePermit>);
+
+/// Memory of the execution pool; released when dropped.
+#[derive(Debug)]
+pub(crate) struct ExecutionReservation {
+    _client: OwnedSemaphorePermit,
+    _pool: OwnedSemaphorePermit,
+}
+
+/// The memory of one cursor batch, reserved as the batch grows.
+#[derive(Debug)]
+pub(crate) struct BatchCapacity<'a> {
+    budget: &'a Budget,
+    /// False if there is no later batch to take the remaining rows.
+    may_shrink: bool,
     pub reservation: Reservation,
 }
 
 impl Budget {
-    /// A budget of so many bytes, or for one largest message if that is more.
     pub(crate) fn new(bytes: usize) -> Self {
-        let units = bytes.max(MESSAGE_BYTES_MAX).div_ceil(UNIT_BYTES);
+        let bytes = bytes.clamp(EXECUTION_BYTES_MIN, Semaphore::MAX_PERMITS);
+        let execution = (bytes / 2).max(EXECUTION_BYTES_MIN);
         Budget {
-            free: Arc::new(Semaphore::new(units)),
-            units,
+            transfer: Arc::new(Semaphore::new(bytes - execution)),
+            execution: Arc::new(Semaphore::new(execution)),
+            bytes,
         }
     }
 
-    /// Bytes that are taken.
+    /// Bytes reserved in both pools.
     pub(crate) fn taken(&self) -> usize {
-        (self.units - self.free.available_permits()) * UNIT_BYTES
+        self.bytes - self.transfer.available_permits() - self.execution.available_permits()
     }
 
-    /// Waits for the memory that a message of this size takes.
-    pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
-        if bytes <= UNCOUNTED_BYTES_MAX {
-            return Reservation::default();
+    /// Extends `reservation` to cover a buffer of `bytes`, if the transfer pool has room.
+    #[must_use]
+    pub(crate) fn try_grow(&self, reservation: &mut Reservation, bytes: usize) -> bool {
+        let held = reservation
+            .0
+            .as_ref()
+            .map_or(0, OwnedSemaphorePermit::num_permits);
+        if bytes <= held.max(UNCOUNTED_BYTES_MAX) {
+            return true;
         }
-        let permit = self.free.clone().acquire_many_owned(units(bytes)).await;
-        Reservation {
-            _permit: Some(permit.expect("the semaphore is never closed")),
+        let more = self
+            .transfer
+            .clone()
+            .try_acquire_many_owned(permits(bytes - held));
+        more.map(|more| reservation.merge(Reservation(Some(more))))
+            .is_ok()
+    }
+
+    /// Waits for memory of the execution pool. The caller must hold none, or it could deadlock.
+    pub(crate) async fn reserve(&self, client: &Client, bytes: usize) -> ExecutionReservation {
+        assert!(
+            bytes <= MESSAGE_BYTES_MAX,
+            "a larger reservation is never granted"
+        );
+        let own = client
+            .execution_bytes
+            .clone()
+            .acquire_many_owned(permits(bytes))
+            .await;
+        let pool = self
+            .execution
+            .clone()
+            .acquire_many_owned(permits(bytes))
+            .await;
+        ExecutionReservation {
+            _client: own.expect("the semaphore is never closed"),
+            _pool: pool.expect("the semaphore is never closed"),
         }
     }
 
-    /// Memory for one batch of a cursor: the largest capacity that is free now.
-    pub(crate) fn reserve_batch(&self) -> BatchCapacity {
-        for bytes_max in [BATCH_BYTES_MAX, BATCH_BYTES_MAX / 16] {
-            if let Ok(permit) = self.free.clone().try_acquire_many_owned(units(bytes_max)) {
-                return BatchCapacity {
-                    bytes_max,
-                    reservation: Reservation {
-                        _permit: Some(permit),
-                    },
-                };
-            }
-        }
+    /// Like [`Budget::reserve`], but does not wait.
+    pub(crate) fn try_reserve(
+        &self,
+        client: &Client,
+        bytes: usize,
+    ) -> Option<ExecutionReservation> {
+        let take = |from: &Arc<Semaphore>| from.clone().try_acquire_many_owned(permits(bytes)).ok();
+        Some(ExecutionReservation {
+            _client: take(&client.execution_bytes)?,
+            _pool: take(&self.execution)?,
+        })
+    }
+
+    /// Starts an empty batch.
+    pub(crate) fn batch(&self, may_shrink: bool) -> BatchCapacity<'_> {
         BatchCapacity {
-            bytes_max: UNCOUNTED_BYTES_MAX,
+            budget: self,
+            may_shrink,
             reservation: Reservation::default(),
         }
     }
 }
 
-impl BatchCapacity {
-    /// Gives the memory back when the batch turned out to be small.
-    pub(crate) fn settle(self, bytes: usize) -> Reservation {
-        if bytes <= UNCOUNTED_BYTES_MAX {
-            Reservation::default()
-        } else {
-            self.reservation
+impl Reservation {
+    pub(crate) fn merge(&mut self, other: Reservation) {
+        match (&mut self.0, other.0) {
+            (Some(own), Some(other)) => own.merge(other),
+            (Some(_), None) => {}
+            (None, other) => self.0 = other,
         }
     }
 }
 
-fn units(bytes: usize) -> u32 {
-    u32::try_from(bytes.div_ceil(UNIT_BYTES)).expect("messages are bounded")
+impl BatchCapacity<'_> {
+    /// Whether the batch may grow to `bytes`.
+    pub(crate) fn admits(&mut self, bytes: usize) -> bool {
+        let rounded = bytes.next_multiple_of(UNCOUNTED_BYTES_MAX);
+        bytes <= BATCH_BYTES_MAX
+            && (self.budget.try_grow(&mut self.reservation, rounded) || !self.may_shrink)
+    }
+}
+
+fn permits(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mongo_wire::clients::{ClientId, Clients};
 
     #[test]
     fn batches_shrink_when_memory_is_short() {
-        const BYTES: usize = 512 << 20;
-        let budget = Budget::new(BYTES);
-        let mut held = Vec::new();
-        let mut smallest = usize::MAX;
-        for _ in 0..BYTES / BATCH_BYTES_MAX + 20 {
-            let capacity = budget.reserve_batch();
-            smallest = smallest.min(capacity.bytes_max);
-            held.push(capacity.settle(BATCH_BYTES_MAX));
-        }
-        assert_eq!(smallest, UNCOUNTED_BYTES_MAX);
-        assert!(budget.taken() <= BYTES && budget.taken() > BYTES - 2 * BATCH_BYTES_MAX / 16);
-        held.clear();
+        let budget = Budget::new(EXECUTION_BYTES_MIN + BATCH_BYTES_MAX);
+        let (mut first, mut second) = (budget.batch(true), budget.batch(true));
+        assert!(first.admits(BATCH_BYTES_MAX) && !first.admits(BATCH_BYTES_MAX + 1));
+        assert_eq!(budget.taken(), BATCH_BYTES_MAX);
+        assert!(second.admits(UNCOUNTED_BYTES_MAX) && !second.admits(UNCOUNTED_BYTES_MAX + 1));
+        drop(first);
         assert_eq!(budget.taken(), 0);
-        assert_eq!(budget.reserve_batch().bytes_max, BATCH_BYTES_MAX);
+        assert!(second.admits(BATCH_BYTES_MAX));
+    }
+
+    #[test]
+    fn one_client_cannot_exhaust_the_execution_pool() {
+        let (budget, clients) = (Budget::new(0), Clients::default());
+        let address = [127, 0, 0, 1].into();
+        let client = |user| {
+            clients.get(ClientId {
+                address,
+                user: Some([user; 16]),
+            })
+        };
+        let greedy = client(1);
+        let held: Vec<_> = std::iter::from_fn(|| budget.try_reserve(&greedy, 1 << 20)).collect();
+        assert_eq!(held.len(), MESSAGE_BYTES_MAX >> 20);
+        assert!(budget.try_reserve(&client(1), 1 << 20).is_none());
+        assert!(budget.try_reserve(&client(2), 8 << 20).is_some());
     }
 }

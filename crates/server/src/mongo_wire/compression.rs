@@ -5,6 +5,8 @@ use super::frame::{self, Compressed, FrameError, HEADER_BYTES, Header};
 /// The names a client may ask for, and that `hello` answers with.
 pub(crate) const OFFERED: &[&str] = &["snappy"];
 const SNAPPY_ID: u8 = 1;
+/// Snappy's densest element encodes 64 bytes in 3. A larger claim is rejected before allocating.
+const EXPANSION_MAX: usize = 22;
 
 /// Expands `message` into `expanded` as the plain message it stands for, header included.
 pub(crate) fn expand(
@@ -17,7 +19,7 @@ pub(crate) fn expand(
         return Err(FrameError::Compressor(shell.compressor));
     }
     let named = snap::raw::decompress_len(shell.data).map_err(|_| FrameError::Compressed)?;
-    if named != shell.original_bytes {
+    if named != shell.original_bytes || named / EXPANSION_MAX > shell.data.len() {
         return Err(FrameError::Compressed);
     }
     let length = HEADER_BYTES + shell.original_bytes;
@@ -74,6 +76,19 @@ mod tests {
         let inner = expand(header, &compressed, &mut expanded).expect("sound data");
         assert_eq!(inner.opcode, frame::OP_MSG);
         assert_eq!(expanded, plain);
+    }
+
+    #[test]
+    fn an_impossible_expansion_allocates_nothing() {
+        let mut plain = Vec::new();
+        frame::write_message(&mut plain, 5, 0, 0, &vec![0; 1 << 20]);
+        let mut compressed = Vec::new();
+        compress(&mut compressed, &plain, 5, 0);
+        let header = Header::parse(&compressed).expect("sound header");
+        let mut expanded = Vec::new();
+        assert!(expand(header, &compressed[..40], &mut expanded).is_err());
+        assert_eq!(expanded.capacity(), 0);
+        assert!(expand(header, &compressed, &mut expanded).is_ok());
     }
 
     #[test]

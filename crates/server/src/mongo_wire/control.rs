@@ -2,12 +2,12 @@
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bson::Document;
 use parking_lot::Mutex;
-use query::{Interrupt, InterruptReason, Owner, PlanSummary, ReadSource};
+use query::{Interrupt, InterruptReason, Owner, PlanSummary, ReadSource, Suspend};
 use tokio::sync::Notify;
 
 /// Shared with the [`Interrupt`] inside the work. One thread works at a time, so counters need no
@@ -22,6 +22,7 @@ pub(crate) struct Control {
     kill_notice: Notify,
     plan: Mutex<Option<PlanSummary>>,
     source: Mutex<Option<ReadSource>>,
+    scans: Mutex<Vec<Weak<dyn Suspend>>>,
     keys: AtomicU64,
     documents: AtomicU64,
     returned: AtomicU64,
@@ -42,6 +43,7 @@ impl Control {
             kill_notice: Notify::new(),
             plan: Mutex::new(None),
             source: Mutex::new(None),
+            scans: Mutex::default(),
             keys: AtomicU64::new(0),
             documents: AtomicU64::new(0),
             returned: AtomicU64::new(0),
@@ -73,6 +75,16 @@ impl Control {
         self.killed.store(false, Ordering::Relaxed);
         *self.plan.lock() = None;
         *self.source.lock() = None;
+    }
+
+    /// Suspends all open scans and returns the bytes that they still hold.
+    pub(crate) fn suspend_scans(&self) -> usize {
+        let scans = self.scans.lock();
+        scans
+            .iter()
+            .filter_map(Weak::upgrade)
+            .map(|scan| scan.suspend())
+            .sum()
     }
 
     pub(crate) fn kill(&self) {
@@ -165,6 +177,12 @@ impl Owner for Control {
 
     fn reads_from(&self, source: Option<ReadSource>) {
         *self.source.lock() = source;
+    }
+
+    fn opened(&self, scan: Weak<dyn Suspend>) {
+        let mut scans = self.scans.lock();
+        scans.retain(|scan| scan.strong_count() > 0);
+        scans.push(scan);
     }
 
     fn examined(&self, keys: u64, documents: u64) {

@@ -1,9 +1,10 @@
 //! Open cursors of this node: rows that a client fetches batch by batch.
 //!
-//! A cursor keeps its snapshot readable while it lives, so there is a limit to their number and to
-//! the time one may lie unused. A cursor is used by one command at a time.
+//! A cursor keeps its snapshot readable while it lives, so idle cursors time out. Between batches
+//! its scans are suspended and its memory is charged to [`super::cursor_budget`]. A cursor is used
+//! by one command at a time.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -12,22 +13,36 @@ use std::time::{Duration, Instant};
 
 use bson::{Bson, RawDocumentBuf};
 use document::validate;
+use node::MemoryBudget;
 use parking_lot::Mutex;
 use query::{Owner, QueryError, Row};
+use query_language::resources::MemoryPool;
+use tokio::sync::Semaphore;
 
 use super::budget::BatchCapacity;
 use super::change_streams::{Look, Tail};
 use super::control::Control;
+use super::cursor_budget::{Charge, CursorBudget, Footprint, Opener};
 use super::document_writer::DocumentWriter;
 use super::failure::{Code, Failure};
 use super::limits::{CURSOR_TIMEOUT, DOCUMENT_BYTES_MAX, DOCUMENT_OVERHEAD_BYTES};
 use super::security::Ownership;
+use super::server::Server;
+use super::spool::Spooled;
 
 /// How long a batch looks through changes for one that a client of a tail wants. It then gets an
 /// empty batch, and the next one goes on from there.
 const SEARCH_TIME: Duration = Duration::from_millis(500);
 /// Levels of a row: stages add some to what is stored.
 const NESTING_MAX: usize = 1_000;
+/// Measured memory of an idle cursor with a trivial query.
+const CURSOR_BASE_BYTES: usize = 2_048;
+/// Estimated size of a parsed query per byte of its command.
+const PARSED_BYTES_PER_BYTE: usize = 4;
+/// Spooled rows of all cursors. Beyond this, rows stay in memory and are charged in full.
+const SPOOLED_ROWS_MAX: usize = 128;
+/// The read buffer of a spool file.
+const SPOOLED_ROW_BYTES: usize = 64 << 10;
 
 /// Where a cursor's rows come from.
 pub(crate) type Rows = Box<dyn Iterator<Item = Result<Row, QueryError>> + Send>;
@@ -36,6 +51,8 @@ pub(crate) type Rows = Box<dyn Iterator<Item = Result<Row, QueryError>> + Send>;
 pub(crate) enum Source {
     /// Rows that come to an end.
     Rows(Rows),
+    /// Documents that are already in memory.
+    Documents(std::vec::IntoIter<RawDocumentBuf>),
     /// Rows that go on as long as somebody writes.
     Tail(Box<dyn Tail>),
 }
@@ -45,6 +62,7 @@ impl Source {
     fn next(&mut self, control: &Control, began: Instant) -> Result<Option<Row>, Failure> {
         let tail = match self {
             Source::Rows(rows) => return Ok(rows.next().transpose()?),
+            Source::Documents(documents) => return Ok(documents.next().map(Row::from)),
             Source::Tail(tail) => tail,
         };
         loop {
@@ -62,6 +80,32 @@ impl Source {
     }
 }
 
+/// A row that was read but did not fit its batch.
+enum PendingRow {
+    InMemory(Row),
+    Spooled(Spooled),
+}
+
+impl PendingRow {
+    fn load(self) -> Result<Row, Failure> {
+        match self {
+            PendingRow::InMemory(row) => Ok(row),
+            PendingRow::Spooled(file) => {
+                let failed =
+                    |error: std::io::Error| Failure::new(Code::InternalError, error.to_string());
+                Ok(RawDocumentBuf::from_bytes(file.read_all().map_err(failed)?)?.into())
+            }
+        }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        match self {
+            PendingRow::InMemory(row) => row.as_bytes().len(),
+            PendingRow::Spooled(_) => SPOOLED_ROW_BYTES,
+        }
+    }
+}
+
 /// One cursor.
 pub(crate) struct OpenCursor {
     /// `database.collection`, as replies name it.
@@ -71,8 +115,11 @@ pub(crate) struct OpenCursor {
     /// The number of the transaction that it is a part of.
     pub transaction: Option<i64>,
     source: Source,
-    /// Pulled, but did not fit its batch.
-    pending: Option<Row>,
+    pending: Option<PendingRow>,
+    opener: Opener,
+    /// Excludes the scans and the pending row, which are measured when the cursor is suspended.
+    footprint: Footprint,
+    charge: Option<Charge>,
     /// Rows that may still be given; `None` for all.
     remaining: Option<u64>,
     pub control: Arc<Control>,
@@ -83,13 +130,32 @@ pub(crate) struct OpenCursor {
 }
 
 impl OpenCursor {
-    pub(crate) fn new(
+    /// Opens the source of a command of `command_bytes`.
+    pub(crate) fn open(
         namespace: String,
-        source: Source,
+        source: impl FnOnce() -> Result<Source, Failure>,
         limit: Option<u64>,
         control: Arc<Control>,
-    ) -> Self {
-        OpenCursor {
+        opener: Opener,
+        command_bytes: usize,
+    ) -> Result<Self, Failure> {
+        let (source, pooled_bytes) = MemoryPool::measure(source);
+        let source = source?;
+        let source_bytes = match &source {
+            Source::Documents(documents) => documents
+                .as_slice()
+                .iter()
+                .map(|it| size_of_val(it) + it.as_bytes().len())
+                .sum(),
+            Source::Rows(_) | Source::Tail(_) => command_bytes * PARSED_BYTES_PER_BYTE,
+        };
+        Ok(OpenCursor {
+            opener,
+            footprint: Footprint {
+                pooled_bytes: usize::try_from(pooled_bytes).unwrap_or(0),
+                other_bytes: CURSOR_BASE_BYTES + source_bytes,
+            },
+            charge: None,
             namespace,
             session: None,
             ownership: Ownership::default(),
@@ -101,7 +167,29 @@ impl OpenCursor {
             used: Instant::now(),
             no_timeout: false,
             time_left: None,
+        })
+    }
+
+    /// Prepares the cursor to be idle. Returns false if its client may not hold that much memory.
+    #[must_use]
+    pub(crate) fn suspend(&mut self, server: &Server) -> bool {
+        // Large rows are spooled early, or a few of them would crowd out all other cursors.
+        let threshold = server.settings.memory.query_bytes() / 2;
+        if let Some(PendingRow::InMemory(row)) = &self.pending
+            && row.as_bytes().len() > 4 * SPOOLED_ROW_BYTES
+            && server.query_memory.held_bytes() + row.as_bytes().len() > threshold
+            && let Some(file) =
+                Spooled::try_write(&server.spool, &server.cursors.spool_files, row.as_bytes())
+        {
+            self.pending = Some(PendingRow::Spooled(file));
         }
+        let mut footprint = self.footprint;
+        footprint.other_bytes += self.control.suspend_scans();
+        footprint.other_bytes += self.pending.as_ref().map_or(0, PendingRow::memory_bytes);
+        server
+            .cursors
+            .budget
+            .charge(&mut self.charge, self.opener, footprint)
     }
 
     /// Writes up to `documents_max` rows into the open array; returns whether there may be more.
@@ -109,7 +197,19 @@ impl OpenCursor {
         &mut self,
         writer: &mut DocumentWriter,
         documents_max: Option<u64>,
-        capacity: &BatchCapacity,
+        capacity: &mut BatchCapacity<'_>,
+    ) -> Result<bool, Failure> {
+        let (more, change) =
+            MemoryPool::measure(|| self.write_rows(writer, documents_max, capacity));
+        self.footprint.pooled_bytes = self.footprint.pooled_bytes.saturating_add_signed(change);
+        more
+    }
+
+    fn write_rows(
+        &mut self,
+        writer: &mut DocumentWriter,
+        documents_max: Option<u64>,
+        capacity: &mut BatchCapacity<'_>,
     ) -> Result<bool, Failure> {
         let (start, began) = (writer.len(), Instant::now());
         let mut given = 0;
@@ -121,7 +221,7 @@ impl OpenCursor {
                 return Ok(true);
             }
             let row = match self.pending.take() {
-                Some(row) => row,
+                Some(row) => row.load()?,
                 None => match self.source.next(&self.control, began)? {
                     Some(row) => sound(row, &self.namespace)?,
                     None => return Ok(self.goes_on()),
@@ -131,14 +231,15 @@ impl OpenCursor {
                 return Err(Failure::new(
                     Code::BSONObjectTooLarge,
                     format!(
-                        "BSONObj size: {} is invalid: a document that is returned has {DOCUMENT_BYTES_MAX} bytes at most",
+                        "BSONObj size: {} is invalid: a returned document must not exceed {DOCUMENT_BYTES_MAX} bytes",
                         row.as_bytes().len()
                     ),
                 ));
             }
             // The first row always fits: a document is smaller than a message.
-            if given > 0 && writer.len() - start + row.as_bytes().len() > capacity.bytes_max {
-                self.pending = Some(row);
+            if !capacity.admits(writer.len() - start + row.as_bytes().len()) && given > 0 {
+                // A copy, because a stored row pins its whole block.
+                self.pending = Some(PendingRow::InMemory(row.into_document().into()));
                 return Ok(true);
             }
             writer.push_document(&row);
@@ -174,7 +275,7 @@ impl OpenCursor {
     pub(crate) fn resume_token(&mut self) -> Option<RawDocumentBuf> {
         match &mut self.source {
             Source::Tail(tail) => tail.resume_token(self.pending.is_some()),
-            Source::Rows(_) => None,
+            Source::Rows(_) | Source::Documents(_) => None,
         }
     }
 
@@ -199,8 +300,8 @@ fn sound(row: Row, namespace: &str) -> Result<Row, Failure> {
     Err(Failure::new(
         Code::InvalidBSON,
         format!(
-            "a document of {namespace} cannot be given, it is no valid BSON: {error}. Its _id: {id}. Replace or delete it by its \
-             _id; 'validate' names all like it"
+            "{namespace} contains a document with invalid BSON (_id: {id}): {error}. Replace or delete it by _id; \
+             'validate' lists all such documents"
         ),
     ))
 }
@@ -268,49 +369,74 @@ impl Slot {
     }
 }
 
+#[derive(Default)]
+struct Table {
+    slots: HashMap<i64, Slot>,
+    /// Lets a session or transaction end without visiting every cursor.
+    by_session: BTreeSet<(Vec<u8>, i64)>,
+}
+
+impl Table {
+    fn remove(&mut self, id: i64) -> Option<Slot> {
+        let slot = self.slots.remove(&id)?;
+        if let Some(session) = slot.session() {
+            self.by_session.remove(&(session.to_vec(), id));
+        }
+        Some(slot)
+    }
+}
+
 /// All cursors of one node.
 pub(crate) struct Cursors {
-    open: Mutex<HashMap<i64, Slot>>,
+    open: Mutex<Table>,
     hasher: RandomState,
     issued: AtomicU64,
     timed_out: AtomicU64,
-    most: usize,
+    budget: CursorBudget,
+    /// Permits for spooled rows. Idle cursors must not use up those of their client's messages.
+    spool_files: Arc<Semaphore>,
 }
 
 impl Cursors {
-    /// None yet, and never more than `most`.
-    pub(crate) fn new(most: usize) -> Self {
+    pub(crate) fn new(memory: MemoryBudget, query_memory: Arc<MemoryPool>) -> Self {
         Cursors {
-            open: Mutex::new(HashMap::new()),
+            open: Mutex::default(),
             hasher: RandomState::new(),
             issued: AtomicU64::new(0),
             timed_out: AtomicU64::new(0),
-            most,
+            budget: CursorBudget::new(memory, query_memory),
+            spool_files: Arc::new(Semaphore::new(SPOOLED_ROWS_MAX)),
         }
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.open.lock().len()
+        self.open.lock().slots.len()
+    }
+
+    /// Bytes in use of the memory budget's `cursors` part.
+    pub(crate) fn small_bytes(&self) -> usize {
+        self.budget.small_bytes()
     }
 
     pub(crate) fn timed_out(&self) -> u64 {
         self.timed_out.load(Ordering::Relaxed)
     }
 
-    /// Keeps a cursor for later batches and returns its id.
-    pub(crate) fn keep(&self, mut cursor: OpenCursor) -> Result<i64, Failure> {
+    /// Keeps a suspended cursor for later batches and returns its id.
+    pub(crate) fn keep(&self, mut cursor: OpenCursor) -> i64 {
+        assert!(cursor.charge.is_some(), "an idle cursor is charged");
         let mut open = self.open.lock();
-        if open.len() >= self.most {
-            return Err(Failure::overloaded());
-        }
         cursor.used = Instant::now();
         loop {
             let serial = self.issued.fetch_add(1, Ordering::Relaxed);
             // Not guessable, never 0 and never negative.
             let id = (self.hasher.hash_one(serial) >> 1) as i64;
-            if id != 0 && !open.contains_key(&id) {
-                open.insert(id, Slot::Idle(Box::new(cursor)));
-                return Ok(id);
+            if id != 0 && !open.slots.contains_key(&id) {
+                if let Some(session) = &cursor.session {
+                    open.by_session.insert((session.clone(), id));
+                }
+                open.slots.insert(id, Slot::Idle(Box::new(cursor)));
+                return id;
             }
         }
     }
@@ -318,12 +444,12 @@ impl Cursors {
     /// Whether a cursor waits for rows, so that the time of its next batch is no limit.
     pub(crate) fn awaits_rows(&self, id: i64) -> bool {
         let open = self.open.lock();
-        matches!(open.get(&id), Some(Slot::Idle(cursor)) if cursor.is_tail())
+        matches!(open.slots.get(&id), Some(Slot::Idle(cursor)) if cursor.is_tail())
     }
 
     /// Whose a cursor is; `None` if there is none of this number.
     pub(crate) fn ownership(&self, id: i64) -> Option<Ownership> {
-        self.open.lock().get(&id).map(|slot| match slot {
+        self.open.lock().slots.get(&id).map(|slot| match slot {
             Slot::Idle(cursor) => cursor.ownership.clone(),
             Slot::InUse { ownership, .. } => ownership.clone(),
         })
@@ -340,7 +466,7 @@ impl Cursors {
 
     fn take_out(&self, id: i64, namespace: &str) -> Result<Box<OpenCursor>, Failure> {
         let mut open = self.open.lock();
-        let slot = open.get_mut(&id).ok_or_else(|| not_found(id))?;
+        let slot = open.slots.get_mut(&id).ok_or_else(|| not_found(id))?;
         match slot {
             Slot::InUse { .. } => Err(Failure::new(
                 Code::CursorInUse,
@@ -373,7 +499,7 @@ impl Cursors {
     fn put_back(&self, id: i64, mut cursor: Box<OpenCursor>) {
         cursor.used = Instant::now();
         let mut open = self.open.lock();
-        if let Some(slot) = open.get_mut(&id) {
+        if let Some(slot) = open.slots.get_mut(&id) {
             *slot = Slot::Idle(cursor);
         }
     }
@@ -381,7 +507,7 @@ impl Cursors {
     /// Forgets a cursor; whether there was one.
     pub(crate) fn close(&self, id: i64) -> bool {
         // Dropped outside the lock: rows may hold much.
-        let slot = self.open.lock().remove(&id);
+        let slot = self.open.lock().remove(id);
         if let Some(Slot::InUse { control, .. }) = &slot {
             control.kill();
         }
@@ -390,38 +516,48 @@ impl Cursors {
 
     /// Closes a session's cursors, also one that a command is waiting on: that ends.
     pub(crate) fn close_session(&self, session: &[u8]) {
-        self.close_slots(|slot| slot.session() == Some(session));
+        self.close_slots(Some(session), |_| true);
     }
 
     /// Closes those of a transaction that has ended.
     pub(crate) fn close_transaction(&self, session: &[u8], number: i64) {
-        self.close_idle(|cursor| {
-            cursor.transaction == Some(number) && cursor.session.as_deref() == Some(session)
-        });
+        self.close_idle(Some(session), |cursor| cursor.transaction == Some(number));
     }
 
     /// Closes the cursors of all sessions.
     pub(crate) fn close_all_sessions(&self) {
-        self.close_slots(|slot| slot.session().is_some());
+        self.close_slots(None, |slot| slot.session().is_some());
     }
 
     /// Closes what lay unused for too long. Called from time to time.
     pub(crate) fn close_timed_out(&self) {
         let now = Instant::now();
-        let closed =
-            self.close_idle(|cursor| !cursor.no_timeout && now - cursor.used >= CURSOR_TIMEOUT);
+        let closed = self.close_idle(None, |cursor| {
+            !cursor.no_timeout && now - cursor.used >= CURSOR_TIMEOUT
+        });
         self.timed_out.fetch_add(closed, Ordering::Relaxed);
     }
 
-    fn close_idle(&self, condition: impl Fn(&OpenCursor) -> bool) -> u64 {
-        self.close_slots(|slot| matches!(slot, Slot::Idle(cursor) if condition(cursor)))
+    fn close_idle(&self, session: Option<&[u8]>, condition: impl Fn(&OpenCursor) -> bool) -> u64 {
+        self.close_slots(
+            session,
+            |slot| matches!(slot, Slot::Idle(cursor) if condition(cursor)),
+        )
     }
 
-    fn close_slots(&self, condition: impl Fn(&Slot) -> bool) -> u64 {
+    /// Closes the matching cursors, among those of `session` if one is given.
+    fn close_slots(&self, session: Option<&[u8]>, condition: impl Fn(&Slot) -> bool) -> u64 {
         let mut open = self.open.lock();
-        let chosen = open.extract_if(|_, slot| condition(slot));
+        let mut ids: Vec<i64> = match session {
+            Some(session) => {
+                let range = (session.to_vec(), 0)..=(session.to_vec(), i64::MAX);
+                open.by_session.range(range).map(|(_, id)| *id).collect()
+            }
+            None => open.slots.keys().copied().collect(),
+        };
+        ids.retain(|id| open.slots.get(id).is_some_and(&condition));
         // Dropped outside the lock: rows may hold much.
-        let closed: Vec<Slot> = chosen.map(|(_, slot)| slot).collect();
+        let closed: Vec<Slot> = ids.into_iter().filter_map(|id| open.remove(id)).collect();
         drop(open);
         for slot in &closed {
             if let Slot::InUse { control, .. } = slot {

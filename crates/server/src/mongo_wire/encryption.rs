@@ -1,7 +1,7 @@
 //! Encrypted client connections: who gets one, and what then stands between socket and messages.
 //!
-//! The first byte tells: TLS begins with one that no message does. A client that is refused hears
-//! why in TLS's own words, and the log says it for the operator.
+//! The first bytes distinguish TLS from plaintext. A rejected TLS client gets an alert, and the
+//! reason is logged.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -14,6 +14,7 @@ use tls::{Encryption, Session};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::frame::{HEADER_BYTES, Header};
 use super::limits::{IDLE_BUFFER_BYTES_MAX, TLS_HANDSHAKE_TIMEOUT};
 
 /// Refusals are told this often at most: anybody can cause them.
@@ -31,8 +32,6 @@ pub(crate) struct TlsClient {
 pub(crate) struct Agreed {
     pub encrypted: Encrypted,
     pub client: TlsClient,
-    /// What the client has said already.
-    pub first_bytes: BytesMut,
 }
 
 /// Turns what is on the wire into what is said, and back.
@@ -44,39 +43,62 @@ struct Coder {
     spare: Vec<u8>,
 }
 
-/// Waits for the client's first bytes and does as they ask; `None`: it speaks plainly, and may. The
-/// error is why it is refused, after "it …".
+/// Waits for the client's first bytes and runs the TLS handshake if they start one. Returns `None`
+/// for a permitted plaintext connection. Message bytes that were read are appended to `input`. The
+/// error is the reason for rejecting the client.
 pub(crate) async fn agree(
     encryption: &Encryption,
     stream: &TcpStream,
+    input: &mut BytesMut,
 ) -> Result<Option<Agreed>, String> {
     let first = &mut [0];
-    match stream.peek(first).await {
-        // Who leaves without a word is refused nothing; the next read finds the end.
+    let agreed = match stream.peek(first).await {
+        // Not a rejection: the next read finds the connection closed.
         Ok(0) | Err(_) => return Ok(None),
-        Ok(_) if first[0] == tls::FIRST_BYTE => {}
-        Ok(_) if encryption.is_required => {
-            return Err(
-                "does not speak TLS, which --tls-mode require asks for (tls=true in its connection string)"
-                    .to_owned(),
-            );
+        Ok(_) if first[0] != tls::FIRST_BYTE => None,
+        Ok(_) => timeout(
+            TLS_HANDSHAKE_TIMEOUT,
+            accept_if_tls(encryption, stream, input),
+        )
+        .await
+        .map_err(|_| "TLS handshake timed out")?
+        .map_err(|error| format!("TLS handshake failed: {}", tls::explain(&error)))?,
+    };
+    if agreed.is_none() && encryption.is_required {
+        return Err("the server requires TLS; add tls=true to the connection string".to_owned());
+    }
+    Ok(agreed)
+}
+
+/// A message starts with its length, which can look like a TLS record header. But bytes 8 to 11 of
+/// a request (`responseTo`) are zero, and a ClientHello has its major version, 3, in byte 9.
+fn is_message_header(start: &[u8; HEADER_BYTES]) -> bool {
+    Header::parse(start).is_ok() && start[9] != 3
+}
+
+async fn accept_if_tls(
+    encryption: &Encryption,
+    stream: &TcpStream,
+    input: &mut BytesMut,
+) -> io::Result<Option<Agreed>> {
+    let (mut start, mut filled) = ([0; HEADER_BYTES], 0);
+    while filled < HEADER_BYTES {
+        stream.readable().await?;
+        match stream.try_read(&mut start[filled..]) {
+            Ok(0) => return Err(closed()),
+            Ok(count) => filled += count,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
         }
-        Ok(_) => return Ok(None),
+    }
+    if is_message_header(&start) {
+        input.extend_from_slice(&start);
+        return Ok(None);
     }
     let config = encryption.credentials.current().clients.clone();
-    let mut session = Session::accept(config).map_err(|error| error.to_string())?;
-    let mut first_bytes = BytesMut::new();
-    let introduced = introduce(&mut session, stream, &mut first_bytes);
-    match timeout(TLS_HANDSHAKE_TIMEOUT, introduced).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => {
-            return Err(format!(
-                "could not agree on encryption: {}",
-                tls::explain(&error)
-            ));
-        }
-        Err(_) => return Err("took too long to agree on encryption".to_owned()),
-    }
+    let mut session = Session::accept(config).map_err(io::Error::other)?;
+    session.receive(&mut &start[..], input)?;
+    introduce(&mut session, stream, input).await?;
     let subject = session.peer();
     Ok(Some(Agreed {
         client: TlsClient {
@@ -86,8 +108,11 @@ pub(crate) async fn agree(
             session,
             spare: Vec::new(),
         })),
-        first_bytes,
     }))
+}
+
+fn closed() -> io::Error {
+    io::Error::other("the client closed the connection")
 }
 
 async fn introduce(
@@ -111,7 +136,7 @@ async fn introduce(
         }
         wire.clear();
         if heard? == 0 {
-            return Err(io::Error::other("it closed the connection"));
+            return Err(closed());
         }
         if !session.is_handshaking() {
             return Ok(());
@@ -197,12 +222,12 @@ impl Refusals {
         }
         let more = match std::mem::take(&mut told.untold) {
             0 => String::new(),
-            more => format!("; {more} others were refused since this was last said"),
+            more => format!(" ({more} more rejected since the last report)"),
         };
         told.at = Some(Instant::now());
         notices.say(
             Part::Network,
-            format!("refused a client at {peer}: it {reason}{more}"),
+            format!("rejected connection from {peer}: {reason}{more}"),
         );
     }
 }

@@ -25,9 +25,9 @@ pub(crate) const WIRE_VERSION_MAX: i32 = 25;
 pub(crate) const MONGODB_VERSION: [i32; 4] = [8, 0, 0, 0];
 
 /// An idle connection keeps at most this much of each buffer.
-pub(crate) const IDLE_BUFFER_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const IDLE_BUFFER_BYTES_MAX: usize = 16 * 1024;
 /// What a connection reads at least per call.
-pub(crate) const READ_BYTES_MIN: usize = 16 * 1024;
+pub(crate) const READ_BYTES_MIN: usize = 4 * 1024;
 /// Messages and replies up to this size are not counted against the shared budget.
 pub(crate) const UNCOUNTED_BYTES_MAX: usize = 64 * 1024;
 /// A client that stops in the middle of a message, or reads nothing of a reply, is dropped after
@@ -36,7 +36,13 @@ pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest time for a client and this member to agree on encryption.
 pub(crate) const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replies gathered before they are written while more requests are already buffered.
-pub(crate) const REPLY_BATCH_BYTES_MAX: usize = 256 * 1024;
+pub(crate) const REPLY_BATCH_BYTES_MAX: usize = UNCOUNTED_BYTES_MAX;
+/// Spool files of one client. Even with the largest messages they do not fill the spool's quota.
+pub(crate) const CLIENT_SPOOL_FILES_MAX: usize = 128;
+/// Threads that one client's commands occupy at once: half of tokio's blocking pool.
+pub(crate) const CLIENT_THREADS_MAX: usize = 256;
+/// Interval between checks for reads whose client has disconnected. Shorter reads are not checked.
+pub(crate) const DISCONNECT_CHECK_PERIOD: Duration = Duration::from_millis(250);
 
 /// A cursor unused for this long is closed.
 pub(crate) const CURSOR_TIMEOUT: Duration = Duration::from_secs(600);

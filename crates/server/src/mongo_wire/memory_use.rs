@@ -19,10 +19,7 @@ pub(crate) fn by_part(server: &Server) -> Vec<(&'static str, u64)> {
         ("entry_cache", queues.entry_cache_bytes),
         ("messages", server.budget.taken() as u64),
         ("queries", server.query_memory.held_bytes() as u64),
-        (
-            "cursors",
-            MemoryBudget::cursors_bytes(server.cursors.count()),
-        ),
+        ("cursors", server.cursors.small_bytes() as u64),
     ]
 }
 

@@ -46,6 +46,8 @@ struct State {
     /// What the command heeds; `None` if it has not come to anything that could be stopped.
     control: Option<Arc<Control>>,
     killed: bool,
+    /// The reply is the command's only effect.
+    is_read: bool,
     deadline: Option<Instant>,
     /// Some of its work was told to end before it was done.
     cut_short: bool,
@@ -131,6 +133,7 @@ impl Operation {
                 excerpt: Excerpt::default(),
                 control: None,
                 killed: false,
+                is_read: false,
                 deadline: None,
                 cut_short: false,
                 progress: None,
@@ -168,6 +171,7 @@ impl Operation {
         state.excerpt.take(request);
         state.control = None;
         state.killed = false;
+        state.is_read = is_read(name, request);
         let limit = request.options.max_time_ms.map(Duration::from_millis);
         state.deadline = limit.and_then(|limit| state.began.checked_add(limit));
         state.cut_short = false;
@@ -353,6 +357,21 @@ impl Operations {
         self.all().iter().find_map(|place| place.kill(id))
     }
 
+    /// Interrupts reads that have run for at least `age` and whose connection `is_closed`. Writes
+    /// run to completion: a client may send one and disconnect on purpose.
+    pub(crate) fn kill_abandoned_reads(&self, age: Duration, is_closed: impl Fn(i64) -> bool) {
+        for operation in self.all() {
+            let state = operation.state.lock();
+            let id = state
+                .id
+                .filter(|_| state.is_read && state.began.elapsed() >= age);
+            drop(state);
+            if let Some(id) = id.filter(|_| is_closed(operation.connection)) {
+                operation.kill(id);
+            }
+        }
+    }
+
     /// The transactions with a command under way, and for how long that is.
     pub(crate) fn transactions_under_way(&self) -> HashMap<TransactionName, Duration> {
         let places = self.all();
@@ -362,6 +381,14 @@ impl Operations {
 
     fn all(&self) -> Vec<Arc<Operation>> {
         self.places.lock().values().cloned().collect()
+    }
+}
+
+fn is_read(name: &str, request: &Request<'_>) -> bool {
+    match name {
+        "find" | "getMore" | "count" | "distinct" | "explain" => true,
+        "aggregate" => !commands::aggregate::writes(request),
+        _ => false,
     }
 }
 

@@ -2,20 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use bson::Timestamp;
 use node::{Node, Notices};
 use parking_lot::Mutex;
 use query_language::resources::MemoryPool;
+use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::activity::Activity;
 use super::backups::Backups;
 use super::budget::Budget;
 use super::change_streams::ChangeFeed;
+use super::clients::Clients;
 use super::concern_defaults::ConcernDefaults;
 use super::connection;
 use super::cursors::Cursors;
@@ -24,6 +28,7 @@ use super::encryption::Refusals;
 use super::fail_point::FailPoints;
 use super::fsync_lock::FsyncLock;
 use super::latencies::Latencies;
+use super::limits::DISCONNECT_CHECK_PERIOD;
 use super::operation::Operations;
 use super::profiler::Profiler;
 use super::queue::Queue;
@@ -50,7 +55,10 @@ pub(crate) struct Server {
     pub backups: Backups,
     pub logins: Logins,
     pub audit: AuditLog,
+    pub clients: Clients,
     pub budget: Budget,
+    /// Disk space for [`super::spool`].
+    pub spool: Spill,
     /// What sorts and groups hold in memory.
     pub query_memory: Arc<MemoryPool>,
     /// Disk space for sorts and groups that do not fit in memory.
@@ -121,17 +129,20 @@ impl Server {
     pub(crate) fn new(node: Node, settings: Settings, log: Arc<ProgramLog>) -> Arc<Self> {
         let notices = log.notices();
         log.started();
+        let query_memory = MemoryPool::new(settings.memory.query_bytes());
         let server = Arc::new(Server {
             topology: Topology::new(settings.advertise.clone()),
             elections: Elections::default(),
-            cursors: Cursors::new(settings.memory.cursors()),
+            cursors: Cursors::new(settings.memory, query_memory.clone()),
             transactions: Transactions::new(),
             changes: ChangeFeed::new(),
             budget: Budget::new(settings.memory.message_bytes()),
+            clients: Clients::default(),
+            spool: Spill::new(settings.data_dir.join(node::SPILL_DIRECTORY).join("spool")),
             backups: Backups::default(),
             logins: Logins::new(),
             audit: AuditLog::new(settings.audit_log.clone(), notices.clone()),
-            query_memory: MemoryPool::new(settings.memory.query_bytes()),
+            query_memory,
             spill: Arc::new(Spill::new(settings.data_dir.join(node::SPILL_DIRECTORY))),
             fail_points: settings.enable_test_commands.then(FailPoints::new),
             counters: Counters::default(),
@@ -173,8 +184,29 @@ impl Server {
         server
     }
 
-    /// Accepts clients until the task is dropped.
+    /// Accepts clients, and interrupts the reads of those that disconnect, until the task is
+    /// dropped. Drop it before [`Server::close_connections`], which looks like a disconnect.
     pub(crate) async fn accept(self: Arc<Self>, listener: TcpListener) {
+        tokio::join!(self.accept_connections(listener), self.watch_disconnects());
+    }
+
+    /// A connection's own task cannot do this, because a long read blocks it.
+    async fn watch_disconnects(&self) {
+        loop {
+            tokio::time::sleep(DISCONNECT_CHECK_PERIOD).await;
+            self.operations
+                .kill_abandoned_reads(DISCONNECT_CHECK_PERIOD, |connection| {
+                    let stream = self
+                        .connections
+                        .lock()
+                        .get(&connection)
+                        .and_then(Weak::upgrade);
+                    stream.is_some_and(|stream| is_closed_by_peer(&stream))
+                });
+        }
+    }
+
+    async fn accept_connections(self: &Arc<Self>, listener: TcpListener) {
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => self.clone().admit(stream, peer),
@@ -224,6 +256,14 @@ impl Server {
     pub(crate) fn connections_open(&self) -> usize {
         self.counters.connections.load(Ordering::Relaxed)
     }
+}
+
+/// Uses the readiness that the reactor has recorded: this needs no system call, and works when
+/// unread bytes, such as a TLS close alert, precede the end of the stream.
+fn is_closed_by_peer(stream: &TcpStream) -> bool {
+    let ready = pin!(stream.ready(Interest::READABLE));
+    let ready = ready.poll(&mut Context::from_waker(Waker::noop()));
+    matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
 }
 
 /// A log index as the timestamp drivers compare. `time` is never 0, which drivers read as "none".

@@ -28,7 +28,7 @@ function bar(part, kind = '') {
 export function link(member, text = member.admin_listen) {
   const address = member.admin_listen;
   if (!address || /^(0\.0\.0\.0|\[::\]):/.test(address)) return null;
-  return element('a', { href: `http://${address}/`, title: `the dashboard of member ${member.id}` }, text);
+  return element('a', { href: `${location.protocol}//${address}/`, title: `the dashboard of member ${member.id}` }, text);
 }
 
 function role(member, leader) {

@@ -6,7 +6,7 @@ use node::hex;
 use state_machine::{Export, Snapshot};
 
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::{Answer, Invocation};
+use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::server::wall_ms;
@@ -73,18 +73,13 @@ fn next<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let id = values::integer(request.name, request.target)?;
         let server = invocation.server;
         let chunks = server.backups.next(id).await?;
-        let bytes = chunks.iter().map(Vec::len).sum();
-        let reservation = Some(server.budget.reserve(bytes).await);
         let mut fields = DocumentWriter::new();
         fields.begin_array("chunks");
         for chunk in &chunks {
             fields.push_binary(chunk);
         }
         fields.end();
-        Ok(Answer {
-            reservation,
-            ..Answer::from(fields)
-        })
+        Ok(fields.into())
     })
 }
 

@@ -4,7 +4,7 @@
 //! new one is a file here and a row in [`COMMANDS`]; a dialogue in `tests/dialogues/` shows what it
 //! answers.
 
-mod aggregate;
+pub(crate) mod aggregate;
 mod apply_ops;
 mod build_info;
 mod bulk_write;

@@ -93,6 +93,7 @@ codes! {
     DocumentValidationFailure = 121,
     CommandFailed = 125,
     ReadConcernMajorityNotAvailableYet = 134,
+    ExceededMemoryLimit = 146,
     ViewDepthLimitExceeded = 165,
     CommandNotSupportedOnView = 166,
     OptionNotSupportedOnView = 167,

@@ -55,7 +55,7 @@ pub(crate) enum FrameError {
     InnerLength(i32),
     #[error("a name is not UTF-8")]
     Name,
-    #[error("the checksum is wrong")]
+    #[error("checksum mismatch")]
     Checksum,
     #[error("compression algorithm {0} was not negotiated")]
     Compressor(u8),

@@ -92,3 +92,27 @@ async fn metrics_can_ask_for_a_token_and_health_never_does() {
     assert!(get(&address, "/health/live").await.contains("200 OK"));
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_connections_do_not_delay_a_health_probe() {
+    let server = TestServer::start().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("bound").to_string();
+    tokio::spawn(admin_http::serve(server.server.clone(), listener));
+    let mut idle = Vec::new();
+    // The last round exceeds the connection limit.
+    for round in 0..3 {
+        for _ in 0..100 {
+            idle.push(TcpStream::connect(&address).await.expect("it listens"));
+        }
+        assert!(get(&address, "/health/live").await.contains("200 OK"));
+        // The probe did not wait for this round's connections to time out.
+        let first = &mut idle[round * 100];
+        first
+            .write_all(b"GET /health/live HTTP/1.1\r\n\r\n")
+            .await
+            .expect("still open");
+        assert_eq!(first.read_u8().await.ok(), Some(b'H'));
+    }
+    server.stop().await;
+}

@@ -226,7 +226,8 @@ async fn a_panic_ends_its_command_alone() {
     let state = server.server.clone();
     let body = command.as_bytes().to_vec();
     let answering = tokio::spawn(async move {
-        let reservation = state.budget.reserve(1 << 20).await;
+        let mut reservation = Default::default();
+        assert!(state.budget.try_grow(&mut reservation, 1 << 20));
         let working = pin!(async move {
             let _reservation = reservation;
             tokio::task::yield_now().await;

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use test_certificates::Authority;
 use tls::{ClientOptions, ClientTls, Credentials, Encryption};
 
+use super::admin_port::get_with;
 use super::harness::TestServer;
 use crate::mongo_wire::frame;
 
@@ -35,15 +36,19 @@ impl Files {
         path
     }
 
-    /// Encrypts what wants it, or refuses what does not.
-    async fn server(&self, is_required: bool) -> TestServer {
+    fn encryption(&self, is_required: bool) -> Encryption {
         let path = |name| self.directory.path().join(name);
         let tell = Arc::new(|_: &str| ());
         let credentials = Credentials::load(&path("own.pem"), &path("ca.pem"), tell);
-        let encryption = Encryption {
+        Encryption {
             credentials: Arc::new(credentials.expect("right")),
             is_required,
-        };
+        }
+    }
+
+    /// Encrypts what wants it, or refuses what does not.
+    async fn server(&self, is_required: bool) -> TestServer {
+        let encryption = self.encryption(is_required);
         TestServer::start_with(|settings| settings.encryption = Some(encryption)).await
     }
 
@@ -120,7 +125,7 @@ async fn where_it_is_allowed_plain_and_encrypted_clients_are_served_alike() {
             .slow_lines
             .lock()
             .iter()
-            .all(|line| !line.contains("refused"))
+            .all(|line| !line.contains("rejected"))
     );
     server.stop().await;
 }
@@ -133,8 +138,11 @@ async fn who_is_refused_is_named_and_the_others_go_on() {
     plain.send_command(&ping(), 0).await;
     assert_eq!(plain.reply().await, None);
     let told = server.slow_lines.lock().concat();
-    assert!(told.contains("refused a client at 127.0.0.1:"), "{told}");
-    assert!(told.contains("does not speak TLS"), "{told}");
+    assert!(
+        told.contains("rejected connection from 127.0.0.1:"),
+        "{told}"
+    );
+    assert!(told.contains("requires TLS"), "{told}");
 
     let refused = async |certificate: String| {
         let client = files.client(Some(&certificate));
@@ -207,4 +215,59 @@ async fn who_shows_a_certificate_is_the_user_of_its_name() {
     let without = converse(&server.address, files.client(None), vec![log_in(subject)]).await;
     assert_eq!(code(&without.expect("served")[0]), 18);
     server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plain_message_whose_length_looks_like_a_tls_record_is_plain() {
+    let files = Files::new();
+    let padded = |bytes| doc! {"ping": 1, "comment": "x".repeat(bytes), "$db": "admin"};
+    let overhead = 21 + padded(0).to_vec().expect("a document").len();
+    for is_required in [false, true] {
+        let server = files.server(is_required).await;
+        for length in [0x116, 0x316, 0x1_0316, 0x3_0316] {
+            let mut client = server.connect().await;
+            client.send_command(&padded(length - overhead), 0).await;
+            let served = client.reply().await.as_ref().map(is_ok);
+            assert_eq!(served, (!is_required).then_some(true), "{length:#x}");
+        }
+        server.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_admin_port_offers_tls_and_can_require_it() {
+    const TOKEN: &str = "Authorization: Bearer secret\r\n";
+    let files = Files::new();
+    for (is_required, plain_status) in [(false, "200"), (true, "403")] {
+        let server = TestServer::start_with(|settings| {
+            settings.encryption = Some(files.encryption(true));
+            settings.admin_token = Some("secret".to_owned());
+            settings.admin_require_tls = is_required;
+        })
+        .await;
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+            .await
+            .expect("a free port");
+        let address = listener.local_addr().expect("bound").to_string();
+        tokio::spawn(crate::admin_http::serve(server.server.clone(), listener));
+        for (header, status) in [(TOKEN, "200"), ("", "401")] {
+            let socket = std::net::TcpStream::connect(&address).expect("it listens");
+            let mut stream = files
+                .client(None)
+                .connect("localhost", socket)
+                .expect("trusted");
+            write!(stream, "GET /metrics HTTP/1.1\r\n{header}\r\n").expect("sent");
+            let response = io::read_to_string(stream).expect("a complete response");
+            assert_eq!(response.split(' ').nth(1), Some(status));
+        }
+        for (path, status) in [
+            ("/metrics", plain_status),
+            ("/", plain_status),
+            ("/health/live", "200"),
+        ] {
+            let response = get_with(&address, path, TOKEN).await;
+            assert_eq!(response.split(' ').nth(1), Some(status), "{path}");
+        }
+        server.stop().await;
+    }
 }

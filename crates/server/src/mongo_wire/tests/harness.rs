@@ -77,6 +77,7 @@ impl TestServer {
             auth: false,
             audit_log: None,
             admin_token: None,
+            admin_require_tls: false,
             strict_transactions: false,
             ttl_period: Duration::from_secs(60),
         };

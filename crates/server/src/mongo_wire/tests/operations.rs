@@ -5,6 +5,8 @@ use std::time::Duration;
 use bson::{Bson, Document, doc};
 
 use super::harness::{TestClient, TestServer};
+use crate::mongo_wire::clients::ClientId;
+use crate::mongo_wire::limits::CLIENT_THREADS_MAX;
 
 /// Anything here takes a moment; what takes this long is not coming.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -279,5 +281,71 @@ async fn nobody_is_told_to_run_a_killed_transaction_again() {
     let reply = reply.expect("one kill comes in time");
     assert_eq!(reply.get_i32("code").ok(), Some(11601), "{reply}");
     assert!(!reply.contains_key("errorLabels"), "{reply}");
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_disconnect_interrupts_a_read_but_not_a_write() {
+    let (server, mut client) = filled().await;
+    let mut merge = endless();
+    let pipeline = merge.get_array_mut("pipeline").expect("a pipeline");
+    pipeline.push(doc! {"$merge": "target"}.into());
+    let mut writer = server.connect().await;
+    writer.send_command(&merge, 0).await;
+    let write = found(&mut client).await.get_i32("opid").expect("an id");
+    drop(writer);
+
+    let mut reader = server.connect().await;
+    reader.send_command(&endless(), 0).await;
+    let asked = doc! {"currentOp": 1, "command.comment": "endless", "$db": "admin"};
+    asked_until(&mut client, &asked, |rows| (rows.len() == 2).then_some(())).await;
+    // Unread bytes precede the end of the stream, as a TLS close alert does.
+    reader.send(b"bye").await;
+    drop(reader);
+    asked_until(&mut client, &asked, |rows| (rows.len() == 1).then_some(())).await;
+    assert_eq!(found(&mut client).await.get_i32("opid").ok(), Some(write));
+    client
+        .command(&doc! {"killOp": 1, "op": write, "$db": "admin"})
+        .await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_client_at_its_thread_limit_does_not_delay_another() {
+    let (server, mut other) = filled().await;
+    other
+        .command(&doc! {"createUser": "ann", "pwd": "secret", "roles": ["root"], "$db": "admin"})
+        .await;
+    assert_eq!(
+        other.log_in("ann", "secret").await.get_bool("done").ok(),
+        Some(true)
+    );
+    let anonymous = ClientId {
+        address: [127, 0, 0, 1].into(),
+        user: None,
+    };
+    let greedy = server.server.clients.get(anonymous);
+    greedy.threads.forget_permits(CLIENT_THREADS_MAX - 1);
+    let mut busy = [server.connect().await, server.connect().await];
+    for connection in &mut busy {
+        connection.send_command(&endless(), 0).await;
+    }
+    let asked = doc! {"currentOp": 1, "command.comment": "endless", "planSummary": {"$exists": true}, "$db": "admin"};
+    let mut killed = None;
+    for _ in &busy {
+        let running = asked_until(&mut other, &asked, |rows| {
+            let ids = rows
+                .iter()
+                .filter_map(|row| row.as_document()?.get_i32("opid").ok());
+            let ids: Vec<i32> = ids.filter(|id| Some(*id) != killed).collect();
+            (!ids.is_empty()).then_some(ids)
+        })
+        .await;
+        assert_eq!((running.len(), greedy.threads.available_permits()), (1, 0));
+        killed = Some(running[0]);
+        other
+            .command(&doc! {"killOp": 1, "op": killed, "$db": "admin"})
+            .await;
+    }
     server.stop().await;
 }

@@ -247,10 +247,7 @@ async fn levels_tell_of_connections_and_of_every_command_and_get_log_has_them() 
     let mut other = server.connect().await;
     other.command(&doc! { "ping": 1, "$db": "admin" }).await;
     let lines = server.slow_lines.lock().join("\n");
-    assert!(
-        lines.contains("D1 NETWORK  a client has connected"),
-        "{lines}"
-    );
+    assert!(lines.contains("D1 NETWORK  connection accepted"), "{lines}");
     assert!(lines.contains("\"name\":\"ping\""), "{lines}");
     let log = client
         .command(&doc! { "getLog": "global", "$db": "admin" })

@@ -163,7 +163,7 @@ async fn run(
 }
 
 /// Whether the last stage is one that writes.
-pub(super) fn writes(request: &Request<'_>) -> bool {
+pub(crate) fn writes(request: &Request<'_>) -> bool {
     let stages = request.documents("pipeline").ok().flatten();
     let last = stages.and_then(|stages| stages.last()?.iter().next());
     matches!(last, Some(Ok((name, _))) if name == "$out" || name == "$merge")

@@ -1,0 +1,92 @@
+//! Accepts the connections of the admin port and negotiates TLS.
+//!
+//! A new connection never waits for an earlier one. At the limit it evicts the oldest connection of
+//! the address that has the most, so idle connections cannot delay a health probe.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+
+use super::{Connection, answer};
+use crate::mongo_wire::Server;
+
+const CONNECTIONS_MAX: usize = 256;
+/// Covers the TLS handshake, the request and the response.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Responses that are rendered at once, each on a blocking thread.
+const RENDERERS_MAX: usize = 8;
+
+/// Answers requests until the task is dropped.
+pub(crate) async fn serve(server: Arc<Server>, listener: TcpListener) {
+    let renderers = Arc::new(Semaphore::new(RENDERERS_MAX));
+    // Oldest first.
+    let mut open: Vec<(IpAddr, JoinHandle<()>)> = Vec::new();
+    loop {
+        let Ok((stream, peer)) = listener.accept().await else {
+            // Out of file descriptors: let connections close first.
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            continue;
+        };
+        open.retain(|(_, task)| !task.is_finished());
+        if open.len() >= CONNECTIONS_MAX {
+            open.remove(eviction_victim(&open)).1.abort();
+        }
+        let serving = serve_connection(server.clone(), renderers.clone(), stream);
+        // A client that disconnects or is too slow gets no response.
+        let task = tokio::spawn(async { drop(timeout(CONNECTION_TIMEOUT, serving).await) });
+        open.push((peer.ip(), task));
+    }
+}
+
+fn eviction_victim<T>(open: &[(IpAddr, T)]) -> usize {
+    let mut counts = HashMap::<IpAddr, usize>::new();
+    for (address, _) in open {
+        *counts.entry(*address).or_default() += 1;
+    }
+    let most = counts.values().max();
+    let oldest = open
+        .iter()
+        .position(|(address, _)| counts.get(address) == most);
+    oldest.expect("called at the connection limit")
+}
+
+async fn serve_connection(
+    server: Arc<Server>,
+    renderers: Arc<Semaphore>,
+    stream: TcpStream,
+) -> io::Result<()> {
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    let connection = Connection {
+        is_encrypted: first[0] == tls::FIRST_BYTE,
+        is_loopback: stream.local_addr()?.ip().is_loopback(),
+        renderers,
+    };
+    if !connection.is_encrypted {
+        return answer(&server, connection, stream).await;
+    }
+    let Some(encryption) = &server.settings.encryption else {
+        return Ok(());
+    };
+    let acceptor = TlsAcceptor::from(encryption.credentials.current().clients.clone());
+    answer(&server, connection, acceptor.accept(stream).await?).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_address_with_the_most_connections_loses_its_oldest() {
+        let open = [1, 2, 3, 2].map(|host| (IpAddr::from([127, 0, 0, host]), ()));
+        assert_eq!(eviction_victim(&open), 1);
+    }
+}

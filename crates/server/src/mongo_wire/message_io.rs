@@ -1,0 +1,311 @@
+//! Receives the messages and sends the replies of one connection within the memory budget.
+//!
+//! Memory is reserved for bytes that have arrived, never for the length that a header claims. While
+//! the connection waits on its peer, a large message or reply is either in the transfer pool or in
+//! a spool file, so a slow peer delays no other connection; see [`super::budget`].
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::budget::{ExecutionReservation, Reservation};
+use super::clients::Client;
+use super::compression;
+use super::encryption::Encrypted;
+use super::frame::{self, FrameError, HEADER_BYTES, Header, OP_COMPRESSED};
+use super::limits::{IDLE_BUFFER_BYTES_MAX, READ_BYTES_MIN, STALL_TIMEOUT, UNCOUNTED_BYTES_MAX};
+use super::server::{Counters, Server};
+use super::spool::{SpoolWriter, Spooled};
+
+/// Why a connection ends.
+pub(super) enum Ending {
+    /// Closed by the client or by a command.
+    Closed,
+    /// The socket failed or stalled.
+    Io,
+    /// The client violated the protocol.
+    Protocol,
+    /// Neither memory nor spool space was available for a message or reply.
+    Overloaded,
+}
+
+impl From<io::Error> for Ending {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::StorageFull => Ending::Overloaded,
+            _ => Ending::Io,
+        }
+    }
+}
+
+impl From<FrameError> for Ending {
+    fn from(_: FrameError) -> Self {
+        Ending::Protocol
+    }
+}
+
+/// A complete, decompressed message.
+pub(super) struct Incoming {
+    pub header: Header,
+    pub bytes: Bytes,
+    pub was_compressed: bool,
+    _memory: Memory,
+}
+
+/// The reservations that cover one message.
+#[derive(Default)]
+struct Memory {
+    transfer: Reservation,
+    execution: Option<ExecutionReservation>,
+}
+
+/// The socket and buffers of one connection.
+pub(super) struct MessageIo<'s> {
+    server: &'s Server,
+    pub stream: &'s TcpStream,
+    pub client: Arc<Client>,
+    /// `None` on a plaintext connection.
+    pub encrypted: Option<Encrypted>,
+    pub input: BytesMut,
+    /// Replies that have not been sent.
+    pub output: Vec<u8>,
+    pub output_memory: Reservation,
+}
+
+impl<'s> MessageIo<'s> {
+    pub(super) fn new(server: &'s Server, stream: &'s TcpStream, client: Arc<Client>) -> Self {
+        MessageIo {
+            server,
+            stream,
+            client,
+            encrypted: None,
+            input: BytesMut::new(),
+            output: Vec::new(),
+            output_memory: Reservation::default(),
+        }
+    }
+
+    /// Receives the next message. Sends pending replies before it waits.
+    pub(super) async fn receive(&mut self) -> Result<Incoming, Ending> {
+        if self.input.is_empty() {
+            self.flush().await?;
+            self.read_some().await?;
+        }
+        self.fill(HEADER_BYTES).await?;
+        let mut header = Header::parse(&self.input)?;
+        self.fill(header.length.min(UNCOUNTED_BYTES_MAX)).await?;
+        let was_compressed = header.opcode == OP_COMPRESSED;
+        let mut peak_bytes = header.length;
+        if was_compressed {
+            let start = &self.input[..header.length.min(UNCOUNTED_BYTES_MAX)];
+            let expanded = frame::parse_compressed(start)?.original_bytes;
+            peak_bytes = peak_bytes.max(HEADER_BYTES + expanded);
+        }
+        let (mut bytes, memory) = if peak_bytes <= UNCOUNTED_BYTES_MAX {
+            (
+                self.input.split_to(header.length).freeze(),
+                Memory::default(),
+            )
+        } else {
+            // Boxed to keep the state of every other connection small.
+            Box::pin(self.receive_large(header.length, peak_bytes)).await?
+        };
+        Counters::add(&self.server.counters.requests, 1);
+        Counters::add(&self.server.counters.bytes_in, header.length as u64);
+        if self.input.is_empty() && header.length + self.input.capacity() > IDLE_BUFFER_BYTES_MAX {
+            self.input = BytesMut::new();
+        }
+        if was_compressed {
+            let mut expanded = Vec::new();
+            header = compression::expand(header, &bytes, &mut expanded)?;
+            bytes = expanded.into();
+        }
+        Ok(Incoming {
+            header,
+            bytes,
+            was_compressed,
+            _memory: memory,
+        })
+    }
+
+    /// Receives `length` bytes and reserves `peak_bytes`, the larger of the message's compressed
+    /// and decompressed size.
+    async fn receive_large(
+        &mut self,
+        length: usize,
+        peak_bytes: usize,
+    ) -> Result<(Bytes, Memory), Ending> {
+        self.flush().await?;
+        let server = self.server;
+        let (mut message, mut memory) = (Vec::new(), Memory::default());
+        while message.len() < length {
+            let chunk = (length - message.len()).min(UNCOUNTED_BYTES_MAX);
+            self.fill(chunk).await?;
+            let capacity = (message.len() + chunk).next_power_of_two().min(length);
+            if memory.execution.is_none() && !server.budget.try_grow(&mut memory.transfer, capacity)
+            {
+                self.require_login()?;
+                let permit = self.client.spool_files.clone().acquire_owned().await;
+                let permit = permit.expect("the semaphore is never closed");
+                if let Ok(spool) = SpoolWriter::new(&server.spool, permit, &message) {
+                    let missing = length - message.len();
+                    drop((message, memory));
+                    return self.receive_spooled(spool, missing, peak_bytes).await;
+                }
+                // A full disk must not make large messages fail.
+                memory = self.execution_memory(peak_bytes).await;
+            }
+            message.reserve_exact(capacity - message.len());
+            message.extend_from_slice(&self.input[..chunk]);
+            self.input.advance(chunk);
+        }
+        if memory.execution.is_none() && !server.budget.try_grow(&mut memory.transfer, peak_bytes) {
+            self.require_login()?;
+            memory = self.execution_memory(peak_bytes).await;
+        }
+        Ok((message.into(), memory))
+    }
+
+    async fn receive_spooled(
+        &mut self,
+        mut spool: SpoolWriter,
+        mut missing: usize,
+        peak_bytes: usize,
+    ) -> Result<(Bytes, Memory), Ending> {
+        while missing > 0 {
+            let chunk = missing.min(UNCOUNTED_BYTES_MAX);
+            self.fill(chunk).await?;
+            spool.append(&self.input[..chunk])?;
+            self.input.advance(chunk);
+            missing -= chunk;
+        }
+        let spooled = spool.finish()?;
+        let mut memory = Memory::default();
+        if !self
+            .server
+            .budget
+            .try_grow(&mut memory.transfer, peak_bytes)
+        {
+            memory = self.execution_memory(peak_bytes).await;
+        }
+        Ok((spooled.read_all()?.into(), memory))
+    }
+
+    async fn execution_memory(&self, bytes: usize) -> Memory {
+        Memory {
+            transfer: Reservation::default(),
+            execution: Some(self.server.budget.reserve(&self.client, bytes).await),
+        }
+    }
+
+    /// With `--auth`, only authenticated clients may use the disk and the execution pool.
+    fn require_login(&self) -> Result<(), Ending> {
+        if self.server.settings.auth && self.client.id.user.is_none() {
+            return Err(Ending::Overloaded);
+        }
+        Ok(())
+    }
+
+    /// Reads until `input` holds `bytes` of a message that has begun.
+    async fn fill(&mut self, bytes: usize) -> Result<(), Ending> {
+        while self.input.len() < bytes {
+            self.flush().await?;
+            self.input.reserve(bytes - self.input.len());
+            timeout(STALL_TIMEOUT, self.read_some())
+                .await
+                .map_err(|_| Ending::Io)??;
+            // A fast sender never makes the read wait.
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(())
+    }
+
+    /// Waits for more input. Cancel safe.
+    pub(super) async fn read_some(&mut self) -> Result<(), Ending> {
+        if self.input.is_empty() || self.input.len() == self.input.capacity() {
+            self.input.reserve(READ_BYTES_MIN);
+        }
+        loop {
+            let read = match &self.encrypted {
+                None => self.stream.try_read_buf(&mut self.input),
+                Some(encrypted) => encrypted.try_read(self.stream, &mut self.input),
+            };
+            match read {
+                Ok(0) => return Err(Ending::Closed),
+                Ok(_) => return Ok(()),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error.into()),
+            }
+            self.stream.readable().await?;
+        }
+    }
+
+    /// Sends all pending replies.
+    pub(super) async fn flush(&mut self) -> Result<(), Ending> {
+        if self.output.is_empty() {
+            return Ok(());
+        }
+        if let Some(encrypted) = &self.encrypted {
+            encrypted.seal(&mut self.output);
+        }
+        let written = self.try_write(&self.output)?;
+        if written < self.output.len() {
+            Box::pin(self.flush_blocked(written)).await?;
+        }
+        self.output.clear();
+        if self.output.capacity() > IDLE_BUFFER_BYTES_MAX {
+            self.output = Vec::new();
+        }
+        self.output_memory = Reservation::default();
+        Ok(())
+    }
+
+    /// Sends the output that did not fit the socket buffer. Every reply is accounted for here,
+    /// whether or not its command reserved memory.
+    async fn flush_blocked(&mut self, written: usize) -> Result<(), Ending> {
+        let server = self.server;
+        let output = std::mem::take(&mut self.output);
+        // The slack covers the envelope of a batch that was sized to fit its reservation.
+        let counted = output.len().saturating_sub(UNCOUNTED_BYTES_MAX);
+        if server.budget.try_grow(&mut self.output_memory, counted) {
+            return self.write_all(&output[written..]).await;
+        }
+        self.require_login()?;
+        self.output_memory = Reservation::default();
+        let Some(mut spooled) =
+            Spooled::try_write(&server.spool, &self.client.spool_files, &output[written..])
+        else {
+            let memory = server.budget.try_reserve(&self.client, counted);
+            let _memory = memory.ok_or(Ending::Overloaded)?;
+            return self.write_all(&output[written..]).await;
+        };
+        drop(output);
+        while let Some(chunk) = spooled.next_chunk()? {
+            self.write_all(&chunk).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_all(&self, mut bytes: &[u8]) -> Result<(), Ending> {
+        while !bytes.is_empty() {
+            timeout(STALL_TIMEOUT, self.stream.writable())
+                .await
+                .map_err(|_| Ending::Io)??;
+            bytes = &bytes[self.try_write(bytes)?..];
+        }
+        Ok(())
+    }
+
+    /// Writes as much as the socket takes without waiting.
+    fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        let written = match self.stream.try_write(bytes) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
+            written => written?,
+        };
+        Counters::add(&self.server.counters.bytes_out, written as u64);
+        Ok(written)
+    }
+}

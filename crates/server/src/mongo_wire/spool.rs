@@ -1,0 +1,97 @@
+//! Temporary files for data that waits on a client while memory is short: partly received
+//! messages, unread replies, and the row that did not fit a cursor's last batch.
+//!
+//! The files are anonymous and bounded like those of sorts ([`super::spill`]), under a separate
+//! quota. Each holds a permit, which bounds the number of file descriptors.
+
+use std::io;
+use std::sync::Arc;
+
+use document::DocumentError;
+use query_language::resources::{Records, SpillRun, SpillSpace};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::block_in_place;
+
+use super::limits::UNCOUNTED_BYTES_MAX;
+use super::spill::Spill;
+
+/// A spool file that is being written.
+pub(crate) struct SpoolWriter {
+    run: Box<dyn SpillRun>,
+    bytes: usize,
+    permit: OwnedSemaphorePermit,
+}
+
+/// A complete spool file, which is read once.
+pub(crate) struct Spooled {
+    chunks: Records,
+    bytes: usize,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl SpoolWriter {
+    /// Creates a file that starts with `bytes`.
+    pub(crate) fn new(
+        space: &Spill,
+        permit: OwnedSemaphorePermit,
+        bytes: &[u8],
+    ) -> io::Result<Self> {
+        let run = block_in_place(|| space.begin()).map_err(no_space)?;
+        let mut writer = SpoolWriter {
+            run,
+            bytes: 0,
+            permit,
+        };
+        writer.append(bytes)?;
+        Ok(writer)
+    }
+
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.bytes += bytes.len();
+        let mut chunks = bytes.chunks(UNCOUNTED_BYTES_MAX);
+        block_in_place(|| chunks.try_for_each(|chunk| self.run.append(chunk))).map_err(no_space)
+    }
+
+    pub(crate) fn finish(self) -> io::Result<Spooled> {
+        Ok(Spooled {
+            chunks: block_in_place(|| self.run.read()).map_err(no_space)?,
+            bytes: self.bytes,
+            _permit: self.permit,
+        })
+    }
+}
+
+impl Spooled {
+    /// Spools `bytes`; `None` if `files` has no permit or the disk has no space.
+    pub(crate) fn try_write(
+        space: &Spill,
+        files: &Arc<Semaphore>,
+        bytes: &[u8],
+    ) -> Option<Spooled> {
+        let permit = files.clone().try_acquire_owned().ok()?;
+        SpoolWriter::new(space, permit, bytes)
+            .and_then(SpoolWriter::finish)
+            .ok()
+    }
+
+    /// The next piece, of at most [`UNCOUNTED_BYTES_MAX`].
+    pub(crate) fn next_chunk(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let chunk = block_in_place(|| self.chunks.next().transpose());
+        chunk.map_err(|_| io::Error::other("cannot read a spool file"))
+    }
+
+    pub(crate) fn read_all(mut self) -> io::Result<Vec<u8>> {
+        // One thread hand-off for all chunks.
+        block_in_place(|| {
+            let mut all = Vec::with_capacity(self.bytes);
+            while let Some(chunk) = self.next_chunk()? {
+                all.extend_from_slice(&chunk);
+            }
+            Ok(all)
+        })
+    }
+}
+
+fn no_space(_: DocumentError) -> io::Error {
+    io::ErrorKind::StorageFull.into()
+}

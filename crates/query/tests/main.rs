@@ -1,6 +1,7 @@
 //! The crate's integration tests, in one executable: they are linked once and run in parallel.
 
 mod bulk_model;
+mod claims;
 mod covered_model;
 mod cursors;
 mod find_model;

@@ -31,6 +31,8 @@ pub enum Kind {
 pub struct Member<'a> {
     /// Its state.
     pub reader: &'a Reader,
+    /// The feature level of its cluster.
+    pub feature_level: u32,
     /// Its wall clock.
     pub now_ms: i64,
     /// The transaction that the client has open there: its number, and what it sees.

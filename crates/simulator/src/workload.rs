@@ -7,6 +7,7 @@
 //! To add an activity: a file in here with a type that implements [`Activity`], and a line in [`all`].
 
 mod bulk_loads;
+mod claims;
 mod client_transaction;
 mod counters;
 mod documents;
@@ -80,6 +81,7 @@ pub fn all(random: &mut Random) -> Vec<Box<dyn Activity>> {
         Box::new(bulk_loads::BulkLoads::new(random)),
         Box::new(lists::Lists::new(random)),
         Box::new(ledgers::Ledgers::new(random)),
+        Box::new(claims::Claims::new(random)),
     ]
 }
 

@@ -11,10 +11,14 @@
 //! | `0x07` dropped | kind · id, u32 BE | last key reclaimed, or empty |
 //! | `0x08` counters | collection id, u32 BE | documents and bytes |
 //! | `0x09` meta | name | next ids, applied position |
+//! | `0x0a` write journals | collection id, u32 BE [· slot, u16 BE] | see `write_journal` |
 //!
 //! Ids of collections and indexes are never reused, so dropping is forgetting the id and reclaiming
-//! the range later. Counters and meta stand last: an export computes them from what it has
-//! streamed.
+//! the range later. Counters follow the documents: an import computes them from what it has
+//! received.
+//!
+//! The export matches on [`KeySpace`] and [`MetaKey`], so a new space or meta key does not compile
+//! until snapshots and backups handle it.
 //!
 //! What scans, in another crate, call for every entry is marked for inlining.
 
@@ -23,27 +27,91 @@ use std::ops::Bound;
 use bson::RawBsonRef;
 use document::key_encoding;
 
-pub(crate) const SEQUENCES: u8 = 0x01;
-pub(crate) const CATALOG: u8 = 0x02;
-pub(crate) const DOCUMENTS: u8 = 0x03;
-pub(crate) const INDEX_ENTRIES: u8 = 0x04;
-pub(crate) const SESSIONS: u8 = 0x05;
-pub(crate) const SESSION_DETAILS: u8 = 0x06;
-pub(crate) const DROPPED: u8 = 0x07;
-pub(crate) const COUNTERS: u8 = 0x08;
-pub(crate) const META: u8 = 0x09;
+/// Declares an enum of key bytes with `ALL`, the list of its variants in key order.
+macro_rules! key_bytes {
+    ($(#[$doc:meta])* $name:ident { $($variant:ident = $byte:literal,)+ }) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[repr(u8)]
+        pub(crate) enum $name {
+            $($variant = $byte,)+
+        }
+
+        impl $name {
+            pub(crate) const ALL: &[$name] = &[$($name::$variant,)+];
+        }
+
+        const _: () = {
+            let mut at = 1;
+            while at < $name::ALL.len() {
+                assert!(($name::ALL[at - 1] as u8) < $name::ALL[at] as u8, "declare in key order");
+                at += 1;
+            }
+        };
+    };
+}
+
+key_bytes! {
+    /// The first byte of a key.
+    KeySpace {
+        Sequences = 0x01,
+        Catalog = 0x02,
+        Documents = 0x03,
+        IndexEntries = 0x04,
+        Sessions = 0x05,
+        SessionDetails = 0x06,
+        Dropped = 0x07,
+        Counters = 0x08,
+        Meta = 0x09,
+        WriteJournals = 0x0a,
+    }
+}
+
+key_bytes! {
+    /// The second byte of a key in [`KeySpace::Meta`].
+    MetaKey {
+        Applied = b'a',
+        NextIds = b'n',
+    }
+}
+
+impl MetaKey {
+    pub(crate) fn key(self) -> Vec<u8> {
+        vec![KeySpace::Meta as u8, self as u8]
+    }
+}
+
+/// Whether an export covers this key.
+pub(crate) fn is_declared(key: &[u8]) -> bool {
+    match KeySpace::ALL
+        .iter()
+        .find(|it| key.starts_with(&[**it as u8]))
+    {
+        Some(KeySpace::Meta) => MetaKey::ALL.iter().any(|meta| meta.key() == key),
+        space => space.is_some(),
+    }
+}
+
+// For patterns over the bytes of a key.
+pub(crate) const CATALOG: u8 = KeySpace::Catalog as u8;
+pub(crate) const DOCUMENTS: u8 = KeySpace::Documents as u8;
+pub(crate) const INDEX_ENTRIES: u8 = KeySpace::IndexEntries as u8;
+pub(crate) const SESSIONS: u8 = KeySpace::Sessions as u8;
+pub(crate) const SESSION_DETAILS: u8 = KeySpace::SessionDetails as u8;
+pub(crate) const DROPPED: u8 = KeySpace::Dropped as u8;
+pub(crate) const COUNTERS: u8 = KeySpace::Counters as u8;
 
 /// The prefix of an id's keys: space byte and id.
 pub const PREFIX_BYTES: usize = 5;
 
-fn prefix(space: u8, id: u32) -> [u8; PREFIX_BYTES] {
+fn prefix(space: KeySpace, id: u32) -> [u8; PREFIX_BYTES] {
     let [a, b, c, d] = id.to_be_bytes();
-    [space, a, b, c, d]
+    [space as u8, a, b, c, d]
 }
 
 /// What all documents' keys of a collection start with.
 pub fn documents_prefix(collection_id: u32) -> [u8; PREFIX_BYTES] {
-    prefix(DOCUMENTS, collection_id)
+    prefix(KeySpace::Documents, collection_id)
 }
 
 /// The key of the document with this `_id`.
@@ -62,7 +130,7 @@ pub fn id_part(document_key: &[u8]) -> &[u8] {
 
 /// What all entries' keys of an index start with.
 pub fn index_prefix(index_id: u32) -> [u8; PREFIX_BYTES] {
-    prefix(INDEX_ENTRIES, index_id)
+    prefix(KeySpace::IndexEntries, index_id)
 }
 
 /// The key of an index entry. `fields` is the concatenation of the encoded fields; `id` is
@@ -138,15 +206,20 @@ pub fn prefix_end(prefix: &[u8]) -> Bound<Vec<u8>> {
 }
 
 pub(crate) fn catalog_key(collection_id: u32) -> Vec<u8> {
-    prefix(CATALOG, collection_id).to_vec()
+    prefix(KeySpace::Catalog, collection_id).to_vec()
 }
 
 pub(crate) fn sequence_key(collection_id: u32) -> Vec<u8> {
-    prefix(SEQUENCES, collection_id).to_vec()
+    prefix(KeySpace::Sequences, collection_id).to_vec()
 }
 
 pub(crate) fn counters_key(collection_id: u32) -> Vec<u8> {
-    prefix(COUNTERS, collection_id).to_vec()
+    prefix(KeySpace::Counters, collection_id).to_vec()
+}
+
+/// The key of a write journal's head, and the prefix of its slots.
+pub(crate) fn write_journal_prefix(collection_id: u32) -> [u8; PREFIX_BYTES] {
+    prefix(KeySpace::WriteJournals, collection_id)
 }
 
 pub(crate) fn session_key(lsid: &[u8]) -> Vec<u8> {
@@ -173,12 +246,15 @@ pub(crate) enum DroppedSpace {
     Collection(u32),
     /// Entries of an index.
     Index(u32),
+    /// The write journal of a collection.
+    WriteJournal(u32),
 }
 
 pub(crate) fn dropped_key(dropped: DroppedSpace) -> Vec<u8> {
     let (kind, id) = match dropped {
         DroppedSpace::Collection(id) => (0u8, id),
         DroppedSpace::Index(id) => (1u8, id),
+        DroppedSpace::WriteJournal(id) => (2u8, id),
     };
     let mut key = vec![DROPPED, kind];
     key.extend_from_slice(&id.to_be_bytes());
@@ -193,16 +269,17 @@ pub(crate) fn dropped_of_key(key: &[u8]) -> Option<DroppedSpace> {
     match kind {
         0 => Some(DroppedSpace::Collection(id)),
         1 => Some(DroppedSpace::Index(id)),
+        2 => Some(DroppedSpace::WriteJournal(id)),
         _ => None,
     }
 }
 
 pub(crate) fn next_ids_key() -> Vec<u8> {
-    vec![META, b'n']
+    MetaKey::NextIds.key()
 }
 
 pub(crate) fn applied_key() -> Vec<u8> {
-    vec![META, b'a']
+    MetaKey::Applied.key()
 }
 
 /// The id in a key of one of the spaces that start with an id.

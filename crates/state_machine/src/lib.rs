@@ -29,6 +29,7 @@ mod snapshot_transfer;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod write_journal;
 
 pub use catalog::describe as describe_document;
 pub use catalog::{
@@ -38,9 +39,9 @@ pub use catalog::{
 };
 pub use changes::{Change, ChangeCounts, ChangeKind, ChangedEntry};
 pub use command::{
-    COMMAND_FEATURE_LEVEL, CollectionChanges, Command, DecodeError, DocumentChange, FormatTooNew,
-    Image, IndexChange, IndexSelection, KnownCollection, Operation, SessionStamp, Statement,
-    TransactionCommit, Upsert, WriteCommand, WriteTerms,
+    COMMAND_FEATURE_LEVEL, ClaimOrder, Claims, CollectionChanges, Command, DecodeError,
+    DocumentChange, FormatTooNew, Image, IndexChange, IndexSelection, KnownCollection, Operation,
+    SessionStamp, Statement, TransactionCommit, Upsert, WriteCommand, WriteTerms, claim_sort_key,
 };
 pub use document::Edition;
 pub use error::CommandError;
@@ -61,3 +62,4 @@ pub use storage_engine::{Slice, StorageFault};
 pub use transaction::{
     Executed, NoOp, Split, Transaction, TransactionReads, TransactionView, WriteSet,
 };
+pub use write_journal::JournalPosition;

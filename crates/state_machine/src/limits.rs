@@ -29,6 +29,10 @@ pub const INDEX_ENTRIES_PER_DOCUMENT_MAX: usize = 100_000;
 pub const INDEX_BUILD_CHUNK_MAX: u32 = 1000;
 /// Keys that one `Reclaim` or `ExpireSessions` removes or looks at, at most.
 pub const RECLAIM_KEYS_MAX: u32 = 2_000;
+/// Writes to its collection between planning and apply that a claim is checked against.
+pub const CLAIM_WRITES_MAX: u64 = 1024;
+/// Bytes of documents that this check reads.
+pub const CLAIM_EXAMINED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Log indexes below the applied one that stay readable, so that members can be compared at the
 /// same index.
 pub const READABLE_WINDOW: u64 = 10_000;

@@ -1,5 +1,6 @@
 //! Tests of the state machine as a whole.
 
+mod claims;
 mod ddl;
 mod editions;
 mod expiry;
@@ -16,5 +17,6 @@ mod transaction_limits;
 mod transaction_view;
 mod transactions;
 mod transfer;
+mod upgrades;
 mod verification;
 mod write;

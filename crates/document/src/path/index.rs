@@ -33,7 +33,7 @@ pub fn index_tuples<'d>(
     paths: &[&Path],
 ) -> Result<IndexTuples<'d>, DocumentError> {
     let paths = paths.iter().map(|path| path.as_str()).collect();
-    let expansion = expand(document, paths, Edition::Second)?;
+    let expansion = expand(document, paths, Edition::default())?;
     let tuples = expansion
         .tuples
         .into_iter()

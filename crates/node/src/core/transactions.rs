@@ -19,7 +19,7 @@ mod pending_writes;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use consensus::{Input, LogIndex, Payload, Proposal, ProposalId, RoleName, Term};
-use state_machine::WriteSet;
+use state_machine::{Command, WriteSet};
 
 use super::{Core, Outputs};
 use crate::events::{
@@ -270,6 +270,9 @@ impl Core {
         }
         let term = self.replica.term();
         if !self.transactions.are_open() {
+            for proposal in &mut self.waiting_proposals {
+                Command::restrict_to_named(&mut proposal.payload);
+            }
             self.transactions.term = term;
             self.transactions.written.since = self.replica.last().index;
         }
@@ -423,7 +426,11 @@ impl Core {
         LogIndex(self.replica.last().index.0 + self.waiting_proposals.len() as u64)
     }
 
-    fn wait_for_round(&mut self, payload: Payload, done: ProposeDone) -> ProposalId {
+    fn wait_for_round(&mut self, mut payload: Payload, done: ProposeDone) -> ProposalId {
+        // Locks and conflicts cover only the documents that a command names.
+        if self.transactions.are_open() {
+            Command::restrict_to_named(&mut payload);
+        }
         let id = self.next_proposal(Waiter::Client(done));
         self.waiting_proposals.push(Proposal { id, payload });
         id

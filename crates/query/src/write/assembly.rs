@@ -1,14 +1,18 @@
 //! Puts as many open statements as can go together into one command.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bson::{RawBson, RawDocument, RawDocumentBuf};
 use document::DocumentError;
 use query_language::filter::Filter;
-use state_machine::{CommandError, Operation, ReadableState, Statement, WriteCommand, keyspace};
+use state_machine::{
+    ClaimOrder, Claims, CommandError, Operation, ReadableState, Statement, WriteCommand, keyspace,
+};
 
 use super::chunks::{REWRITTEN_BYTES_MAX, document_id, nothing_matched};
+use super::claims::journal_position;
 use super::outcome::StatementOutcome;
 use super::pending::{Id, PendingChanges, Question, id_of};
 use super::planner::{Environment, InFlight, Search, WritePlanner};
@@ -19,7 +23,7 @@ use crate::{QueryError, Row};
 
 /// Candidates named for a statement that changes one document: enough that a few competing changes
 /// leave one.
-const SINGLE_CANDIDATES_MAX: usize = 16;
+pub(super) const SINGLE_CANDIDATES_MAX: usize = 16;
 /// A statement that changes all matches goes together with others if it has no more than these.
 const FEW_CANDIDATES_MAX: usize = 100;
 /// Statements are added to a command until their documents reach this; one document may exceed it.
@@ -37,6 +41,11 @@ struct Draft {
     statements: Vec<Statement>,
     /// Their places in the write.
     places: Vec<usize>,
+    /// The claims among them, by their places in the write.
+    claims: BTreeMap<usize, ClaimOrder>,
+    /// If another client deletes the document of such an upsert, it inserts one that neither
+    /// `pending` nor the write journal shows to a later claim.
+    has_direct_upsert: bool,
     bytes: usize,
     /// Of the documents that are most likely changed.
     rewritten_bytes: usize,
@@ -47,12 +56,12 @@ struct Draft {
 }
 
 /// What a search has found.
-struct SearchResult {
-    ids: Vec<RawBson>,
-    keys: Vec<Id>,
+pub(super) struct SearchResult {
+    pub ids: Vec<RawBson>,
+    pub keys: Vec<Id>,
     documents: Vec<Row>,
     /// There may be more.
-    is_cut: bool,
+    pub is_cut: bool,
 }
 
 impl Draft {
@@ -74,6 +83,9 @@ impl WritePlanner {
         &mut self,
         environment: &mut Environment<'_>,
     ) -> Result<Option<WriteCommand>, QueryError> {
+        if let Some(previous) = &self.previous_search {
+            environment.now_ms = previous.now_ms;
+        }
         let mut draft = self.new_draft(environment)?;
         if self.is_positional()
             && let (Some(snapshot), Work::Change(change)) =
@@ -92,9 +104,33 @@ impl WritePlanner {
         if draft.is_empty() {
             return Ok(None);
         }
-        let command = self.command(&draft.places, draft.statements, environment.now_ms);
+        let claims = self.claims_of(&mut draft)?;
+        let mut command = self.command(&draft.places, draft.statements, environment.now_ms);
+        command.terms.claims = claims;
         self.in_flight = InFlight::Statements(draft.places);
         Ok(Some(command))
+    }
+
+    fn claims_of(&self, draft: &mut Draft) -> Result<Option<Claims>, QueryError> {
+        let Some(snapshot) = draft
+            .snapshot
+            .as_deref()
+            .filter(|_| !draft.claims.is_empty())
+        else {
+            return Ok(None);
+        };
+        let last = draft.places.last().map(|place| &self.work[*place]);
+        Ok(Some(Claims {
+            planned_at: snapshot.as_of(),
+            journal: journal_position(snapshot, &self.options.namespace)?,
+            orders: draft
+                .places
+                .iter()
+                .map(|place| draft.claims.remove(place))
+                .collect(),
+            // A hinted index may be sparse or partial, and so leave out a document that matches.
+            may_pick_unnamed: matches!(last, Some(Work::Change(it)) if it.hint.is_none()),
+        }))
     }
 
     fn new_draft(&self, environment: &Environment<'_>) -> Result<Draft, QueryError> {
@@ -117,6 +153,8 @@ impl WritePlanner {
             pending: PendingChanges::new(&self.fixed_paths, collation),
             statements: Vec::new(),
             places: Vec::new(),
+            claims: BTreeMap::new(),
+            has_direct_upsert: false,
             bytes: 0,
             rewritten_bytes: 0,
             examined: self.examined.load(Ordering::Relaxed),
@@ -223,6 +261,7 @@ impl WritePlanner {
         if let Some(snapshot) = snapshot {
             note_direct(change, draft, snapshot, &self.options)?;
         }
+        draft.has_direct_upsert |= change.upsert;
         let bytes = change.bytes();
         let operation = change.operation(Vec::new(), environment);
         let statement = self.statement(place, operation);
@@ -245,15 +284,25 @@ impl WritePlanner {
             self.search = Some(Search::default());
             return Ok(false);
         }
-        let request = {
-            let limit = (!change.multi).then_some(SINGLE_CANDIDATES_MAX as u64);
-            let mut request = change.search(limit, &self.options, environment.now_ms);
-            request.interrupt = request.interrupt.counted_in(self.examined.clone());
-            request
+        if change.is_claim() && draft.has_direct_upsert {
+            return Ok(false);
+        }
+        let mut request = change.search(None, &self.options, environment.now_ms);
+        request.interrupt = request.interrupt.counted_in(self.examined.clone());
+        let found = if change.is_claim() {
+            self.search_claim(place, snapshot, request, environment.now_ms)
+        } else if change.multi {
+            find(snapshot, request).and_then(|rows| collect(rows, FEW_CANDIDATES_MAX))
+        } else {
+            request.limit = Some(SINGLE_CANDIDATES_MAX as u64);
+            find(snapshot, request).and_then(|rows| collect(rows, SINGLE_CANDIDATES_MAX))
         };
-        let found = match find(snapshot, request).and_then(|rows| collect(rows, change.multi)) {
+        let found = match found {
             Err(QueryError::Command(error)) => return Ok(self.refuse(place, draft, error)),
             found => found?,
+        };
+        let Work::Change(change) = &self.work[place] else {
+            unreachable!("asked for a change");
         };
         if change.multi && found.is_cut {
             if draft.is_empty() {
@@ -285,6 +334,15 @@ impl WritePlanner {
         let taken = if change.multi { found.ids.len() } else { 1 };
         let documents = found.documents.iter().take(taken);
         draft.rewritten_bytes += documents.map(|row| row.as_bytes().len()).sum::<usize>();
+        if let Some(sort) = change.sort.clone() {
+            let order = ClaimOrder {
+                sort,
+                is_complete: !found.is_cut,
+                // An upsert inserts only when it is proposed without candidates.
+                needs_match: change.upsert && !found.ids.is_empty(),
+            };
+            draft.claims.insert(place, order);
+        }
         let operation = change.operation(found.ids, environment);
         let statement = self.statement(place, operation);
         draft.add(place, statement, bytes);
@@ -370,14 +428,10 @@ impl WritePlanner {
     }
 }
 
-fn collect(
+pub(super) fn collect(
     rows: impl Iterator<Item = Result<Row, QueryError>>,
-    takes_all: bool,
+    limit: usize,
 ) -> Result<SearchResult, QueryError> {
-    let limit = match takes_all {
-        true => FEW_CANDIDATES_MAX,
-        false => SINGLE_CANDIDATES_MAX,
-    };
     let mut found = SearchResult {
         ids: Vec::new(),
         keys: Vec::new(),

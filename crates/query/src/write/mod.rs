@@ -47,6 +47,9 @@
 //! searched for again. Duplicates, validators and errors of expressions are judged when the command
 //! is applied, in the order of the statements.
 //!
+//! A *claim*, which changes the first match in a sort order, misses nothing: its command carries the
+//! sort and the snapshot's position, and apply also ranks the documents written since.
+//!
 //! Retryable writes keep their statement ids whatever command they go in, and every statement is
 //! proposed, also one without a match: a retry has to reach the session's record. A command may
 //! answer fewer statements than it holds; the others are planned again.
@@ -55,6 +58,7 @@
 
 mod assembly;
 mod chunks;
+mod claims;
 mod field_changes;
 mod outcome;
 mod pending;

@@ -3,8 +3,6 @@
 use bson::{Bson, RawDocumentBuf};
 use state_machine::CommandError;
 
-use super::WritePlanner;
-
 /// The end of one statement.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StatementOutcome {
@@ -88,12 +86,5 @@ impl WriteOutcome {
                 StatementOutcome::Failed(error) => Some((index, error)),
                 _ => None,
             })
-    }
-}
-
-impl WritePlanner {
-    /// Whether any statement has its outcome. One that matches nothing gets it without a command.
-    pub fn has_results(&self) -> bool {
-        self.outcomes.iter().any(Option::is_some)
     }
 }

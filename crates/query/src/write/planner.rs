@@ -6,8 +6,9 @@ use std::sync::atomic::AtomicU64;
 use bson::{RawDocumentBuf, Timestamp, oid::ObjectId};
 use document::{DocumentError, ErrorKind};
 use query_language::{filter::Filter, projection::Projection};
-use state_machine::{CommandError, ReadableState, Reply, StatementResult, WriteCommand};
+use state_machine::{CommandError, Namespace, ReadableState, Reply, StatementResult, WriteCommand};
 
+use super::claims::PreviousSearch;
 use super::outcome::{StatementOutcome, WriteOutcome};
 use super::pending::PATHS_MAX;
 use super::request::{
@@ -68,6 +69,11 @@ pub struct WritePlanner {
     /// their way.
     pub(super) statements_max: usize,
     pub(super) stopped: bool,
+    /// Commands in a row that left the first open statement open.
+    stale_attempts: u32,
+    pub(super) competing_claims: usize,
+    /// Kept while the first open statement is a claim whose search was expensive.
+    pub(super) previous_search: Option<PreviousSearch>,
     projection: Option<Projection>,
     /// What the document given back matched, where its projection asks for that.
     pub(super) matched_by: Option<Filter>,
@@ -171,6 +177,9 @@ impl WritePlanner {
             examined: Arc::default(),
             statements_max: COMMAND_STATEMENTS_MAX,
             stopped: false,
+            stale_attempts: 0,
+            competing_claims: 0,
+            previous_search: None,
             projection: None,
             matched_by: None,
             value: None,
@@ -202,6 +211,29 @@ impl WritePlanner {
         }
     }
 
+    /// Whether any statement has its outcome. One that matches nothing gets it without a command.
+    pub fn has_results(&self) -> bool {
+        self.outcomes.iter().any(Option::is_some)
+    }
+
+    /// The collection that is written.
+    pub fn namespace(&self) -> &Namespace {
+        &self.options.namespace
+    }
+
+    /// If the next statement is a claim, how often it has been proposed in vain. It succeeds for
+    /// certain only if the collection is not written between its snapshot and its log entry.
+    pub fn stale_claim_attempts(&self) -> Option<u32> {
+        let next = self.work.get(self.first_open).filter(|_| !self.stopped);
+        matches!(next, Some(Work::Change(change)) if change.is_claim())
+            .then_some(self.stale_attempts)
+    }
+
+    /// Sets how many claims on the collection are in progress; more of them need more candidates.
+    pub fn set_competing_claims(&mut self, count: usize) {
+        self.competing_claims = count;
+    }
+
     /// Hands in the snapshot that was asked for.
     pub fn snapshot(&mut self, snapshot: &dyn ReadableState) {
         self.snapshot = Some(snapshot.pin());
@@ -223,6 +255,7 @@ impl WritePlanner {
             InFlight::Statements(proposed) => {
                 let count = reply.results.len();
                 assert!(count <= proposed.len(), "more results than statements");
+                self.stale_attempts = self.stale_attempts.saturating_add(1);
                 let mut open = 0;
                 for (index, (_, result)) in proposed.iter().zip(reply.results) {
                     open += usize::from(!self.absorb(*index, result));
@@ -282,6 +315,8 @@ impl WritePlanner {
             .is_some_and(Option::is_some)
         {
             self.first_open += 1;
+            self.stale_attempts = 0;
+            self.previous_search = None;
         }
     }
 

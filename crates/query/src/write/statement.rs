@@ -223,6 +223,11 @@ impl Change {
         self.direct
     }
 
+    /// Whether it changes the first of several possible matches in a sort order.
+    pub(super) fn is_claim(&self) -> bool {
+        self.sort.is_some() && !self.direct
+    }
+
     /// Roughly what this statement adds to a command.
     pub(super) fn bytes(&self) -> usize {
         let action = match &self.action {
@@ -233,7 +238,8 @@ impl Change {
             },
             Action::Delete => 0,
         };
-        self.filter.as_bytes().len() + self.constants.as_bytes().len() + action
+        let sort = self.sort.as_ref().map_or(0, |sort| sort.as_bytes().len());
+        self.filter.as_bytes().len() + self.constants.as_bytes().len() + sort + action
     }
 
     /// Whether this is a delete.

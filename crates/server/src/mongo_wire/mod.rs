@@ -11,6 +11,7 @@ mod backups;
 mod batches;
 mod budget;
 pub(crate) mod change_streams;
+mod claim_queue;
 mod clients;
 mod cluster_status;
 mod commands;

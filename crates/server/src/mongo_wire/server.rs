@@ -19,6 +19,7 @@ use super::activity::Activity;
 use super::backups::Backups;
 use super::budget::Budget;
 use super::change_streams::ChangeFeed;
+use super::claim_queue::ClaimQueues;
 use super::clients::Clients;
 use super::concern_defaults::ConcernDefaults;
 use super::connection;
@@ -84,6 +85,8 @@ pub(crate) struct Server {
     /// Those of them that are held up.
     pub queue: Queue,
     pub fsync_lock: FsyncLock,
+    /// Sorted writes in progress, by collection.
+    pub claims: ClaimQueues,
     /// Clients that were refused for want of encryption.
     pub refusals: Refusals,
     pub started: Instant,
@@ -158,6 +161,7 @@ impl Server {
             operations: Operations::default(),
             queue: Queue::default(),
             fsync_lock: FsyncLock::default(),
+            claims: ClaimQueues::default(),
             refusals: Refusals::default(),
             started: Instant::now(),
             connections: Mutex::new(BTreeMap::new()),

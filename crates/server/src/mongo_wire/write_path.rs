@@ -28,6 +28,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::batches::{long, remaining};
+use super::claim_queue::{Admission, ClaimTurn};
 use super::dispatch::Invocation;
 use super::failure::{Code, Failure, RETRYABLE};
 use super::read_point;
@@ -90,6 +91,7 @@ pub(crate) struct WriteProgress {
     is_late: AtomicBool,
     /// A statement was refused.
     is_refused: AtomicBool,
+    claim_turn: ClaimTurn,
 }
 
 impl WriteProgress {
@@ -259,6 +261,7 @@ async fn propose_noting(
             return Err(failure);
         }
         take_turn(server, encoded.len()).await;
+        let unpaused = await_claims(server, command, invocation, on_lock).await;
         let ended = || invocation.and_then(ended_before);
         let admitted = server.fsync_lock.admit(server, ended).await?;
         if changes_catalog(command) {
@@ -283,7 +286,7 @@ async fn propose_noting(
             Some(invocation) => propose_in_time(invocation, proposing).await,
             None => proposing.await,
         };
-        drop(admitted);
+        drop((admitted, unpaused));
         match outcome {
             ProposeOutcome::Applied { reply, .. } => return Ok(Some(reply)),
             ProposeOutcome::Stopping => return Err(Failure::shutting_down()),
@@ -311,6 +314,28 @@ async fn propose_noting(
             }
         }
     }
+}
+
+/// Waits while another request's claim has paused the collection. A write that waits for a lock
+/// must neither hold nor delay a pause, which would block the commit that releases the lock.
+async fn await_claims(
+    server: &Server,
+    command: &Command,
+    invocation: Option<&Invocation<'_>>,
+    on_lock: OnLock,
+) -> Admission {
+    let turn = invocation.map(|it| &it.write.claim_turn);
+    match (on_lock, command) {
+        (OnLock::Wait, _) => turn.into_iter().for_each(ClaimTurn::release),
+        (OnLock::Return, Command::Write(write)) if !turn.is_some_and(ClaimTurn::holds_pause) => {
+            return server
+                .claims
+                .admit(std::slice::from_ref(&write.namespace))
+                .await;
+        }
+        (OnLock::Return, _) => {}
+    }
+    Admission::new()
 }
 
 /// Whether it changes collections or indexes, for which it does not say when it was planned.
@@ -482,6 +507,16 @@ pub(crate) async fn run(
 /// Runs a plan to its end, after others of the same request that may have changed something.
 pub(crate) async fn run_after(
     invocation: &Invocation<'_>,
+    planner: WritePlanner,
+    anything_applied: bool,
+) -> Result<WriteOutcome, Failure> {
+    let outcome = run_steps(invocation, planner, anything_applied).await;
+    invocation.write.claim_turn.release();
+    outcome
+}
+
+async fn run_steps(
+    invocation: &Invocation<'_>,
     mut planner: WritePlanner,
     mut anything_applied: bool,
 ) -> Result<WriteOutcome, Failure> {
@@ -513,6 +548,8 @@ pub(crate) async fn run_after(
                 false => Failure::interrupted(),
             });
         }
+        let claim_turn = &invocation.write.claim_turn;
+        claim_turn.release_unless_claiming(&planner);
         let done = match step {
             Ok(Step::Finished) => {
                 let outcome = planner.outcome();
@@ -526,6 +563,9 @@ pub(crate) async fn run_after(
             }
             Ok(Step::NeedSnapshot) => {
                 searching = true;
+                if lasts {
+                    claim_turn.wait(&server.claims, &mut planner).await;
+                }
                 let view = read_point::planning_view(invocation).await;
                 view.map(|view| planner.snapshot(&*view))
             }

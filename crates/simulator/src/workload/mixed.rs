@@ -16,6 +16,8 @@ use crate::random::Random;
 
 /// How long a client tries one operation, in microseconds.
 const OPERATION_TIMEOUT: u64 = 8_000_000;
+/// From this feature level on, sorted writes are linearizable.
+const CLAIMS_FEATURE_LEVEL: u32 = 7;
 
 /// All activities, and the clients that do them.
 pub struct Mixed {
@@ -48,6 +50,8 @@ struct Operation {
     pause_until: u64,
     /// An earlier attempt may have happened.
     maybe_done: bool,
+    /// The cluster's feature level is too low for it.
+    is_withdrawn: bool,
     /// Of the present attempt.
     planner: Option<WritePlanner>,
     answer: Option<Answer>,
@@ -133,6 +137,7 @@ impl Mixed {
             give_up: now + OPERATION_TIMEOUT,
             pause_until: now,
             maybe_done: false,
+            is_withdrawn: false,
             planner: None,
             answer: None,
             transaction,
@@ -235,6 +240,14 @@ impl Workload for Mixed {
                 // No activity's answer depends on how fresh this is: what is found is checked again when it is applied.
                 let snapshot = member.reader.snapshot();
                 match plan(planner, &snapshot, member.now_ms, &mut self.ids)? {
+                    // Older formats do not make claims linearizable, so the client does without.
+                    PlanStep::Command(Command::Write(write))
+                        if write.terms.claims.is_some()
+                            && member.feature_level < CLAIMS_FEATURE_LEVEL =>
+                    {
+                        operation.is_withdrawn = true;
+                        return Ok(Proceed::Done);
+                    }
                     PlanStep::Command(command) => return Ok(Proceed::Propose(command)),
                     PlanStep::MemberFailed => return Ok(Proceed::Done),
                     PlanStep::Finished => {
@@ -262,6 +275,9 @@ impl Workload for Mixed {
             return Ok(());
         }
         operation.planner = None;
+        if std::mem::take(&mut operation.is_withdrawn) && !operation.maybe_done {
+            return self.finish(operation, Outcome::Failed);
+        }
         // Done without an answer: the member's storage failed it.
         operation.maybe_done |= end != End::Failed;
         let repeatable = match &operation.request {

@@ -167,6 +167,7 @@ impl Lone {
             let open = self.transactions.get(&client);
             let member = Member {
                 reader: &reader,
+                feature_level: node::FEATURE_LEVEL,
                 now_ms: 1_000,
                 transaction: open.map(|it| (it.number, it.transaction.view().clone())),
             };

@@ -222,6 +222,7 @@ impl World {
         let sessions = self.hosts[at].sessions.clone();
         let member = Member {
             reader: &node.reader(),
+            feature_level: status.feature_level,
             now_ms: machine.clock.wall_ms(),
             transaction: sessions.lock().open(attempt.client),
         };

@@ -10,7 +10,7 @@ use super::Stop;
 use super::overlay::Overlay;
 use crate::catalog::{
     CollectionEntry, IndexEntry, IndexRequest, IndexState, Namespace, Rules, describe,
-    new_collection, parse_index_spec, validate_namespace,
+    new_collection, option_versions, parse_index_spec, validate_namespace,
 };
 use crate::command::{IndexChange, IndexSelection};
 use crate::error::CommandError;
@@ -59,6 +59,7 @@ pub(super) fn create_collection(
     namespace: Namespace,
     options: RawDocumentBuf,
 ) -> Result<CatalogReply, Stop> {
+    check_options(overlay, &options)?;
     if let Some(existing) = overlay.collection(&namespace) {
         // As MongoDB: asking again for what is there is not an error.
         return if existing.options == options {
@@ -72,6 +73,14 @@ pub(super) fn create_collection(
     }
     create(overlay, namespace, options)?;
     Ok(CatalogReply::Created)
+}
+
+/// Rejects unknown options. Earlier editions stored and ignored them.
+fn check_options(overlay: &Overlay<'_>, options: &RawDocument) -> Result<(), CommandError> {
+    if overlay.edition < Edition::Third {
+        return Ok(());
+    }
+    option_versions(options).try_for_each(|known| known.map(drop))
 }
 
 /// As [`existing`], refusing views.
@@ -94,6 +103,7 @@ pub(super) fn modify_collection(
     changes: &RawDocument,
     index: Option<IndexChange>,
 ) -> Result<CatalogReply, Stop> {
+    check_options(overlay, changes)?;
     let mut collection = existing(overlay, namespace)?;
     let before = collection.options.clone();
     if !changes.is_empty() {

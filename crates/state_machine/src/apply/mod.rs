@@ -4,6 +4,7 @@
 //!
 //! Total: whatever a command holds, the outcome is a reply; only this machine's storage can fail.
 
+mod claim;
 mod commit;
 mod ddl;
 mod documents;
@@ -105,7 +106,10 @@ pub(crate) fn run_on(
     overlay.changes = changes;
     let outcome = evaluate(&mut overlay, sessions, command);
     match outcome {
-        Ok(reply) => Ok(overlay.finish(reply)),
+        Ok(reply) => {
+            claim::record_writes(&mut overlay)?;
+            Ok(overlay.finish(reply))
+        }
         Err(Stop::Refused(error)) => {
             // Nothing of a refused command stays.
             let untouched = Overlay::new(base, catalog.clone(), position, edition);

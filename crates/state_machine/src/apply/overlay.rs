@@ -26,6 +26,11 @@ pub(crate) trait Base {
 
     /// Keys and values between two keys.
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan;
+
+    /// Whether this is a transaction's view, which other clients' writes do not reach.
+    fn is_isolated(&self) -> bool {
+        true
+    }
 }
 
 /// All entries of the log before the one that is applied.
@@ -41,6 +46,10 @@ impl Base for AppliedEntries<'_> {
 
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {
         self.engine.range(from, to, self.as_of)
+    }
+
+    fn is_isolated(&self) -> bool {
+        false
     }
 }
 
@@ -98,7 +107,20 @@ impl<'a> Overlay<'a> {
         self.below.range(from, to)
     }
 
+    pub(super) fn is_isolated(&self) -> bool {
+        self.below.is_isolated()
+    }
+
+    /// The keys of the documents that this command has inserted or changed, in order.
+    pub(super) fn stored_document_keys(&self) -> impl Iterator<Item = &[u8]> {
+        let (from, to) = ([keyspace::DOCUMENTS], [keyspace::DOCUMENTS + 1]);
+        let bounds = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+        let writes = self.writes.range::<[u8], _>(bounds);
+        writes.filter_map(|(key, value)| value.is_some().then_some(key.as_slice()))
+    }
+
     pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        debug_assert!(keyspace::is_declared(&key), "snapshots would miss {key:?}");
         self.writes.insert(key, Some(value));
     }
 
@@ -152,6 +174,9 @@ impl<'a> Overlay<'a> {
             self.delete(keyspace::sequence_key(collection.id));
         }
         self.mark_dropped(DroppedSpace::Collection(collection.id));
+        if collection.has_write_journal {
+            self.mark_dropped(DroppedSpace::WriteJournal(collection.id));
+        }
         for index in collection.indexes.iter().filter(|index| !index.is_id()) {
             self.mark_dropped(DroppedSpace::Index(index.id));
         }

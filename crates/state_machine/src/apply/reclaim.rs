@@ -50,6 +50,7 @@ fn reclaim_space(
     let prefix = match space {
         DroppedSpace::Collection(id) => keyspace::documents_prefix(id),
         DroppedSpace::Index(id) => keyspace::index_prefix(id),
+        DroppedSpace::WriteJournal(id) => keyspace::write_journal_prefix(id),
     };
     let end = keyspace::prefix_end(&prefix);
     let from = match resume {

@@ -9,6 +9,7 @@ use query_language::filter::Filter;
 use query_language::update::{Update, UpdateContext, matched_element_of_first_edition};
 use storage_engine::Slice;
 
+use super::claim::{Claim, Pick};
 use super::overlay::Overlay;
 use super::rules::{self, RuleContext};
 use super::sessions::{Session, SessionCache};
@@ -66,6 +67,7 @@ pub(super) fn run(
             statement.operation,
             terms.constants.get(position),
             terms.collations.get(position),
+            Claim::at(terms.claims.as_ref(), position),
         ) {
             Ok(result) => result,
             Err(Stop::Refused(error)) => StatementResult::Failed(error),
@@ -103,6 +105,7 @@ impl Execution<'_> {
         operation: Operation,
         constants: Option<&RawDocumentBuf>,
         collation: Option<&RawDocumentBuf>,
+        claim: Option<Claim<'_>>,
     ) -> Result<StatementResult, Stop> {
         if let Some(collection) = overlay.catalog().collection(self.namespace)
             && collection.is_view()
@@ -111,7 +114,7 @@ impl Execution<'_> {
             return Err(CommandError::NotOnView { namespace }.into());
         }
         let context = self.in_collation(overlay, collation)?;
-        self.execute(overlay, operation, constants, &context)
+        self.execute(overlay, operation, constants, claim, &context)
     }
 
     /// What the statement's expressions may know, with the collation it names, or that of the
@@ -142,6 +145,7 @@ impl Execution<'_> {
         overlay: &mut Overlay<'_>,
         operation: Operation,
         constants: Option<&RawDocumentBuf>,
+        claim: Option<Claim<'_>>,
         context: &Context,
     ) -> Result<StatementResult, Stop> {
         let namespace = self.namespace;
@@ -166,10 +170,8 @@ impl Execution<'_> {
                     None => context,
                 };
                 let statement = UpdateStatement {
-                    filter: Filter::parse_in(&filter, &context.clone().without_random())?,
-                    filter_document: filter,
+                    selection: Selection::new(filter, candidates, claim, context)?,
                     update: Update::parse_in(update.as_raw_bson_ref(), &array_filters, of_update)?,
-                    candidates,
                     multi,
                     upsert,
                     image,
@@ -187,9 +189,7 @@ impl Execution<'_> {
             } => delete(
                 overlay,
                 namespace,
-                &filter,
-                &Filter::parse_in(&filter, &context.clone().without_random())?,
-                &candidates,
+                &Selection::new(filter, candidates, claim, context)?,
                 multi,
                 image,
             ),
@@ -201,6 +201,54 @@ impl Execution<'_> {
 fn supplied(constants: &RawDocumentBuf) -> Option<RawDocumentBuf> {
     let new = constants.get_document("new").ok()?;
     Some(new.to_owned())
+}
+
+/// How a statement selects its documents.
+struct Selection<'c> {
+    filter: Filter,
+    /// As the client wrote it: a positional update asks which array member it matched.
+    filter_document: RawDocumentBuf,
+    named: Vec<RawBson>,
+    claim: Option<Claim<'c>>,
+    context: &'c Context,
+}
+
+impl<'c> Selection<'c> {
+    fn new(
+        filter_document: RawDocumentBuf,
+        named: Vec<RawBson>,
+        claim: Option<Claim<'c>>,
+        context: &'c Context,
+    ) -> Result<Self, Stop> {
+        Ok(Selection {
+            filter: Filter::parse_in(&filter_document, &context.clone().without_random())?,
+            filter_document,
+            named,
+            claim,
+            context,
+        })
+    }
+
+    /// `None` for a stale claim.
+    fn candidates(
+        &self,
+        overlay: &mut Overlay<'_>,
+        collection: &CollectionEntry,
+    ) -> Result<Option<Candidates>, Stop> {
+        let Some(claim) = self.claim else {
+            let filter = (&*self.filter_document, &self.filter);
+            return Candidates::resolve(collection, filter, &self.named, overlay.edition).map(Some);
+        };
+        let keys = match claim.pick(overlay, collection, &self.filter, &self.named, self.context)? {
+            Pick::Document(key) => vec![key],
+            Pick::NoMatch => Vec::new(),
+            Pick::Stale => return Ok(None),
+        };
+        Ok(Some(Candidates {
+            keys,
+            exhaustive: true,
+        }))
+    }
 }
 
 /// The documents a statement may touch.
@@ -285,12 +333,9 @@ fn raw(stored: &[u8]) -> Result<&RawDocument, DocumentError> {
     RawDocument::from_bytes(stored).map_err(DocumentError::from)
 }
 
-struct UpdateStatement {
-    filter: Filter,
-    /// As the client wrote it: a positional update asks which array member it matched.
-    filter_document: RawDocumentBuf,
+struct UpdateStatement<'c> {
+    selection: Selection<'c>,
     update: Update,
-    candidates: Vec<RawBson>,
     multi: bool,
     upsert: Option<Upsert>,
     image: Image,
@@ -300,24 +345,21 @@ struct UpdateStatement {
     edition: Edition,
 }
 
-impl UpdateStatement {
+impl UpdateStatement<'_> {
     fn run(
         self,
         overlay: &mut Overlay<'_>,
         namespace: &Namespace,
     ) -> Result<StatementResult, Stop> {
         let (mut matched, mut modified, mut image) = (0, 0, None);
-        let mut stale = !self.candidates.is_empty();
+        let mut stale = !self.selection.named.is_empty();
         if let Some(collection) = overlay.collection(namespace) {
-            let candidates = Candidates::resolve(
-                &collection,
-                (&self.filter_document, &self.filter),
-                &self.candidates,
-                self.edition,
-            )?;
+            let Some(candidates) = self.selection.candidates(overlay, &collection)? else {
+                return Ok(StatementResult::Stale);
+            };
             stale = candidates.are_stale();
             for key in &candidates.keys {
-                let Some(stored) = matching(overlay, &self.filter, key)? else {
+                let Some(stored) = matching(overlay, &self.selection.filter, key)? else {
                     continue;
                 };
                 matched += 1;
@@ -376,7 +418,7 @@ impl UpdateStatement {
                 supplied.clone()
             }
             None => self.update.upsert(
-                &self.filter,
+                &self.selection.filter,
                 upsert.generated_id.clone(),
                 &self.context(None),
             )?,
@@ -401,9 +443,11 @@ impl UpdateStatement {
                 .filter(|_| self.update.is_positional())
                 .and_then(|document| match self.edition {
                     Edition::First => {
-                        matched_element_of_first_edition(&self.filter_document, document)
+                        matched_element_of_first_edition(&self.selection.filter_document, document)
                     }
-                    Edition::Second | Edition::Third => self.filter.matched_element(document),
+                    Edition::Second | Edition::Third => {
+                        self.selection.filter.matched_element(document)
+                    }
                 });
         UpdateContext {
             now_ms: self.circumstances.now_ms,
@@ -416,25 +460,20 @@ impl UpdateStatement {
 fn delete(
     overlay: &mut Overlay<'_>,
     namespace: &Namespace,
-    filter_document: &RawDocument,
-    filter: &Filter,
-    named: &[RawBson],
+    selection: &Selection<'_>,
     multi: bool,
     image: Image,
 ) -> Result<StatementResult, Stop> {
     let mut n = 0;
     let mut removed = None;
-    let mut stale = !named.is_empty();
+    let mut stale = !selection.named.is_empty();
     if let Some(collection) = overlay.collection(namespace) {
-        let candidates = Candidates::resolve(
-            &collection,
-            (filter_document, filter),
-            named,
-            overlay.edition,
-        )?;
+        let Some(candidates) = selection.candidates(overlay, &collection)? else {
+            return Ok(StatementResult::Stale);
+        };
         stale = candidates.are_stale();
         for key in &candidates.keys {
-            let Some(stored) = matching(overlay, filter, key)? else {
+            let Some(stored) = matching(overlay, &selection.filter, key)? else {
                 continue;
             };
             let document = raw(&stored)?;

@@ -83,6 +83,7 @@ pub(crate) fn new_collection(
         collation: collation::of_options(&options),
         options,
         indexes: vec![Arc::new(id_index)],
+        has_write_journal: false,
         counters: Arc::new(CountersCell::default()),
         attached: Attachment::default(),
     }

@@ -15,8 +15,11 @@ impl IndexEntry {
     /// The encoded keys of `document`, sorted and without duplicates, and whether it makes the
     /// index multikey. None where the index leaves the document out. One that is too long stands
     /// for all: such a document is not in the index.
+    ///
+    /// For stored documents, whichever edition wrote them: the newest accepts all that the earlier
+    /// ones did, with the same keys. A change to the keys themselves needs a new index version.
     pub fn keys(&self, document: &RawDocument) -> Keys {
-        self.keys_in(document, Edition::Second)
+        self.keys_in(document, Edition::default())
     }
 
     /// The same by the rules of `edition`, which may refuse more documents, but give none other

@@ -13,6 +13,7 @@ mod expiry;
 mod keys;
 mod kind;
 mod names;
+mod option_versions;
 mod options;
 mod partial;
 mod record;
@@ -47,6 +48,7 @@ pub use wildcard::Wildcard;
 
 pub(crate) use change::new_collection;
 pub(crate) use counters::{CountersCell, CountsChange};
+pub(crate) use option_versions::option_versions;
 pub(crate) use record::{
     damaged, decode_collection, encode_collection, encode_counts, encode_next_ids, load,
 };
@@ -158,6 +160,8 @@ pub struct CollectionEntry {
     pub collation: Option<Collation>,
     /// `_id_` first, then in order of creation.
     pub indexes: Vec<Arc<IndexEntry>>,
+    /// Whether a claim has ever started its write journal.
+    pub(crate) has_write_journal: bool,
     pub(crate) counters: Arc<CountersCell>,
     /// What readers on this member keep about its indexes as they are: empty again when one of them
     /// changes.

@@ -1,6 +1,6 @@
 //! What a collection's options say: its validator, whether it is a view, and what it fills in by
-//! itself. The options stay the document they came as; this is the same, understood. Unknown
-//! options have no effect here: they are refused before they are replicated.
+//! itself. The options stay the document they came as; this is the same, understood. Every
+//! option also needs a row in `option_versions`.
 
 use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf};
 

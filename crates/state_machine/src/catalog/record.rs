@@ -10,7 +10,7 @@ use storage_engine::{Engine, StorageFault};
 use super::spec::{parse_fields, reference_path};
 use super::{
     Attachment, Catalog, CollectionEntry, CountersCell, IndexEntry, IndexKind, IndexState,
-    Namespace, PartialFilter, Rules, collation, expiry,
+    Namespace, PartialFilter, Rules, collation, expiry, option_versions,
 };
 use crate::command::{DecodeError, Input, Output};
 use crate::keyspace;
@@ -24,6 +24,8 @@ const VERSION_OF_PARTIAL_INDEXES: u8 = 2;
 const VERSION_OF_KINDS: u8 = 3;
 /// The same for programs that know no unique text indexes and none on the fields of references.
 const VERSION_OF_SECOND_EDITION: u8 = 4;
+/// Ends with a flag: whether the collection has a write journal.
+const VERSION_OF_WRITE_JOURNALS: u8 = 5;
 
 /// What this machine stored cannot be what was written.
 pub(crate) fn damaged(action: &'static str, detail: impl ToString) -> StorageFault {
@@ -36,8 +38,8 @@ pub(crate) fn damaged(action: &'static str, detail: impl ToString) -> StorageFau
 
 pub(crate) fn encode_collection(collection: &CollectionEntry) -> Vec<u8> {
     let mut output = Output::default();
-    let versions = collection.indexes.iter().map(|index| version_for(index));
-    output.u8(versions.max().unwrap_or(VERSION));
+    let version = version_of(collection);
+    output.u8(version);
     output.namespace(&collection.namespace);
     output.bytes.extend_from_slice(&collection.uuid);
     output.document(&collection.options);
@@ -45,7 +47,27 @@ pub(crate) fn encode_collection(collection: &CollectionEntry) -> Vec<u8> {
     for index in &collection.indexes {
         encode_index(&mut output, index);
     }
+    if version >= VERSION_OF_WRITE_JOURNALS {
+        output.bool(collection.has_write_journal);
+    }
     output.bytes
+}
+
+/// The oldest version whose readers maintain `collection` correctly.
+fn version_of(collection: &CollectionEntry) -> u8 {
+    let indexes = collection.indexes.iter().map(|index| version_for(index));
+    // Only entries before the third edition can store an unknown option, and it has no effect.
+    let options = option_versions(&collection.options)
+        .flatten()
+        .map(|known| known.record);
+    let journal = collection
+        .has_write_journal
+        .then_some(VERSION_OF_WRITE_JOURNALS);
+    indexes
+        .chain(options)
+        .chain(journal)
+        .max()
+        .unwrap_or(VERSION)
 }
 
 /// The oldest version whose programs keep `index` rightly.
@@ -88,7 +110,7 @@ pub(crate) fn decode_collection(
 ) -> Result<CollectionEntry, DecodeError> {
     let mut input = Input::new(bytes);
     let version = input.u8("version")?;
-    if !(VERSION..=VERSION_OF_SECOND_EDITION).contains(&version) {
+    if !(VERSION..=VERSION_OF_WRITE_JOURNALS).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     let namespace: Namespace = input.namespace()?;
@@ -98,6 +120,7 @@ pub(crate) fn decode_collection(
     let indexes = (0..count)
         .map(|_| Ok(Arc::new(decode_index(&mut input)?)))
         .collect::<Result<_, DecodeError>>()?;
+    let has_write_journal = version >= VERSION_OF_WRITE_JOURNALS && input.bool("write journal")?;
     input.finish()?;
     Ok(CollectionEntry {
         id,
@@ -107,6 +130,7 @@ pub(crate) fn decode_collection(
         collation: collation::of_options(&options),
         options,
         indexes,
+        has_write_journal,
         counters: Arc::new(CountersCell::new(counts)),
         attached: Attachment::default(),
     })

@@ -75,7 +75,7 @@ fn check(spec: &RawDocument) -> Result<(), CommandError> {
             )));
         }
     }
-    let request = parse_index_spec(spec, Edition::Second)?;
+    let request = parse_index_spec(spec, Edition::default())?;
     check_name(&request, spec)?;
     if !request.is_id() {
         return Ok(());

@@ -9,6 +9,8 @@
 //! The version also says under which [`Edition`] of the rules the command is applied, and who reads
 //! it: see `format`.
 
+use std::sync::Arc;
+
 use bson::RawBson;
 use document::Edition;
 
@@ -16,11 +18,13 @@ use super::fields::{DecodeError, Input, Output};
 use super::format::NEWEST;
 use super::{
     Command, Image, IndexChange, IndexSelection, NO_INDEX, Operation, SessionStamp, Statement,
-    Upsert, WriteCommand, WriteTerms, transaction,
+    Upsert, WriteCommand, WriteTerms, claims, transaction,
 };
 
 /// From here on a write may carry [`WriteTerms`].
 const VERSION_OF_TERMS: u8 = 2;
+/// From here on a write ends with its claims.
+const VERSION_OF_CLAIMS: u8 = 6;
 
 mod kind {
     pub(super) const WRITE: u8 = 1;
@@ -197,6 +201,16 @@ impl Command {
         matches!(bytes, [_, kind::EXPIRE_DOCUMENTS, index_id @ ..] if index_id.starts_with(&NO_INDEX.to_le_bytes()))
     }
 
+    /// Clears [`super::Claims::may_pick_unnamed`] in an encoded command, so that it writes only
+    /// documents in its [`crate::WriteSet`]. Required while a transaction may hold locks.
+    pub fn restrict_to_named(bytes: &mut Arc<[u8]>) {
+        // The flag is the last byte of a write with claims; a write without them ends in 0.
+        if let [VERSION_OF_CLAIMS..=u8::MAX, kind::WRITE, .., 1] = **bytes {
+            let last = bytes.len() - 1;
+            Arc::make_mut(bytes)[last] = 0;
+        }
+    }
+
     /// Reads what [`Command::encode`] of this or an earlier version wrote. Documents are framed,
     /// not validated.
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
@@ -315,6 +329,10 @@ fn encode_write(output: &mut Output, write: &WriteCommand, version: u8) {
         output.bool(write.terms.supplied);
         output.documents(&write.terms.collations);
     }
+    // `Command::restrict_to_named` relies on these coming last.
+    if version >= VERSION_OF_CLAIMS {
+        output.optional(write.terms.claims.as_ref(), claims::encode);
+    }
 }
 
 /// What stands before the statements of a write.
@@ -354,6 +372,10 @@ fn decode_write(input: &mut Input<'_>, version: u8) -> Result<WriteCommand, Deco
             constants: input.documents("constants")?,
             supplied: input.bool("supplied")?,
             collations: input.documents("collations")?,
+            claims: match version {
+                VERSION_OF_CLAIMS.. => input.optional("claims", claims::decode)?,
+                _ => None,
+            },
         },
         _ => WriteTerms::default(),
     };

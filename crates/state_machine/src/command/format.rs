@@ -6,7 +6,8 @@
 
 use document::Edition;
 
-use super::Command;
+use super::{Command, KnownCollection};
+use crate::catalog::option_versions;
 
 /// One version of [`Command::encode`]'s bytes.
 pub(super) struct Format {
@@ -122,7 +123,30 @@ impl Command {
     pub(super) fn version_in(&self, edition: Edition) -> u8 {
         let has_rules = |format: &&Format| format.edition == edition;
         let first = FORMATS.iter().find(has_rules).unwrap_or(NEWEST);
-        self.oldest_version().max(first.version)
+        self.oldest_version()
+            .max(self.version_of_options())
+            .max(first.version)
+    }
+
+    /// The oldest version whose readers know the command's collection options. An unknown option
+    /// takes the newest, under whose rules apply rejects it.
+    fn version_of_options(&self) -> u8 {
+        let options = match self {
+            Command::CreateCollection { options, .. } => vec![options],
+            Command::ModifyCollection { changes, .. } => vec![changes],
+            Command::CommitTransaction(commit) => commit
+                .collections
+                .iter()
+                .filter_map(|changes| match &changes.collection {
+                    KnownCollection::Created { options, .. } => Some(options),
+                    KnownCollection::Present(_) => None,
+                })
+                .collect(),
+            _ => Vec::new(),
+        };
+        let versions = options.into_iter().flat_map(|it| option_versions(it));
+        let versions = versions.map(|it| it.map_or(NEWEST.version, |known| known.command));
+        versions.max().unwrap_or(1)
     }
 
     /// The least feature level of a cluster that can be given this command.

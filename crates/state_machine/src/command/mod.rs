@@ -2,6 +2,7 @@
 //! bytes), and complete: the time, generated ids and candidate documents were all chosen when it
 //! was planned.
 
+mod claims;
 mod codec;
 mod fields;
 mod format;
@@ -14,6 +15,7 @@ use query_language::Context;
 
 use crate::catalog::{Namespace, format_of};
 
+pub use claims::{ClaimOrder, Claims, claim_sort_key};
 pub use fields::DecodeError;
 pub(crate) use fields::{Input, Output};
 pub use format::{COMMAND_FEATURE_LEVEL, FormatTooNew};
@@ -71,12 +73,27 @@ pub struct WriteTerms {
     pub collations: Vec<RawDocumentBuf>,
     /// An upsert inserts the `new` of its constants, not what its filter and its pipeline make.
     pub supplied: bool,
+    /// Set if a statement changes the first match in a sort order. (Version 6.)
+    pub claims: Option<Claims>,
 }
 
 impl WriteTerms {
-    /// Whether this says nothing.
-    pub fn is_default(&self) -> bool {
-        *self == WriteTerms::default()
+    /// Whether a format without terms can hold the write.
+    fn fit_first_version(&self) -> bool {
+        let WriteTerms {
+            bypass_validation,
+            variables,
+            constants,
+            collations,
+            supplied,
+            // Older formats omit them.
+            claims: _,
+        } = self;
+        !bypass_validation
+            && !supplied
+            && variables.is_empty()
+            && constants.is_empty()
+            && collations.is_empty()
     }
 }
 
@@ -380,7 +397,7 @@ impl Command {
             Command::CreateCollection { options, .. } if !options.is_empty() => 2,
             // Made by the first write to it, since the second rules.
             Command::Write(write) if write.namespace.is_about_access() => 4,
-            Command::Write(write) if !write.terms.is_default() => 2,
+            Command::Write(write) if !write.terms.fit_first_version() => 2,
             Command::CreateIndexes { specs, .. } => {
                 let formats = specs.iter().map(|spec| format_of(spec));
                 formats.max().unwrap_or(1)

@@ -127,6 +127,7 @@ fn write() -> impl Strategy<Value = Command> {
                     constants: terms.2,
                     supplied: terms.3,
                     collations: terms.4,
+                    claims: None,
                 },
                 statements,
             })
@@ -226,7 +227,7 @@ proptest! {
     #[test]
     fn what_was_encoded_comes_back(command in command()) {
         // A command that an edition cannot express is written in the oldest one that can.
-        let oldest = FORMATS[usize::from(command.oldest_version()) - 1].edition;
+        let oldest = FORMATS[usize::from(command.version_in(Edition::First)) - 1].edition;
         for edition in [Edition::First, Edition::Second, Edition::Third] {
             let bytes = command.encode_in(edition);
             let decoded = Command::decode(&bytes);

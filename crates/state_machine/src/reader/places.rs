@@ -146,7 +146,7 @@ impl Snapshot {
             match keyspace::dropped_of_key(&entry?.0) {
                 Some(DroppedSpace::Collection(id)) => drop(collections.insert(id)),
                 Some(DroppedSpace::Index(id)) => drop(indexes.insert(id)),
-                None => {}
+                Some(DroppedSpace::WriteJournal(_)) | None => {}
             }
         }
         let mut strays = Vec::new();

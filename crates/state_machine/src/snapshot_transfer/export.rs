@@ -7,7 +7,7 @@ use storage_engine::StorageFault;
 use super::chunk::{self, push_entry};
 use super::progress::Progress;
 use crate::catalog::encode_counts;
-use crate::keyspace;
+use crate::keyspace::{self, KeySpace, MetaKey};
 use crate::limits::EXPORT_CHUNK_BYTES_MAX;
 use crate::machine::{AppliedPosition, encode_applied};
 use crate::reader::{CollectionCounts, EntryScan, Snapshot};
@@ -29,9 +29,10 @@ pub struct Export {
 type Entry = (Vec<u8>, Vec<u8>);
 
 enum Stage {
-    Start,
-    Entries(EntryScan),
-    Tail(std::vec::IntoIter<Entry>),
+    /// These spaces are still to be exported.
+    Before(&'static [KeySpace]),
+    /// The rest of one space, and the spaces after it.
+    Within(EntryScan, &'static [KeySpace]),
     End,
     Done,
 }
@@ -76,7 +77,7 @@ impl Export {
         Export {
             snapshot,
             applied,
-            stage: Stage::Start,
+            stage: Stage::Before(KeySpace::ALL),
             progress,
             plain: Vec::new(),
             count: 0,
@@ -90,7 +91,7 @@ impl Export {
             "progress belongs to its own snapshot"
         );
         self.progress = progress;
-        self.stage = Stage::Start;
+        self.stage = Stage::Before(KeySpace::ALL);
         self
     }
 
@@ -99,35 +100,59 @@ impl Export {
         &self.applied
     }
 
-    fn entries_left(&self) -> EntryScan {
-        let after = self.progress.after.as_slice();
-        let from = match after {
-            [] => Bound::Included(&[keyspace::SEQUENCES][..]),
-            after => Bound::Excluded(after),
+    /// The entries of a space that the importer does not have yet.
+    fn entries_left(&self, space: KeySpace) -> Result<EntryScan, StorageFault> {
+        // No wildcard arm, here or in `meta`: see `keyspace`.
+        let mut computed = match space {
+            KeySpace::Sequences
+            | KeySpace::Catalog
+            | KeySpace::Documents
+            | KeySpace::IndexEntries
+            | KeySpace::Sessions
+            | KeySpace::SessionDetails
+            | KeySpace::Dropped
+            | KeySpace::WriteJournals => return Ok(self.stored(space)),
+            KeySpace::Counters => self.counters(),
+            KeySpace::Meta => self.meta()?,
         };
-        // In the tail nothing is left to scan, and bounds must not cross.
-        if after.first() >= Some(&keyspace::COUNTERS) {
-            return Box::new(std::iter::empty());
-        }
-        let to = [keyspace::COUNTERS];
-        self.snapshot.range(from, Bound::Excluded(&to))
+        computed.retain(|(key, _)| *key > self.progress.after);
+        computed.sort();
+        let entries = computed.into_iter();
+        Ok(Box::new(
+            entries.map(|(key, value)| Ok((key.into(), value.into()))),
+        ))
     }
 
-    /// What is not in the tree as of the snapshot, or not as of this index: counters, next ids,
-    /// position.
-    fn tail(&self) -> Result<Vec<Entry>, StorageFault> {
+    fn stored(&self, space: KeySpace) -> EntryScan {
+        let (start, end) = ([space as u8], [space as u8 + 1]);
+        let from = match self.progress.after.as_slice() {
+            after if after >= &end[..] => return Box::new(std::iter::empty()),
+            after if after >= &start[..] => Bound::Excluded(after),
+            _ => Bound::Included(&start[..]),
+        };
+        self.snapshot.range(from, Bound::Excluded(&end))
+    }
+
+    /// Placeholders: the stored counters belong to another index, so the importer counts.
+    fn counters(&self) -> Vec<Entry> {
         let uncounted = encode_counts(CollectionCounts::default());
         let collections = self.snapshot.catalog().collections();
-        let mut tail: Vec<_> = collections
+        collections
             .map(|collection| (keyspace::counters_key(collection.id), uncounted.clone()))
-            .collect();
-        tail.push((keyspace::applied_key(), encode_applied(&self.applied)));
-        if let Some(next_ids) = self.snapshot.get_key(&keyspace::next_ids_key())? {
-            tail.push((keyspace::next_ids_key(), next_ids.to_vec()));
+            .collect()
+    }
+
+    fn meta(&self) -> Result<Vec<Entry>, StorageFault> {
+        let mut entries = Vec::new();
+        for meta in MetaKey::ALL {
+            let key = meta.key();
+            let value = match meta {
+                MetaKey::Applied => Some(encode_applied(&self.applied)),
+                MetaKey::NextIds => self.snapshot.get_key(&key)?.map(|it| it.to_vec()),
+            };
+            entries.extend(value.map(|value| (key, value)));
         }
-        tail.retain(|(key, _)| *key > self.progress.after);
-        tail.sort();
-        Ok(tail)
+        Ok(entries)
     }
 
     fn push(&mut self, key: &[u8], value: &[u8]) {
@@ -139,18 +164,17 @@ impl Export {
 
     /// Adds one entry to the chunk, or moves the stage on.
     fn step(&mut self) -> Result<(), StorageFault> {
-        match &mut self.stage {
-            Stage::Start => self.stage = Stage::Entries(self.entries_left()),
-            Stage::Entries(entries) => match entries.next() {
+        match self.stage {
+            Stage::Before([]) => self.stage = Stage::End,
+            Stage::Before([space, rest @ ..]) => {
+                self.stage = Stage::Within(self.entries_left(*space)?, rest);
+            }
+            Stage::Within(ref mut entries, rest) => match entries.next() {
                 Some(entry) => {
                     let (key, value) = entry?;
                     self.push(&key, &value);
                 }
-                None => self.stage = Stage::Tail(self.tail()?.into_iter()),
-            },
-            Stage::Tail(tail) => match tail.next() {
-                Some((key, value)) => self.push(&key, &value),
-                None => self.stage = Stage::End,
+                None => self.stage = Stage::Before(rest),
             },
             Stage::End | Stage::Done => {}
         }

@@ -1,8 +1,8 @@
 //! A whole state as a stream of chunks: exported from a snapshot while writes go on, imported into
 //! a new engine whose durable state then says exactly how far the log is applied.
 //!
-//! The state as of one log index is the same sequence of entries on every member: key order, then
-//! counters and meta. A chunk holds whole entries ([`chunk`] gives the bytes) and is checked by
+//! The state as of one log index is the same sequence of entries on every member, in key
+//! order. A chunk holds whole entries ([`chunk`] gives the bytes) and is checked by
 //! itself; [`Progress`] says how far an importer has come, by key, so that any member that can read
 //! that version may go on from there. The last chunk holds the number of all entries and a digest
 //! over them. Everything of the state is an entry: documents, index entries, sessions, the catalog,

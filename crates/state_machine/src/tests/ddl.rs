@@ -68,7 +68,7 @@ fn creating_again_is_fine_only_with_the_same_options() {
     );
     let other = Command::CreateCollection {
         namespace: places(),
-        options: raw(doc! { "capped": true }),
+        options: raw(doc! { "validationLevel": "off" }),
     };
     assert_eq!(
         host.refused(&other),

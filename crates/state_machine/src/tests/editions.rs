@@ -216,7 +216,7 @@ fn users_are_kept_since_the_second_edition() {
         command.encode_for(4).is_err(),
         "members of feature level 4 refuse it"
     );
-    let mut bytes = command.encode();
+    let mut bytes = command.encode_in(Edition::Second);
     for (format, is_kept) in [(3, false), (4, true)] {
         bytes[0] = format;
         let index = host.machine.applied().index + 1;

@@ -64,6 +64,9 @@ impl WriteCommand {
         }
         if !multi {
             candidates.truncate(1);
+            if let Some(claims) = &mut self.terms.claims {
+                claims.mark_incomplete();
+            }
             return Some(Split::Narrowed);
         }
         // If no part matches, the planner searches again and then inserts.
@@ -97,6 +100,7 @@ impl WriteCommand {
                 constants: tail(&mut terms.constants, at),
                 collations: tail(&mut terms.collations, at),
                 supplied: terms.supplied,
+                claims: terms.claims.as_mut().map(|it| it.split_off(at)),
             },
             statements: tail(&mut self.statements, at),
         }

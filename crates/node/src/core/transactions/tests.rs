@@ -14,6 +14,7 @@ use super::super::tests::{OTHER, OWN, core, elect, lead, step, synced};
 use super::*;
 use crate::events::Event;
 
+mod claims;
 mod contention;
 mod histories;
 

@@ -186,6 +186,9 @@ async fn write(
         return Ok(());
     };
     let feature_level = server.node.status().feature_level;
+    let collections = written.collections.iter();
+    let mut namespaces: Vec<_> = collections.map(|it| it.namespace.clone()).collect();
+    namespaces.sort();
     let encoded = Command::CommitTransaction(written).encode_for(feature_level);
     let encoded = encoded.map_err(|error| {
         server.node.end_transaction(transaction.id);
@@ -197,10 +200,11 @@ async fn write(
         take_turn(server, encoded.len()).await;
         let asked_in = server.topology.view();
         let condition = reads.as_ref().map(Reads::condition);
+        let unpaused = server.claims.admit(&namespaces).await;
         // Once asked for, a commit is not given up.
         let admitted = server.fsync_lock.admit(server, || None).await?;
         let outcome = propose(server, transaction, encoded.clone(), condition).await;
-        drop(admitted);
+        drop((admitted, unpaused));
         match outcome {
             ProposeOutcome::Applied { reply, .. } => return applied(&reply),
             ProposeOutcome::Stopping => return Err(Failure::shutting_down()),

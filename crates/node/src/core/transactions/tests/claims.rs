@@ -1,0 +1,50 @@
+//! A claim may write a document that it does not name only if no transaction can have locked it.
+
+use state_machine::{Claims, WriteTerms};
+
+use super::*;
+
+fn claim(may_pick_unnamed: bool) -> Payload {
+    let claims = Some(Claims {
+        planned_at: 1,
+        journal: None,
+        orders: Vec::new(),
+        may_pick_unnamed,
+    });
+    let command = Command::Write(WriteCommand {
+        namespace: Namespace::new("test", "jobs"),
+        session: None,
+        ordered: true,
+        now_ms: 0,
+        terms: WriteTerms {
+            claims,
+            ..WriteTerms::default()
+        },
+        statements: Vec::new(),
+    });
+    command.encode().into()
+}
+
+#[test]
+fn claims_that_enter_the_log_beside_a_transaction_are_restricted() {
+    let propose = || Event::Propose {
+        payload: claim(true),
+        done: Box::new(drop),
+    };
+    let waiting = |core: &Core| -> Vec<Payload> {
+        core.waiting_proposals
+            .iter()
+            .map(|it| it.payload.clone())
+            .collect()
+    };
+    let mut core = leader();
+    turn(&mut core, vec![propose()]);
+    turn(&mut core, vec![propose()]);
+    assert_eq!(waiting(&core), [claim(true)]);
+    let begin = Event::BeginTransaction {
+        id: ONE,
+        done: Box::new(drop),
+    };
+    turn(&mut core, vec![begin, propose()]);
+    assert_eq!(waiting(&core), [claim(false), claim(false)]);
+}

@@ -1,0 +1,165 @@
+//! The candidates of a *claim*: a statement that changes the first match in a sort order.
+//!
+//! Apply checks a claim against a limited number of later writes, and a long search beside busy
+//! writers would exceed that limit every time. So the next attempt does not search again: it merges
+//! the collection's write journal into the previous result.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use bson::RawDocument;
+use document::DocumentError;
+use state_machine::{JournalPosition, Namespace, ReadableState, claim_sort_key, keyspace};
+
+use super::assembly::{SINGLE_CANDIDATES_MAX, SearchResult, collect};
+use super::pending::Id;
+use super::planner::WritePlanner;
+use crate::find::{find, parse_find};
+use crate::{FindRequest, QueryError, Row};
+
+/// Candidates of a claim with many competitors.
+const CANDIDATES_MAX: usize = 128;
+/// A claim gets extra candidates only while documents of average size fit in this.
+const CANDIDATES_BYTES_MAX: u64 = 1 << 20;
+/// A search that examines no more index entries and documents than this is simply repeated.
+const CHEAP_SEARCH_EXAMINED_MAX: u64 = 4 * CANDIDATES_MAX as u64;
+
+impl WritePlanner {
+    /// The first matches of the claim at `place`, in order.
+    pub(super) fn search_claim(
+        &mut self,
+        place: usize,
+        state: &dyn ReadableState,
+        mut request: FindRequest,
+        now_ms: i64,
+    ) -> Result<SearchResult, QueryError> {
+        let namespace = &self.options.namespace;
+        let limit = candidate_limit(state, namespace, self.competing_claims);
+        request.limit = Some(limit as u64);
+        let is_reusable = place == self.first_open && request.hint.is_none();
+        let refreshed = match self.previous_search.take_if(|_| is_reusable) {
+            Some(previous) => match previous.refresh(state, request.clone(), limit) {
+                // A search through an index might never evaluate the offending document.
+                Err(QueryError::Command(_)) => None,
+                found => found?.map(|found| (found, previous.examined)),
+            },
+            None => None,
+        };
+        let (mut found, examined) = match refreshed {
+            Some(refreshed) => refreshed,
+            None => {
+                let before = self.examined.load(Ordering::Relaxed);
+                let found = collect(find(state, request)?, limit)?;
+                (found, self.examined.load(Ordering::Relaxed) - before)
+            }
+        };
+        found.is_cut |= found.ids.len() == limit;
+        if is_reusable && examined > CHEAP_SEARCH_EXAMINED_MAX {
+            self.previous_search =
+                journal_position(state, namespace)?.map(|position| PreviousSearch {
+                    position,
+                    candidates: found.keys.clone(),
+                    is_cut: found.is_cut,
+                    examined,
+                    now_ms,
+                });
+        }
+        Ok(found)
+    }
+}
+
+/// How many candidates a claim names, so that one is left after its competitors have taken theirs.
+fn candidate_limit(state: &dyn ReadableState, namespace: &Namespace, competitors: usize) -> usize {
+    let wanted = 2 * competitors;
+    if wanted <= SINGLE_CANDIDATES_MAX {
+        return SINGLE_CANDIDATES_MAX;
+    }
+    let counts = state.counts(namespace).unwrap_or_default();
+    let average_bytes = counts.bytes / counts.documents.max(1);
+    let fitting = (CANDIDATES_BYTES_MAX / average_bytes.max(1)) as usize;
+    wanted
+        .min(fitting)
+        .clamp(SINGLE_CANDIDATES_MAX, CANDIDATES_MAX)
+}
+
+/// The end of the collection's write journal; `None` if it is not recording.
+pub(super) fn journal_position(
+    state: &dyn ReadableState,
+    namespace: &Namespace,
+) -> Result<Option<JournalPosition>, QueryError> {
+    match state.catalog().collection(namespace) {
+        Some(collection) => Ok(JournalPosition::of(state, collection)?),
+        None => Ok(None),
+    }
+}
+
+/// The result of a claim's previous attempt.
+#[derive(Debug)]
+pub(super) struct PreviousSearch {
+    position: JournalPosition,
+    /// The first matches, in order.
+    candidates: Vec<Id>,
+    /// There may have been more matches.
+    is_cut: bool,
+    /// Index entries and documents that the full search examined.
+    examined: u64,
+    /// The value of `$$NOW` for which the candidates matched.
+    pub now_ms: i64,
+}
+
+impl PreviousSearch {
+    /// Up to `limit` first matches in `state`; `None` if that needs a full search, or a full search
+    /// is cheaper.
+    fn refresh(
+        &self,
+        state: &dyn ReadableState,
+        request: FindRequest,
+        limit: usize,
+    ) -> Result<Option<SearchResult>, QueryError> {
+        let find = parse_find(state, request)?;
+        let collection = state.catalog().collection(&find.namespace);
+        let (Some(collection), Some(sort)) = (collection, &find.sort) else {
+            return Ok(None);
+        };
+        let Some(written) = self
+            .position
+            .later_writes(state, collection, self.examined)?
+        else {
+            return Ok(None);
+        };
+        let candidates = self.candidates.iter();
+        let unchanged: Vec<Vec<u8>> = candidates
+            .map(|id| keyspace::document_key_from_id_part(collection.id, id))
+            .filter(|key| !written.contains(key))
+            .collect();
+        let mut first = BTreeMap::new();
+        // The matches that the previous search left out all rank behind its unchanged candidates.
+        let mut bound = None;
+        for (place, key) in unchanged.iter().chain(&written).enumerate() {
+            let Some(stored) = state.get_key(key)? else {
+                continue;
+            };
+            let document = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
+            if !find.filter.try_matches(document)? {
+                continue;
+            }
+            let rank = (claim_sort_key(sort, document)?, place);
+            if place < unchanged.len() {
+                bound = Some(rank.clone());
+            } else if self.is_cut && bound.as_ref().is_none_or(|bound| rank > *bound) {
+                continue;
+            }
+            first.insert(rank, document.to_owned());
+            if first.len() > limit {
+                first.pop_last();
+            }
+        }
+        if first.is_empty() && self.is_cut {
+            return Ok(None);
+        }
+        let rows = first.into_values().map(|document| Ok(Row::from(document)));
+        let mut found = collect(rows, limit)?;
+        found.is_cut = self.is_cut;
+        Ok(Some(found))
+    }
+}

@@ -1,0 +1,303 @@
+//! A sorted write takes the document that is first when it is applied, whatever was written after
+//! it was planned.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bson::{Document, RawBson, doc};
+use proptest::prelude::*;
+use query::write::{
+    BulkStatement, FindAndModifyOperation, FindAndModifyRequest, InsertRequest, Step,
+    UpdateStatement, WriteOptions, WriteOutcome, WritePlanner,
+};
+use query::{FindRequest, Hint, Interrupt, InterruptReason, Owner};
+use state_machine::limits::CLAIM_WRITES_MAX;
+use state_machine::{Command, WriteCommand};
+
+use crate::support::{Database, delete, namespace, raw, rows, update_one};
+
+fn options() -> WriteOptions {
+    WriteOptions::new(namespace())
+}
+
+fn insert(database: &mut Database, documents: impl IntoIterator<Item = Document>) {
+    let documents = documents.into_iter().map(|it| raw(&it)).collect();
+    let planner = WritePlanner::insert(options(), InsertRequest { documents });
+    assert_eq!(database.write(planner).unwrap().errors().count(), 0);
+}
+
+fn update(filter: Document, change: Document) -> UpdateStatement {
+    update_one(&filter, RawBson::Document(raw(&change)))
+}
+
+fn remove_first(sort: Document) -> FindAndModifyRequest {
+    FindAndModifyRequest {
+        filter: raw(&doc! { "done": null }),
+        sort: Some(raw(&sort)),
+        projection: None,
+        operation: FindAndModifyOperation::Remove,
+        hint: None,
+        collation: None,
+    }
+}
+
+fn update_first(sort: Document, change: Document, upsert: bool) -> FindAndModifyRequest {
+    FindAndModifyRequest {
+        operation: FindAndModifyOperation::Update {
+            update: RawBson::Document(raw(&change)),
+            array_filters: Vec::new(),
+            upsert,
+            return_new: false,
+        },
+        ..remove_first(sort)
+    }
+}
+
+fn claim(request: FindAndModifyRequest) -> WritePlanner {
+    WritePlanner::find_and_modify(options(), request)
+}
+
+fn taken(outcome: WriteOutcome) -> Option<i32> {
+    assert_eq!(outcome.errors().next(), None);
+    outcome.value.map(|job| job.get_i32("_id").unwrap())
+}
+
+/// One field of the documents that are not done, in this order.
+fn column(database: &Database, field: &str, sort: Document) -> Vec<i32> {
+    let request = FindRequest {
+        sort: Some(raw(&sort)),
+        ..FindRequest::new(namespace(), raw(&doc! { "done": null }))
+    };
+    let found = rows(query::find(&database.reader().snapshot(), request)).unwrap();
+    found.iter().map(|it| it.get_i32(field).unwrap()).collect()
+}
+
+/// `None` if the write is finished.
+fn plan(database: &mut Database, planner: &mut WritePlanner) -> Option<WriteCommand> {
+    loop {
+        match database.next_step(planner).unwrap() {
+            Step::NeedSnapshot => planner.snapshot(&database.reader().snapshot()),
+            Step::Propose(command) => return Some(command),
+            Step::Finished => return None,
+        }
+    }
+}
+
+/// Runs `between` after the write's first command is planned. Also returns its number of commands.
+fn overtaken(
+    database: &mut Database,
+    planner: WritePlanner,
+    mut between: impl FnMut(&mut Database),
+) -> (WriteOutcome, usize) {
+    let mut commands = 0;
+    let outcome = database.write_with(planner, |database, proposed| {
+        commands += 1;
+        if proposed == 0 {
+            between(database);
+        }
+    });
+    (outcome.unwrap(), commands)
+}
+
+/// Jobs `{_id: i, n: i}` in a collection whose write journal is recording.
+fn queue(jobs: i32) -> Database {
+    let mut database = Database::new();
+    insert(&mut database, (-1..jobs).map(|n| doc! { "_id": n, "n": n }));
+    let first = claim(remove_first(doc! { "n": 1 }));
+    overtaken(&mut database, first, |it| {
+        drop(it.apply(Command::time_mark(0)))
+    });
+    database
+}
+
+#[test]
+fn concurrent_increments_of_the_lowest_counter_spread_evenly_without_retries() {
+    let mut database = queue(0);
+    insert(&mut database, (0..4).map(|id| doc! { "_id": id, "n": 0 }));
+    let request = update_first(doc! { "n": 1 }, doc! { "$inc": { "n": 1 } }, false);
+    let command = plan(&mut database, &mut claim(request)).unwrap();
+    for _ in 0..160 {
+        database.apply(Command::Write(command.clone()));
+    }
+    assert_eq!(column(&database, "n", doc! {}), [40; 4]);
+}
+
+#[test]
+fn a_document_inserted_ahead_is_taken_without_a_retry() {
+    for sort in [
+        doc! { "n": -1 },
+        doc! { "_id": -1 },
+        doc! { "$natural": -1 },
+    ] {
+        let (outcome, commands) = overtaken(&mut queue(30), claim(remove_first(sort)), |it| {
+            insert(it, [doc! { "_id": 99, "n": 99 }]);
+        });
+        assert_eq!((taken(outcome), commands), (Some(99), 1));
+    }
+}
+
+#[test]
+fn later_documents_are_ranked_by_the_collation() {
+    let mut database = queue(0);
+    insert(&mut database, [doc! { "_id": 1, "n": "B" }]);
+    let request = FindAndModifyRequest {
+        collation: Some(raw(&doc! { "locale": "en" })),
+        ..remove_first(doc! { "n": 1 })
+    };
+    let (outcome, _) = overtaken(&mut database, claim(request), |it| {
+        insert(it, [doc! { "_id": 2, "n": "a" }]);
+    });
+    assert_eq!(taken(outcome), Some(2));
+}
+
+#[test]
+fn a_document_outside_the_hinted_index_is_not_taken() {
+    let mut database = queue(3);
+    let index = doc! { "key": { "n": 1 }, "name": "n", "sparse": true };
+    database.create_index(raw(&index)).unwrap();
+    let request = FindAndModifyRequest {
+        hint: Some(Hint::Name("n".to_owned())),
+        ..remove_first(doc! { "n": 1 })
+    };
+    let (outcome, _) = overtaken(&mut database, claim(request), |it| {
+        insert(it, [doc! { "_id": 99 }]);
+    });
+    assert_eq!(taken(outcome), Some(0));
+}
+
+#[test]
+fn a_sorted_upsert_inserts_exactly_when_nothing_matches_at_apply() {
+    let upsert = || {
+        claim(update_first(
+            doc! { "n": 1 },
+            doc! { "$inc": { "n": 1 } },
+            true,
+        ))
+    };
+    let mut database = queue(0);
+    overtaken(&mut database, upsert(), |it| insert(it, [doc! { "n": 5 }]));
+    assert_eq!(column(&database, "n", doc! {}), [6]);
+    overtaken(&mut database, upsert(), |it| {
+        it.write(claim(remove_first(doc! { "n": 1 }))).unwrap();
+    });
+    assert_eq!(column(&database, "n", doc! {}), [1]);
+}
+
+#[test]
+fn a_claim_on_a_recreated_collection_is_planned_again() {
+    let (outcome, _) = overtaken(&mut queue(3), claim(remove_first(doc! { "n": 1 })), |it| {
+        it.apply(Command::DropCollection {
+            namespace: namespace(),
+        });
+        insert(it, (0..3).map(|id| doc! { "_id": id, "n": -id }));
+    });
+    assert_eq!(taken(outcome), Some(2));
+}
+
+#[test]
+fn sorted_updates_in_a_bulk_see_later_documents_and_each_other() {
+    let mut database = queue(4);
+    let finish = UpdateStatement {
+        sort: Some(raw(&doc! { "n": 1 })),
+        ..update(doc! { "done": null }, doc! { "$set": { "done": true } })
+    };
+    let bulk = WritePlanner::bulk(
+        options(),
+        vec![BulkStatement::Update(finish, raw(&doc! {})); 3],
+    );
+    overtaken(&mut database, bulk, |it| {
+        insert(it, [doc! { "_id": 9, "n": -9 }])
+    });
+    assert_eq!(column(&database, "_id", doc! { "n": 1 }), [2, 3]);
+}
+
+#[derive(Default)]
+struct Examined(AtomicU64);
+
+impl Owner for Examined {
+    fn reason(&self) -> Option<InterruptReason> {
+        None
+    }
+
+    fn examined(&self, _keys: u64, documents: u64) {
+        self.0.fetch_add(documents, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn a_scan_overtaken_by_many_writes_is_repeated_only_if_its_candidates_are_gone() {
+    const JOBS: i32 = CLAIM_WRITES_MAX as i32 + 100;
+    for (moved_from, distance, first, scans) in
+        [(50, -JOBS, 50, 1), (50, 1, 0, 1), (0, JOBS, JOBS - 10, 2)]
+    {
+        let examined = Arc::new(Examined::default());
+        let counted = WriteOptions {
+            interrupt: Interrupt::of(examined.clone()),
+            ..options()
+        };
+        let planner = WritePlanner::find_and_modify(counted, remove_first(doc! { "n": 1 }));
+        let (outcome, commands) = overtaken(&mut queue(JOBS), planner, |it| {
+            let moved = doc! { "n": { "$gte": moved_from, "$lt": JOBS - 10 } };
+            let statement = UpdateStatement {
+                multi: true,
+                ..update(moved, doc! { "$inc": { "n": distance } })
+            };
+            it.write(WritePlanner::update(options(), vec![statement]))
+                .unwrap();
+        });
+        assert_eq!((taken(outcome), commands), (Some(first), 2));
+        assert_eq!(examined.0.load(Ordering::Relaxed), scans * JOBS as u64);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    /// Claims are planned, and applied any number of steps later.
+    #[test]
+    fn every_interleaving_takes_the_first_match(
+        jobs in 0..40,
+        is_indexed in any::<bool>(),
+        steps in prop::collection::vec((0..10, 0..40, -5..40), 150),
+    ) {
+        let sort = || doc! { "n": 1, "_id": 1 };
+        let mut database = Database::new();
+        insert(&mut database, (0..jobs).map(|n| doc! { "_id": n, "n": n }));
+        if is_indexed {
+            database.create_index(raw(&doc! { "key": sort(), "name": "order" })).unwrap();
+        }
+        let mut planned: Vec<(WritePlanner, WriteCommand)> = Vec::new();
+        for (kind, id, n) in steps {
+            let first = column(&database, "_id", sort()).first().copied();
+            let mut planner = match kind {
+                0 => claim(remove_first(sort())),
+                1 => claim(update_first(sort(), doc! { "$set": { "done": true } }, false)),
+                2 | 3 => claim(update_first(sort(), doc! { "$inc": { "n": n } }, false)),
+                4..=7 if !planned.is_empty() => {
+                    let (mut planner, mut command) = planned.remove(id as usize % planned.len());
+                    command.terms.claims.as_mut().unwrap().may_pick_unnamed &= kind > 5;
+                    if kind == 4 {
+                        // As when a transaction has locked one of the candidates.
+                        command.split();
+                    }
+                    planner.applied(database.apply(Command::Write(command))).unwrap();
+                    planner
+                }
+                _ => {
+                    let put = update(doc! { "_id": id }, doc! { "n": n });
+                    let other = if n % 4 == 0 {
+                        WritePlanner::delete(options(), vec![delete(&doc! { "_id": id }, false)])
+                    } else {
+                        WritePlanner::update(options(), vec![UpdateStatement { upsert: true, ..put }])
+                    };
+                    database.write(other).unwrap();
+                    continue;
+                }
+            };
+            match plan(&mut database, &mut planner) {
+                Some(command) => planned.push((planner, command)),
+                None => prop_assert_eq!(taken(planner.outcome()), first),
+            }
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Picks the document of a claim: the first match in its sort order *at this log index*.
+//!
+//! The candidates were the first matches in the planner's snapshot. Documents that have not been
+//! written since keep their order, so the first match now is either the first such candidate that
+//! still exists, or one of the documents in the collection's write journal. If that cannot be
+//! decided within the limits, the statement is stale and the planner tries again.
+//!
+//! The journal does not show earlier statements of the same command. The planner puts a claim only
+//! behind statements that cannot reorder its matches.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bson::{RawBson, RawDocument};
+use document::DocumentError;
+use query_language::Context;
+use query_language::filter::Filter;
+use query_language::sort::SortSpec;
+use storage_engine::StorageFault;
+
+use super::overlay::Overlay;
+use super::{OrFault, Stop, documents};
+use crate::catalog::CollectionEntry;
+use crate::command::{ClaimOrder, Claims, claim_sort_key};
+use crate::keyspace;
+use crate::limits::{CLAIM_EXAMINED_BYTES_MAX, CLAIM_WRITES_MAX};
+use crate::write_journal::WriteJournal;
+
+/// The work that a command is charged for looking up a document, besides the document's bytes.
+const LOOKUP_BYTES: usize = 4096;
+
+/// One claim of a command.
+#[derive(Clone, Copy)]
+pub(super) struct Claim<'c> {
+    claims: &'c Claims,
+    order: &'c ClaimOrder,
+    may_pick_unnamed: bool,
+}
+
+/// The document that a claim takes.
+pub(super) enum Pick {
+    /// The one with this key.
+    Document(Vec<u8>),
+    /// No document of the collection matches.
+    NoMatch,
+    /// The planner has to try again.
+    Stale,
+}
+
+impl<'c> Claim<'c> {
+    /// The claim of the statement at `position`, if it is one.
+    pub(super) fn at(claims: Option<&'c Claims>, position: usize) -> Option<Self> {
+        let claims = claims?;
+        Some(Claim {
+            claims,
+            order: claims.orders.get(position)?.as_ref()?,
+            // Later statements were planned on the assumption that this one takes a candidate.
+            may_pick_unnamed: claims.may_pick_unnamed && position + 1 == claims.orders.len(),
+        })
+    }
+
+    pub(super) fn pick(
+        &self,
+        overlay: &mut Overlay<'_>,
+        collection: &CollectionEntry,
+        filter: &Filter,
+        named: &[RawBson],
+        context: &Context,
+    ) -> Result<Pick, Stop> {
+        let Some(written) = self.later_writes(overlay, collection).or_fault()? else {
+            return Ok(Pick::Stale);
+        };
+        let candidates = named
+            .iter()
+            .map(|id| documents::key_of(collection, id.as_raw_bson_ref()))
+            .collect::<Result<Vec<_>, Stop>>()?;
+        let mut ranking = Ranking {
+            filter,
+            sort: SortSpec::parse(&self.order.sort)?.with_collation(context.collation()),
+            first: None,
+            examined_bytes: 0,
+        };
+        for (place, key) in candidates.iter().enumerate() {
+            if ranking.first.is_none() && !written.contains(key) {
+                ranking.consider(overlay, key, place)?;
+            }
+        }
+        if ranking.first.is_none() && !self.order.is_complete {
+            // The first match may be one that the planner left out.
+            return Ok(Pick::Stale);
+        }
+        let places: BTreeMap<&Vec<u8>, usize> = candidates.iter().zip(0..).collect();
+        for key in &written {
+            if ranking.examined_bytes > CLAIM_EXAMINED_BYTES_MAX {
+                return Ok(Pick::Stale);
+            }
+            let place = places.get(key).copied().unwrap_or(candidates.len());
+            match ranking.consider(overlay, key, place) {
+                // A search through an index might never evaluate this document.
+                Err(Stop::Refused(_)) => return Ok(Pick::Stale),
+                outcome => outcome?,
+            }
+        }
+        Ok(match ranking.first {
+            None if self.order.needs_match => Pick::Stale,
+            None => Pick::NoMatch,
+            Some(first) if first.place < candidates.len() || self.may_pick_unnamed => {
+                Pick::Document(first.key)
+            }
+            Some(_) => Pick::Stale,
+        })
+    }
+
+    /// The keys of the documents written since planning; `None` if they are unknown or too many.
+    /// Makes sure that the journal is recording for the next claim.
+    fn later_writes(
+        &self,
+        overlay: &mut Overlay<'_>,
+        collection: &CollectionEntry,
+    ) -> Result<Option<BTreeSet<Vec<u8>>>, StorageFault> {
+        if overlay.is_isolated() || self.claims.planned_at == overlay.position.0 - 1 {
+            return Ok(Some(BTreeSet::new()));
+        }
+        let mut journal = WriteJournal::read(&|key| overlay.get(key), collection)?;
+        if journal.renew() {
+            let (key, head) = journal.head();
+            overlay.put(key, head);
+        }
+        if !collection.has_write_journal {
+            overlay.put_collection(CollectionEntry {
+                has_write_journal: true,
+                ..collection.clone()
+            });
+        }
+        let (Some(since), Some(end)) = (self.claims.journal, journal.position()) else {
+            return Ok(None);
+        };
+        let slots = end.sequence.saturating_sub(since.sequence);
+        overlay.note_work(slots.min(CLAIM_WRITES_MAX) as usize * LOOKUP_BYTES);
+        journal.written_since(&|key| overlay.get(key), since, CLAIM_WRITES_MAX)
+    }
+}
+
+/// Appends the documents that a log entry has stored to the journals that are recording. It reads
+/// the entry's batch, so no kind of command can bypass it.
+pub(super) fn record_writes(overlay: &mut Overlay<'_>) -> Result<(), StorageFault> {
+    if overlay.is_isolated() {
+        return Ok(());
+    }
+    let mut records = Vec::new();
+    let keys: Vec<&[u8]> = overlay.stored_document_keys().collect();
+    for keys in keys.chunk_by(|a, b| keyspace::catalog_id(a) == keyspace::catalog_id(b)) {
+        let id = keyspace::catalog_id(keys[0]);
+        let Some(collection) = id.and_then(|id| overlay.catalog().collection_by_id(id)) else {
+            continue;
+        };
+        let mut journal = WriteJournal::read(&|key| overlay.get(key), collection)?;
+        if journal.position().is_some() {
+            records.extend(keys.iter().map(|key| journal.append(key)));
+            records.push(journal.head());
+        }
+    }
+    for (key, value) in records {
+        overlay.put(key, value);
+    }
+    Ok(())
+}
+
+/// The first match among the documents considered so far.
+struct Ranking<'f> {
+    filter: &'f Filter,
+    sort: SortSpec,
+    first: Option<Rank>,
+    examined_bytes: usize,
+}
+
+/// Ties in the sort order go to the earlier candidate, then to the lower `_id`.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    sort_key: Vec<u8>,
+    place: usize,
+    key: Vec<u8>,
+}
+
+impl Ranking<'_> {
+    fn consider(
+        &mut self,
+        overlay: &mut Overlay<'_>,
+        key: &[u8],
+        place: usize,
+    ) -> Result<(), Stop> {
+        let Some(stored) = overlay.get(key).or_fault()? else {
+            return Ok(());
+        };
+        self.examined_bytes += stored.len();
+        overlay.note_work(stored.len());
+        let document = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
+        if self.filter.try_matches(document)? {
+            let rank = Rank {
+                sort_key: claim_sort_key(&self.sort, document)?,
+                place,
+                key: key.to_vec(),
+            };
+            if self.first.as_ref().is_none_or(|first| rank < *first) {
+                self.first = Some(rank);
+            }
+        }
+        Ok(())
+    }
+}

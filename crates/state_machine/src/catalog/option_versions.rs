@@ -1,0 +1,62 @@
+//! The collection options that this build knows, and the formats that introduced them.
+//!
+//! A member that ignored an option would create a different collection than the others. So apply
+//! rejects an option without a row here, and the row keeps the option away from older builds: its
+//! command format is proposed only once every member reads it, and its record version stops an
+//! older build from loading the collection.
+
+use bson::{RawBsonRef, RawDocument};
+
+use super::OWN_OPTIONS;
+use crate::error::CommandError;
+
+/// The oldest formats whose readers understand an option.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct OptionVersions {
+    pub(crate) command: u8,
+    pub(crate) record: u8,
+}
+
+/// Released before options were versioned. A new option needs new versions of both formats.
+const ORIGINAL: OptionVersions = OptionVersions {
+    command: 2,
+    record: 1,
+};
+
+const OPTIONS: &[(&str, OptionVersions)] = &[
+    ("changeStreamPreAndPostImages", ORIGINAL),
+    ("clusteredIndex", ORIGINAL),
+    ("collation", ORIGINAL),
+    (OWN_OPTIONS, ORIGINAL),
+    ("cstore.autoIncrement", ORIGINAL),
+    ("cstore.required", ORIGINAL),
+    ("cstore.timestamps", ORIGINAL),
+    ("indexOptionDefaults", ORIGINAL),
+    ("pipeline", ORIGINAL),
+    ("storageEngine", ORIGINAL),
+    ("validationAction", ORIGINAL),
+    ("validationLevel", ORIGINAL),
+    ("validator", ORIGINAL),
+    ("viewOn", ORIGINAL),
+];
+
+/// The versions of each option in `options`; an error for each unknown one.
+pub(crate) fn option_versions(
+    options: &RawDocument,
+) -> impl Iterator<Item = Result<OptionVersions, CommandError>> {
+    let mut names = Vec::new();
+    for (name, value) in options.iter().flatten() {
+        names.push(name.as_str().to_owned());
+        if let (OWN_OPTIONS, RawBsonRef::Document(own)) = (name.as_str(), value) {
+            let own = own.iter().flatten();
+            names.extend(own.map(|(name, _)| format!("{OWN_OPTIONS}.{name}")));
+        }
+    }
+    names.into_iter().map(|name| {
+        let row = OPTIONS.iter().find(|(known, _)| *known == name);
+        row.map(|(_, versions)| *versions)
+            .ok_or_else(|| CommandError::InvalidOptions {
+                message: format!("unknown collection option '{name}'"),
+            })
+    })
+}

@@ -14,7 +14,7 @@ use consensus::RoleName;
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use peer_transport::{JoinReply, JoinRequest, PeerAddress};
 
-use crate::config::{FEATURE_LEVEL_MEMBERSHIP, MemberContext};
+use crate::config::{FEATURE_LEVEL, FEATURE_LEVEL_MEMBERSHIP, MemberContext};
 use crate::events::Event;
 use crate::handle::Node;
 use crate::status::NodeStatus;
@@ -75,6 +75,11 @@ impl Node {
             to,
             leaderless,
         })
+    }
+
+    /// The level at which this node is configured to hold the cluster, if it supports a higher one.
+    pub fn held_feature_level(&self) -> Option<u32> {
+        Some(self.parts().context.feature_level).filter(|level| *level < FEATURE_LEVEL)
     }
 
     /// What came of an announcement.

@@ -39,6 +39,8 @@ pub(crate) struct BackgroundWorker<D: Disk> {
     pub upkeep: Arc<AtomicBool>,
     /// Writes down who the members are.
     pub record_peers: Box<dyn Fn(&str) + Send>,
+    /// Stores the feature floor, if it has risen.
+    pub raise_feature_floor: Box<dyn FnMut(u32) + Send>,
 }
 
 /// A generation of the engine that a snapshot has replaced.
@@ -74,6 +76,7 @@ impl<D: Disk> BackgroundWorker<D> {
             BackgroundWork::Tidy { now } => self.tidy(now)?,
             BackgroundWork::ReleaseVersions => self.reader.read().release_old_versions(),
             BackgroundWork::RecordPeers(text) => (self.record_peers)(&text),
+            BackgroundWork::RaiseFeatureFloor(level) => (self.raise_feature_floor)(level),
         }
         Ok(())
     }

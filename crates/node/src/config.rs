@@ -55,8 +55,8 @@ pub struct NodeConfig {
     /// Reads without a round of messages, while clocks are to be trusted; all members must have it
     /// alike.
     pub leases: bool,
-    /// The newest formats this node lets others write: [`FEATURE_LEVEL`], unless it plays an older
-    /// version.
+    /// The newest formats this node lets others write: [`FEATURE_LEVEL`], unless the operator
+    /// holds an older level to keep a rollback possible.
     pub feature_level: u32,
     /// Hears what went wrong and was mended, and what a start waits for.
     pub notices: Notices,
@@ -64,6 +64,10 @@ pub struct NodeConfig {
 
 /// The newest formats that this program reads. A cluster uses what all of its members read.
 pub const FEATURE_LEVEL: u32 = 7;
+/// The lowest level at which operators can hold a cluster: that of the previous release.
+pub const FEATURE_LEVEL_HOLD_MIN: u32 = 6;
+/// From this level on, a data directory records the level that its cluster has reached.
+pub const FEATURE_LEVEL_FLOOR: u32 = 7;
 /// From this level on there are joint memberships, election priorities and replacements.
 pub const FEATURE_LEVEL_MEMBERSHIP: u32 = 2;
 /// The level of a member that says none: the first.

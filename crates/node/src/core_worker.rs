@@ -356,6 +356,11 @@ impl<C: Clock> CoreWorker<C> {
 
     fn publish(&mut self, lead_ended: Option<LeadEnd>) {
         self.record_peers();
+        if let Some(level) = self.core.feature_floor() {
+            self.inboxes
+                .background
+                .push(BackgroundWork::RaiseFeatureFloor(level));
+        }
         let replica = self.core.replica();
         let old = self.board.latest();
         self.tell_of_disk_space(old.disk_full.as_deref());

@@ -34,6 +34,19 @@ pub enum StartError {
         /// What is wrong with it.
         what: String,
     },
+    /// The cluster has reached a higher feature level than this node would run at.
+    #[error(
+        "{path} is at feature level {floor} and cannot go back to level {level}; use a release that supports level {floor}, \
+         without a lower --hold-feature-level"
+    )]
+    BelowFeatureFloor {
+        /// The data directory.
+        path: PathBuf,
+        /// The level that it records.
+        floor: u32,
+        /// The level of this program, or the held one.
+        level: u32,
+    },
     /// The directory holds something that is not a data directory.
     #[error(
         "{path} is not empty and has no identity file: it is not a Collection Store directory; \

@@ -365,4 +365,6 @@ pub(crate) enum BackgroundWork {
     ReleaseVersions,
     /// Write down who the members are, as advice for a repair.
     RecordPeers(String),
+    /// Record in the data directory that the cluster has reached this feature level.
+    RaiseFeatureFloor(u32),
 }

@@ -1,6 +1,6 @@
 //! The `identity` file: which cluster and which member a data directory belongs to.
 //!
-//! Written once, atomically (temporary file, sync, rename, sync of the directory), as `key=value`
+//! Written atomically (temporary file, sync, rename, sync of the directory), as `key=value`
 //! lines that end with a checksum, and a second time as `identity.copy`: one that is damaged is
 //! written again from the other. A directory of another format is refused rather than guessed at.
 //! Bytes: `docs/file_format.md`.
@@ -10,12 +10,15 @@ use std::path::Path;
 use consensus::NodeId;
 use platform::Disk;
 
+use crate::config::FEATURE_LEVEL;
 use crate::error::StartError;
 use crate::notices::{Notices, Part};
 use crate::small_file;
 
-/// The format this version writes; it reads version 1, which had no checksum, too.
-pub const FORMAT_VERSION: u32 = 2;
+/// The newest format: it adds the feature floor. Releases that would ignore the floor reject it.
+pub const FORMAT_VERSION: u32 = 3;
+/// Written while there is no floor. Version 1, which is still read, had no checksum.
+const FORMAT_WITHOUT_FLOOR: u32 = 2;
 pub const FILE: &str = "identity";
 pub const COPY: &str = "identity.copy";
 
@@ -30,6 +33,9 @@ pub struct Identity {
     pub directory: [u8; 16],
     /// True on the node that founded the cluster: its first membership is itself alone.
     pub founder: bool,
+    /// The highest committed feature level that this member has seen, from level 7 on. The directory
+    /// may hold data in that level's formats, so it does not open at a lower one.
+    pub feature_floor: Option<u32>,
 }
 
 impl Identity {
@@ -69,7 +75,10 @@ impl Identity {
             match parse(&text) {
                 Err(IdentityError::Newer(what)) => Err(StartError::Identity { path, what }),
                 Err(IdentityError::Damaged(what)) => Ok(Some(Err(what))),
-                Ok(identity) => Ok(Some(Ok(identity))),
+                Ok(identity) => {
+                    identity.check_floor(data_dir, FEATURE_LEVEL)?;
+                    Ok(Some(Ok(identity)))
+                }
             }
         };
         let damaged = |what: String| StartError::Inconsistent {
@@ -81,7 +90,17 @@ impl Identity {
         };
         Ok(Some(match (read(FILE)?, read(COPY)?) {
             (None, None) => return Ok(None),
-            (Some(Ok(identity)), Some(Ok(copy))) if identity == copy => (identity, None),
+            (Some(Ok(identity)), Some(Ok(copy))) if identity.is_same_member(&copy) => {
+                // A crash while the floor was raised leaves it in one file only.
+                let feature_floor = identity.feature_floor.max(copy.feature_floor);
+                (
+                    Identity {
+                        feature_floor,
+                        ..identity
+                    },
+                    None,
+                )
+            }
             (Some(Ok(_)), Some(Ok(_))) => {
                 return Err(damaged(format!(
                     "this file and {COPY} identify different members"
@@ -105,9 +124,52 @@ impl Identity {
         small_file::replace(disk, data_dir, FILE, &self.render())
     }
 
+    /// Stores `level` as the feature floor, unless the floor is that high already.
+    pub fn raise_floor<D: Disk>(
+        &mut self,
+        disk: &D,
+        data_dir: &Path,
+        level: u32,
+    ) -> Result<(), StartError> {
+        if self.feature_floor < Some(level) {
+            let raised = Identity {
+                feature_floor: Some(level),
+                ..*self
+            };
+            raised.store(disk, data_dir)?;
+            *self = raised;
+        }
+        Ok(())
+    }
+
+    /// Fails if the directory cannot be opened at feature level `level`.
+    pub fn check_floor(&self, data_dir: &Path, level: u32) -> Result<(), StartError> {
+        match self.feature_floor {
+            Some(floor) if level < floor => Err(StartError::BelowFeatureFloor {
+                path: data_dir.to_owned(),
+                floor,
+                level,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    fn is_same_member(&self, other: &Identity) -> bool {
+        let feature_floor = self.feature_floor;
+        *self
+            == Identity {
+                feature_floor,
+                ..*other
+            }
+    }
+
     fn render(&self) -> String {
+        let (version, floor) = match self.feature_floor {
+            Some(level) => (FORMAT_VERSION, format!("feature_floor={level}\n")),
+            None => (FORMAT_WITHOUT_FLOOR, String::new()),
+        };
         small_file::seal(&format!(
-            "format_version={FORMAT_VERSION}\ncluster_id={}\nnode_id={}\ndirectory={}\nfounder={}\n",
+            "format_version={version}\ncluster_id={}\nnode_id={}\ndirectory={}\nfounder={}\n{floor}",
             hex(&self.cluster_id),
             self.node_id.0,
             hex(&self.directory),
@@ -135,7 +197,7 @@ fn parse(text: &str) -> Result<Identity, IdentityError> {
                 "unsupported format version {version} (this version supports up to {FORMAT_VERSION})"
             )));
         }
-        Some(FORMAT_VERSION) if sealed => {}
+        Some(FORMAT_WITHOUT_FLOOR | FORMAT_VERSION) if sealed => {}
         _ => {
             let what = "its checksum does not match".to_owned();
             return Err(IdentityError::Damaged(what));
@@ -161,6 +223,10 @@ fn fields(text: &str) -> Result<Identity, String> {
         node_id: NodeId(node_id),
         directory: id("directory")?,
         founder: value("founder")? == "true",
+        feature_floor: small_file::value(text, "feature_floor")
+            .map(str::parse)
+            .transpose()
+            .map_err(|_| "feature_floor is not a number".to_owned())?,
     })
 }
 

@@ -76,7 +76,7 @@ pub use backup::{
     RestoreSummary, restore,
 };
 pub use change_history::{ChangeBatch, HistoryError, HistoryLimits, HistorySize, Listener};
-pub use config::{Addresses, FEATURE_LEVEL, MemberContext, NodeConfig};
+pub use config::{Addresses, FEATURE_LEVEL, FEATURE_LEVEL_HOLD_MIN, MemberContext, NodeConfig};
 pub use consensus::{
     Member, Membership, MembershipChange, MembershipRefusal, NodeId, RoleName, Term, VOTERS_MAX,
 };

@@ -35,6 +35,7 @@ use crate::inbound::{Inbound, RequestHandler};
 use crate::log_worker::{FullDiskReporter, LogWorker, PendingSync};
 use crate::memory::APPEND_BYTES_MAX;
 use crate::metrics::ReplicationClock;
+use crate::notices::Part;
 use crate::opened_directory::{OpenedDirectory, OpenedState, open};
 use crate::peers::{GROUP, Peers};
 use crate::pins::Pins;
@@ -251,7 +252,22 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             // Advice only, and written again with the next change: a disk that is full must not end
             // the node for it.
             record_peers: Box::new(move |text| drop(peers_file::store(&disk, &data_dir, text))),
+            raise_feature_floor: self.feature_floor_writer(),
         }
+    }
+
+    /// A full disk must not stop the node: the write is repeated with the next change of status.
+    fn feature_floor_writer(&self) -> Box<dyn FnMut(u32) + Send> {
+        let (disk, data_dir) = (self.disk.clone(), self.config.data_dir.clone());
+        let (mut identity, notices) = (self.identity.clone(), self.config.notices.clone());
+        Box::new(move |level| {
+            if let Err(error) = identity.raise_floor(&disk, &data_dir, level) {
+                notices.warn(
+                    Part::Storage,
+                    format!("cannot record feature level {level}: {error}"),
+                );
+            }
+        })
     }
 
     fn archiver(&self, log: WalReader) -> Option<Archiver<D, C>> {

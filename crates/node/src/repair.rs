@@ -271,6 +271,7 @@ fn finish<D: Disk>(disk: &D, config: &NodeConfig, repair: &Repair) -> Result<(),
         node_id,
         directory: repair.directory,
         founder: false,
+        feature_floor: None,
     };
     identity.store(disk, data_dir)?;
     clear_mark(disk, data_dir)?;

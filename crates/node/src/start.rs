@@ -203,6 +203,7 @@ pub(crate) fn identity_of<D: Disk>(
     joiner: &Joiner,
 ) -> Result<Identity, StartError> {
     if let Some(identity) = Identity::load(disk, &config.data_dir, &config.notices)? {
+        identity.check_floor(&config.data_dir, config.feature_level)?;
         return Ok(identity);
     }
     if config.join.is_empty() {
@@ -225,6 +226,7 @@ pub(crate) fn identity_of<D: Disk>(
         node_id,
         directory,
         founder: false,
+        feature_floor: None,
     };
     begin_log(disk, config, &identity.directory)?;
     identity.store(disk, &config.data_dir)?;
@@ -250,6 +252,7 @@ pub(crate) fn found_cluster<D: Disk>(
         node_id: NodeId(1),
         directory: random_id(entropy),
         founder: true,
+        feature_floor: None,
     };
     begin_log(disk, config, &identity.directory)?;
     identity.store(disk, &config.data_dir)?;

@@ -349,6 +349,7 @@ fn an_identity_survives_its_file() {
         node_id: NodeId(3),
         directory: [9; 16],
         founder: true,
+        feature_floor: None,
     };
     assert_eq!(
         Identity::load(&OsDisk, directory.path(), &crate::Notices::default()).expect("readable"),
@@ -359,6 +360,32 @@ fn an_identity_survives_its_file() {
         Identity::load(&OsDisk, directory.path(), &crate::Notices::default()).expect("readable"),
         Some(identity)
     );
+}
+
+#[test]
+fn a_feature_floor_holds_once_either_identity_file_has_it() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let (data_dir, level) = (directory.path(), crate::FEATURE_LEVEL);
+    let held = || NodeConfig {
+        feature_level: level - 1,
+        ..config(data_dir, &[])
+    };
+    let mut identity = crate::start::found_cluster(&OsDisk, &held(), &OsEntropy).expect("founded");
+    let before = std::fs::read(data_dir.join("identity")).expect("readable");
+    identity
+        .raise_floor(&OsDisk, data_dir, level)
+        .expect("writable");
+    std::fs::write(data_dir.join("identity"), before).expect("writable");
+    assert!(matches!(
+        start(held()),
+        Err(StartError::BelowFeatureFloor { .. })
+    ));
+    // Offline tools reject the directory of a later release too.
+    identity
+        .raise_floor(&OsDisk, data_dir, level + 1)
+        .expect("writable");
+    let read = Identity::read(&OsDisk, data_dir);
+    assert!(matches!(read, Err(StartError::BelowFeatureFloor { .. })));
 }
 
 #[test]

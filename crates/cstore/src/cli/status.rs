@@ -30,6 +30,7 @@ pub(crate) struct MemberStatus {
     /// It votes only until the change of the members that is under way is finished.
     pub leaving: bool,
     pub priority: Option<i64>,
+    pub held_feature_level: Option<i64>,
     pub listen: String,
     pub peer_listen: String,
     pub admin_listen: String,
@@ -202,6 +203,11 @@ fn troubles(members: &[MemberStatus]) -> String {
         let id = member.id;
         if let Some(error) = &member.error {
             text.push_str(&format!("\nmember {id}: {error}\n"));
+        }
+        if let Some(level) = member.held_feature_level {
+            text.push_str(&format!(
+                "\nmember {id}: holds feature level {level} (--hold-feature-level)\n"
+            ));
         }
         if let Some(error) = &member.archive_error {
             text.push_str(&format!("\nmember {id}, archive: {error}\n"));

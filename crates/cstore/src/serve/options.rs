@@ -131,6 +131,11 @@ pub(crate) struct ServeOptions {
     #[arg(long)]
     #[arg(help_heading = "Replication")]
     pub leases: bool,
+    /// Keep the cluster at this feature level after an upgrade, so that a rollback stays possible.
+    /// The level rises, permanently, once no member holds it.
+    #[arg(long, value_name = "LEVEL")]
+    #[arg(help_heading = "Replication")]
+    pub hold_feature_level: Option<u32>,
     /// Memory budget shared by memtables, block cache, queues, messages, queries and cursors
     /// [default: 1024, minimum: 512].
     #[arg(

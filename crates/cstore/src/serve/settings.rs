@@ -81,6 +81,12 @@ pub(crate) enum SettingsError {
     #[error("--{flag} must be at least {least}")]
     TooSmall { flag: &'static str, least: u64 },
     #[error(
+        "--hold-feature-level must be between {} and {}",
+        node::FEATURE_LEVEL_HOLD_MIN,
+        node::FEATURE_LEVEL
+    )]
+    FeatureLevel,
+    #[error(
         "--heartbeat-ms {heartbeat_ms} must be less than --election-timeout-ms {election_timeout_ms}"
     )]
     HeartbeatTooSlow {
@@ -163,6 +169,7 @@ fn node_config(
         heartbeat_ticks: ticks(options.heartbeat_ms),
         priority: options.priority,
         leases: options.leases,
+        feature_level: options.hold_feature_level.unwrap_or(node::FEATURE_LEVEL),
         snapshot_bytes_per_second: mib(options.snapshot_mib_per_second),
         archive_dir: options.archive_dir.clone(),
         history: HistoryLimits {
@@ -239,6 +246,13 @@ fn kib(number: u64) -> u64 {
 }
 
 fn check_limits(options: &ServeOptions) -> Result<(), SettingsError> {
+    let levels = node::FEATURE_LEVEL_HOLD_MIN..=node::FEATURE_LEVEL;
+    if options
+        .hold_feature_level
+        .is_some_and(|level| !levels.contains(&level))
+    {
+        return Err(SettingsError::FeatureLevel);
+    }
     let election_timeout_ms_min = if options.leases { 50 } else { 20 };
     let memtable_kib = options.memtable_kib.unwrap_or(SIZE_KIB_MIN);
     for (flag, value, least) in [

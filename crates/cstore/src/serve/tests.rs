@@ -150,6 +150,12 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "priority: 0",
     ),
     (
+        "--hold-feature-level=6",
+        "hold_feature_level = 6",
+        "hold_feature_level = 7",
+        "feature_level: 6",
+    ),
+    (
         "--leases",
         "leases = true",
         "leases = false",

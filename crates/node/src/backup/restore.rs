@@ -233,6 +233,7 @@ impl<D: Disk> Work<'_, D> {
             node_id: NodeId(1),
             directory: random_id(self.entropy),
             founder: true,
+            feature_floor: None,
         };
         identity.store(self.disk, self.data_dir)?;
         self.remove(RESTORING)?;

@@ -14,8 +14,11 @@ use crossbeam_channel::Sender;
 use peer_transport::{JoinReply, JoinRequest, PeerAddress};
 
 use super::{Core, Outputs};
-use crate::config::{FEATURE_LEVEL_MEMBERSHIP, LEARNER_LAG_MAX, MemberContext};
+use crate::config::{
+    FEATURE_LEVEL_FLOOR, FEATURE_LEVEL_MEMBERSHIP, LEARNER_LAG_MAX, MemberContext,
+};
 use crate::events::{MembershipDone, MembershipOutcome, ProposeOutcome};
+use crate::status::feature_level_of;
 use crate::waiter::Waiter;
 
 /// Most peers whose own word about their address is kept.
@@ -123,6 +126,28 @@ impl Core {
         levels.min().unwrap_or((self.feature_level, None))
     }
 
+    /// The level that this member's data directory must record, if any.
+    pub fn feature_floor(&self) -> Option<u32> {
+        let committed = self.replica.committed_membership();
+        let level = feature_level_of(committed);
+        let is_member = committed.members.contains_key(&self.replica.id());
+        (is_member && level >= FEATURE_LEVEL_FLOOR).then_some(level)
+    }
+
+    /// The cluster's level never falls: its log and state may already use that level's formats.
+    fn check_feature_level(&self, context: &MemberContext) -> Result<(), JoinReply> {
+        let (level, _) = self.feature_level();
+        if context.feature_level >= level {
+            return Ok(());
+        }
+        let reason = format!(
+            "the cluster is at feature level {level} and this node at level {}; run a newer version, without a lower \
+             --hold-feature-level",
+            context.feature_level
+        );
+        Err(JoinReply::Refused { reason })
+    }
+
     /// A directory asks to become a member, or a member says where it is reached now.
     pub(super) fn join(
         &mut self,
@@ -206,6 +231,7 @@ impl Core {
         request: &JoinRequest,
         context: &MemberContext,
     ) -> Result<MembershipChange, JoinReply> {
+        self.check_feature_level(context)?;
         let priority = self.priority_for(context);
         if *member.context == *request.context && member.priority == priority {
             let committed = self.replica.committed_membership().members.get(&id);
@@ -229,15 +255,7 @@ impl Core {
         request: &JoinRequest,
         context: &MemberContext,
     ) -> Result<MembershipChange, JoinReply> {
-        let (level, _) = self.feature_level();
-        if context.feature_level < level {
-            let reason = format!(
-                "this cluster requires feature level {level}, but the joining node supports level \
-                 {}; upgrade it to a newer version",
-                context.feature_level
-            );
-            return Err(JoinReply::Refused { reason });
-        }
+        self.check_feature_level(context)?;
         let membership = self.replica.membership();
         let id = NodeId(membership.next_node_id);
         let payload = Payload::from(&request.context[..]);

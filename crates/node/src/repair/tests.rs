@@ -350,6 +350,7 @@ fn a_repair_goes_on_after_a_crash_at_any_point() {
         node_id: NodeId(3),
         directory: [1; 16],
         founder: false,
+        feature_floor: None,
     };
     let repair = Repair {
         cause: "a test".to_owned(),

@@ -352,6 +352,7 @@ fn a_joiner_that_never_heard_of_its_cluster_finds_it_from_another_address() {
         node_id,
         directory,
         founder: false,
+        feature_floor: None,
     };
     crate::start::begin_log(&OsDisk, &old, &directory).expect("writable");
     identity.store(&OsDisk, data_dir).expect("writable");

@@ -34,6 +34,7 @@ pub(crate) fn own(server: &Server) -> MemberStatus {
         leaving: recorded.leaving,
         priority: recorded.priority,
         feature_level: recorded.feature_level,
+        held_feature_level: server.node.held_feature_level(),
         pid: std::process::id(),
         listen: settings.advertise.clone(),
         peer_listen: settings.peer_advertise.clone(),

@@ -23,6 +23,9 @@ pub(crate) struct MemberStatus {
     pub priority: u32,
     /// The newest formats it reads.
     pub feature_level: u32,
+    /// Its `--hold-feature-level`, if its program supports a higher level.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_feature_level: Option<u32>,
     /// Its process.
     pub pid: u32,
     /// The client address it advertises.

@@ -399,3 +399,25 @@ fn an_id_is_told_only_once_it_is_committed() {
     let again = ask(&mut core);
     assert!(matches!(again, Some(JoinReply::NotNow { .. })), "{again:?}");
 }
+
+#[test]
+fn a_member_can_go_back_to_the_level_of_the_cluster_but_not_below() {
+    let at_level = |feature_level, context| MemberContext {
+        feature_level,
+        ..context
+    };
+    for level in [FEATURE_LEVEL - 1, FEATURE_LEVEL] {
+        let contexts = [at_level(level, context(1, "a:1")), context(2, "b:1")];
+        let mut core = core_with(0, members(1, &contexts));
+        lead(&mut core);
+        let rolled_back = JoinRequest {
+            member: Some(OTHER),
+            ..fresh(&at_level(FEATURE_LEVEL - 1, context(2, "b:1")))
+        };
+        let (answer, membership) = join(&mut core, rolled_back);
+        let is_refused = matches!(answer, Some(JoinReply::Refused { .. }));
+        assert_eq!(is_refused, level == FEATURE_LEVEL);
+        let recorded = MemberContext::decode(&membership.members[&OTHER].context);
+        assert_eq!(recorded.feature_level, level);
+    }
+}

@@ -5,19 +5,20 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
-use end_to_end::Cluster;
 use end_to_end::load::{Load, verify};
+use end_to_end::{Cluster, PATIENCE, credential};
 use futures_util::TryStreamExt;
 use mongodb::options::Hint;
 use mongodb::{Client, Collection, Database};
-use serde_json::Value;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-const COLLECTIONS: [&str; 3] = ["orders", "big", "view"];
+/// Keeps the change history in the directories from expiring.
+const KEEP_HISTORY: &str = "--change-history-hours=876000";
 
 fn released(name: &str) -> PathBuf {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
-    tests.join("released/first").join(name)
+    tests.join("released").join(name)
 }
 
 /// Puts a packed directory where a member will look for its own.
@@ -77,8 +78,12 @@ async fn verify_contents(client: &Client, name: &str) {
     let (shop, expected) = (client.database("shop"), expected(name));
     let mut names = shop.list_collection_names().await.expect("it lists them");
     names.sort();
-    assert_eq!(names, ["big", "orders", "view"], "{name}");
-    for collection in COLLECTIONS {
+    let described = expected.as_object().expect("an object").keys();
+    let collections: Vec<&str> = described
+        .filter_map(|key| key.strip_prefix("shop."))
+        .collect();
+    assert_eq!(names, collections, "{name}");
+    for collection in collections {
         let described = &expected[format!("shop.{collection}")];
         let (count, hash) = contents(&shop, collection).await;
         assert_eq!(Value::from(count), described[0], "{name}: {collection}");
@@ -196,21 +201,140 @@ async fn opens_whole(name: &'static str) {
     }
 }
 
+/// Streams from the stored resume token and cluster time return the events that the release did.
+async fn verify_history(client: &Client, name: &str) {
+    let shop = client.database("shop");
+    let marks = shop.collection::<Document>("marks").find_one(doc! {}).await;
+    let marks = marks.expect("it can be read").expect("one document");
+    let token = marks.values().find_map(Bson::as_document).expect("a token");
+    let time = marks.values().find_map(Bson::as_timestamp).expect("a time");
+    let starts = [
+        doc! { "resumeAfter": token },
+        doc! { "startAtOperationTime": time },
+    ];
+    for (place, mut start) in starts.into_iter().enumerate() {
+        let expected = expected(name)["events"][place].take();
+        start.insert("fullDocumentBeforeChange", "required");
+        let ledger = shop.collection::<Document>("ledger");
+        let stream = ledger.aggregate([doc! { "$changeStream": start }]).await;
+        let mut stream = stream.expect("it resumes");
+        let mut in_transaction = 0;
+        for expected in expected.as_array().expect("a list of events") {
+            let next = tokio::time::timeout(PATIENCE, stream.try_next()).await;
+            let event = next.expect("in time").expect("no error").expect("an event");
+            in_transaction += usize::from(event.contains_key("txnNumber"));
+            let event = Bson::Document(event).into_relaxed_extjson();
+            let (id, before) = (
+                &event["documentKey"]["_id"],
+                &event["fullDocumentBeforeChange"],
+            );
+            assert_eq!(
+                json!([event["operationType"], id, before]),
+                *expected,
+                "{name}"
+            );
+        }
+        assert!(
+            in_transaction > 1,
+            "{name}: the transaction's events are marked"
+        );
+    }
+}
+
+/// The stored user authenticates, and has the privileges of the stored role only.
+async fn verify_user(cluster: &mut Cluster) {
+    assert!(cluster.stop(0), "it stops cleanly");
+    cluster.set_arguments(&["--auth"]);
+    cluster.start_member(0);
+    let read = async |password, collection| {
+        let mut login = credential("reader", password);
+        login.source = Some("shop".to_owned());
+        let shop = cluster.client_as(Some(login)).await.database("shop");
+        shop.collection::<Document>(collection)
+            .find_one(doc! {})
+            .await
+    };
+    assert!(
+        read("sample", "ledger")
+            .await
+            .expect("authorized")
+            .is_some()
+    );
+    let error = read("sample", "orders").await.expect_err("not in the role");
+    assert!(error.to_string().contains("Unauthorized"), "{error}");
+    let denied = read("wrong", "ledger").await;
+    denied.expect_err("the password is checked");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn change_history_and_users_of_the_second_version_still_work() {
+    for name in ["second/stopped", "second/killed"] {
+        let prepare = |_, directory: &Path| unpack(name, directory);
+        let mut cluster = Cluster::start_prepared(1, &[KEEP_HISTORY], prepare).await;
+        verify_history(&cluster.client().await, name).await;
+        verify_user(&mut cluster).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_directory_of_the_second_version_opens_whole() {
+    opens_whole("second/stopped").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_directory_of_the_second_version_opens_whole() {
+    opens_whole("second/killed").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_feature_level_rises_when_the_hold_is_removed_and_never_falls() {
+    const HOLD: &[&str] = &["--hold-feature-level=6"];
+    let prepare = |_, directory: &Path| unpack("second/stopped", directory);
+    let mut cluster = Cluster::start_prepared(1, HOLD, prepare).await;
+    let identity = cluster.data_dir(0).join("identity");
+    let identity = || std::fs::read_to_string(&identity).expect("readable");
+    let status = cluster.cstore(&["status"]).await;
+    assert!(status.contains("holds feature level 6"), "{status}");
+    assert!(cluster.stop(0), "it stops cleanly");
+    assert!(
+        identity().starts_with("format_version=2"),
+        "the second version reads it"
+    );
+
+    cluster.set_arguments(&[]);
+    cluster.start_member(0);
+    let raised = async {
+        while !identity().contains("feature_floor=") {
+            cluster.leader().await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, raised)
+        .await
+        .expect("the level rises");
+    cluster.kill(0);
+
+    cluster.set_arguments(HOLD);
+    cluster.start_member(0);
+    assert!(!cluster.wait_for_end(0).await.success());
+    let log = cluster.log(0);
+    assert!(log.contains("cannot go back to level 6"), "{log}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_directory_of_the_first_version_opens_whole() {
-    opens_whole("stopped").await;
+    opens_whole("first/stopped").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_directory_of_the_first_version_opens_whole() {
-    opens_whole("killed").await;
+    opens_whole("first/killed").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_grew_from_a_released_directory_is_restarted_member_by_member_under_load() {
     let prepare = |member: usize, directory: &Path| {
         if member == 0 {
-            unpack("killed", directory);
+            unpack("first/killed", directory);
         }
     };
     let mut cluster = Cluster::start_prepared(3, &[], prepare).await;
@@ -225,6 +349,6 @@ async fn a_cluster_that_grew_from_a_released_directory_is_restarted_member_by_me
     }
     let written = load.finish().await;
     verify(&cluster, &client, written).await;
-    verify_contents(&client, "killed").await;
+    verify_contents(&client, "first/killed").await;
     verify_indexes(&cluster, &client).await;
 }

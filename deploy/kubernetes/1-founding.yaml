@@ -1,9 +1,8 @@
-# Founds the cluster, once: a job makes the first member's empty volume the beginning of a new cluster. The members
-# themselves (2-members.yaml) only ever join, so one that comes back with an empty volume is taken in again and never begins
-# a second cluster beside the first. Leave the job where it is when it has finished: as long as it exists, applying this
-# file again does nothing.
+# Bootstraps the cluster: a one-time Job initializes the first member's volume. The members (2-members.yaml) only join,
+# so a member that restarts with an empty volume rejoins instead of creating a second cluster. Keep the completed Job:
+# while it exists, applying this file again has no effect.
 ---
-# The volume that the first member takes over: the name is that of its claim in 2-members.yaml, and so is the size.
+# The first member's volume. Its name and size must match the claim template in 2-members.yaml.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

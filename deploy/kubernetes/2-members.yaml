@@ -1,9 +1,9 @@
-# Three members with stable names and volumes of their own. Apply 1-founding.yaml first, and make the secret:
+# Three members with stable DNS names and persistent volumes. Apply 1-founding.yaml first, and create the Secret:
 #
 #   kubectl create secret generic cstore --from-literal=cluster.key="$(openssl rand -base64 48)" \
 #     --from-literal=admin.token="$(openssl rand -hex 32)"
 ---
-# Gives each member its name: cstore-0.cstore and so on, which members and clients dial.
+# Headless Service that gives each member a DNS name (cstore-0.cstore and so on) for clients and other members.
 apiVersion: v1
 kind: Service
 metadata:
@@ -12,7 +12,7 @@ metadata:
     app.kubernetes.io/name: cstore
 spec:
   clusterIP: None
-  # Members find each other before they are ready: none is until a majority is there.
+  # Members must resolve each other before they are ready, because readiness requires a quorum.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: cstore
@@ -25,7 +25,7 @@ spec:
     - name: admin
       port: 28017
 ---
-# Nodes are emptied one member at a time: a majority stays.
+# Node drains evict one member at a time, which preserves the quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -48,8 +48,8 @@ metadata:
 spec:
   serviceName: cstore
   replicas: 3
-  # After an outage of all, the first is not ready before the second is there. Upgrades go one by one all the same, from the
-  # last to the first, each when the one before is ready.
+  # After a full outage no pod is ready until a majority is running, so pods must start in parallel. Rolling updates
+  # still replace one pod at a time, in reverse order, and wait for readiness.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -62,7 +62,7 @@ spec:
         app.kubernetes.io/component: member
     spec:
       automountServiceAccountToken: false
-      # A member that is stopped hands the lead over first and flushes.
+      # Allow time to transfer leadership and flush memtables.
       terminationGracePeriodSeconds: 120
       securityContext:
         runAsNonRoot: true
@@ -74,7 +74,7 @@ spec:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          # Two members on one node would be lost together.
+          # One member per node, so that a node failure affects only one member.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
@@ -99,12 +99,12 @@ spec:
             - --peer-listen=0.0.0.0:17017
             - --admin-listen=0.0.0.0:28017
             - --advertise=$(POD_NAME).cstore.$(POD_NAMESPACE).svc.cluster.local:27017
-            # All members, the same on each. More replicas need no more names here: one that answers is enough.
+            # The same seed list on every member. Additional replicas need not be listed: one reachable seed is enough.
             - --join=cstore-0.cstore.$(POD_NAMESPACE).svc.cluster.local:17017,cstore-1.cstore.$(POD_NAMESPACE).svc.cluster.local:17017,cstore-2.cstore.$(POD_NAMESPACE).svc.cluster.local:17017
             - --auth
             - --key-file=/etc/cstore/cluster.key
             - --admin-token-file=/etc/cstore/admin.token
-            # Half of the limit below: the rest is the system's cache of files.
+            # Half of the memory limit below; the rest is left for the page cache.
             - --memory=1024
           env:
             - name: POD_NAME
@@ -122,7 +122,7 @@ spec:
               containerPort: 17017
             - name: admin
               containerPort: 28017
-          # While it joins, is repaired or replays its log, it answers nothing; for an hour that is no reason to stop it.
+          # A member does not respond while it joins, is repaired or replays its WAL. Allow up to an hour for that.
           startupProbe:
             httpGet:
               path: /health/live

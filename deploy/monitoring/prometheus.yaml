@@ -1,4 +1,4 @@
-# An example of how Prometheus watches the members and tells of trouble.
+# Example Prometheus configuration that scrapes the members and loads the alert rules.
 global:
   scrape_interval: 15s
 
@@ -8,7 +8,7 @@ scrape_configs:
   - job_name: cstore
     static_configs:
       - targets: ["db1.example:28017", "db2.example:28017", "db3.example:28017"]
-    # Where members have an admin_token_file, the same word in a file that Prometheus can read:
+    # If the members set admin_token_file, put the same token in a file that Prometheus can read:
     # authorization:
     #   credentials_file: /etc/prometheus/cstore.token
     # If the members have a certificate, use TLS so that the token is not sent in plaintext:

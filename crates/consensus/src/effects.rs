@@ -12,7 +12,7 @@ use crate::input::{HardState, SnapshotMeta};
 use crate::membership::MembershipRefusal;
 use crate::messages::Envelope;
 use crate::position::{
-    Entry, LogIndex, LogPosition, NodeId, PersistPosition, ProposalId, ReadTicket,
+    Entry, LogIndex, LogPosition, NodeId, PersistPosition, ProposalId, ReadTicket, Term,
 };
 
 /// What one wake-up of a replica asks of its host.
@@ -47,6 +47,8 @@ pub struct Effects {
     pub status_changed: bool,
     /// This replica led and does not any more. For whoever wants to know; nothing rests on it.
     pub lead_ended: Option<LeadEnd>,
+    /// The election of this term was requested by the previous leader. Only for logging.
+    pub transfer_term: Option<Term>,
 }
 
 /// Why a replica leads no more.

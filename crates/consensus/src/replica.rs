@@ -338,7 +338,10 @@ impl Replica {
                     self.pre_vote_refused(from);
                 }
             }
-            Message::VoteRequest { last, .. } => self.vote_requested(from, last),
+            Message::VoteRequest { last, transfer } => {
+                self.out.transfer_term = transfer.then_some(self.term);
+                self.vote_requested(from, last);
+            }
             Message::VoteReply { granted } => self.vote_replied(from, granted),
             Message::AppendRequest {
                 previous,

@@ -23,6 +23,8 @@ pub(crate) struct Chronicle {
     led: Option<(NodeId, Term)>,
     /// Since when nobody leads, as far as this member knows.
     leaderless: Option<Leaderless>,
+    /// The latest term that began with a leadership transfer.
+    transfer_term: Option<Term>,
     /// Members that do not answer, since when.
     lost: BTreeMap<NodeId, Duration>,
     /// Members that have answered once: others have not been lost yet.
@@ -41,9 +43,15 @@ impl Chronicle {
             notices,
             led: None,
             leaderless: None,
+            transfer_term: None,
             lost: BTreeMap::new(),
             met: BTreeSet::new(),
         }
+    }
+
+    /// Records that the leader requested the election of `term`, so it is not logged as a failover.
+    pub fn note_transfer(&mut self, term: Term) {
+        self.transfer_term = Some(term);
     }
 
     /// The status has changed; `lead_ended` says why this member leads no more, if it did.
@@ -66,23 +74,23 @@ impl Chronicle {
         let (severity, cause) = match end {
             LeadEnd::HandedOver(to) => (
                 Severity::Info,
-                format!("it handed over to {}", name(old, to)),
+                format!("leadership transferred to {}", name(old, to)),
             ),
             LeadEnd::NewerTerm => (
                 Severity::Info,
-                "another member has begun a newer term".to_owned(),
+                "another member started a newer term".to_owned(),
             ),
             LeadEnd::NoQuorum => (
                 Severity::Warning,
-                "it does not hear a majority of the voters".to_owned(),
+                "lost contact with a majority of the voters".to_owned(),
             ),
-            LeadEnd::DiskStalled => (Severity::Warning, "its disk does not end a sync".to_owned()),
-            LeadEnd::Removed => (Severity::Info, "it was removed from the cluster".to_owned()),
+            LeadEnd::DiskStalled => (Severity::Warning, "WAL fsync stalled".to_owned()),
+            LeadEnd::Removed => (
+                Severity::Info,
+                "the leader was removed from the cluster".to_owned(),
+            ),
         };
-        let sentence = format!(
-            "this member, {}, does not lead any more: {cause}",
-            name(old, old.id)
-        );
+        let sentence = format!("{} stepped down: {cause}", name(old, old.id));
         let notice = Notice::new(severity, Part::Election, sentence)
             .with("term", old.term.0)
             .with("from", old.id.0)
@@ -101,10 +109,7 @@ impl Chronicle {
             && new.role != RoleName::Leader
             && (new.role != RoleName::Candidate || new.term > old.term);
         if gave_up && new.leader.is_none() {
-            let sentence = format!(
-                "this member asked for votes in term {} and did not get a majority",
-                old.term.0
-            );
+            let sentence = format!("election in term {} failed: no majority", old.term.0);
             let notice =
                 Notice::new(Severity::Info, Part::Election, sentence).with("term", old.term.0);
             self.notices.tell(&notice);
@@ -116,7 +121,7 @@ impl Chronicle {
             let was = old.leader;
             self.leaderless.get_or_insert_with(|| Leaderless {
                 since: now,
-                cause: was.map(|was| format!("{} is not heard any more", name(old, was))),
+                cause: was.map(|was| format!("lost contact with {}", name(old, was))),
                 is_told: false,
             });
             return;
@@ -127,13 +132,14 @@ impl Chronicle {
             return;
         }
         let gap = self.leaderless.take();
-        let mut sentence = format!("{} leads in term {}", name(new, leader), new.term.0);
+        let mut sentence = format!(
+            "{} elected leader in term {}",
+            name(new, leader),
+            new.term.0
+        );
         let mut notice = Notice::new(Severity::Info, Part::Election, "").with("term", new.term.0);
         if let Some((before, _)) = before {
-            sentence += &match before == leader {
-                true => ", as before".to_owned(),
-                false => format!(", before it {} did", name(old, before)),
-            };
+            sentence += &format!("; previous leader {}", before.0);
             notice = notice.with("from", before.0);
         }
         notice = notice.with("to", leader.0);
@@ -145,12 +151,23 @@ impl Chronicle {
                 is_told: false,
             });
             let milliseconds = now.saturating_sub(gap.since).as_millis();
-            sentence += &format!("; nobody led for {milliseconds} ms");
+            let (kind, cause) = if self.transfer_term == Some(new.term) {
+                (
+                    "leadership transfer",
+                    Some("the leader stepped down".to_owned()),
+                )
+            } else if gap.cause.is_some() {
+                ("failover", gap.cause)
+            } else {
+                // A learner takes no part in the election, so it does not know the cause.
+                ("leader change", None)
+            };
+            sentence += &format!(", {kind} {milliseconds} ms");
             notice = notice.with(
                 "durationMillis",
                 u64::try_from(milliseconds).unwrap_or(u64::MAX),
             );
-            if let Some(cause) = gap.cause {
+            if let Some(cause) = cause {
                 sentence += &format!(": {cause}");
                 notice = notice.with("cause", cause);
             }
@@ -173,15 +190,15 @@ impl Chronicle {
         for id in after.members.keys() {
             let (voted, votes) = (before.voters.contains(id), after.voters.contains(id));
             match before.members.contains_key(id) {
-                false if votes => tell(new, *id, "has joined, and votes"),
-                false => tell(new, *id, "has joined, and catches up before it votes"),
-                true if votes && !voted => tell(new, *id, "has caught up, and votes"),
+                false if votes => tell(new, *id, "joined as a voter"),
+                false => tell(new, *id, "joined as a learner"),
+                true if votes && !voted => tell(new, *id, "promoted to voter"),
                 true => {}
             }
         }
         for id in before.members.keys() {
             if !after.members.contains_key(id) {
-                tell(old, *id, "is no member any more");
+                tell(old, *id, "removed from the cluster");
             }
         }
     }
@@ -219,7 +236,7 @@ impl Chronicle {
             });
             let heard = heard.count();
             let sentence = format!(
-                "nobody has led for {} s: of {voters} voters this member hears {heard}, itself included, and {} are needed",
+                "no leader for {} s: {heard} of {voters} voters reachable (including this member), quorum is {}",
                 LONG_WITHOUT_LEADER.as_secs(),
                 voters / 2 + 1
             );
@@ -232,7 +249,7 @@ impl Chronicle {
         if let Some(since) = self.lost.remove(&id) {
             let away = now.saturating_sub(since);
             let sentence = format!(
-                "{} answers again, after {:.1} s",
+                "{} is reachable again; down for {:.1} s",
                 name(status, id),
                 away.as_secs_f64()
             );
@@ -251,9 +268,9 @@ impl Chronicle {
         self.lost.insert(id, now);
         let cause = match (&health.last_error, health.state) {
             (Some(error), PeerState::Unreachable) => error.clone(),
-            _ => "its connections stand, but nothing comes".to_owned(),
+            _ => "connected but not responding".to_owned(),
         };
-        let sentence = format!("{} does not answer any more: {cause}", name(status, id));
+        let sentence = format!("{} is unreachable: {cause}", name(status, id));
         let notice = Notice::new(Severity::Warning, Part::Replication, sentence)
             .with("member", id.0)
             .with("cause", cause);

@@ -285,6 +285,9 @@ impl<C: Clock> CoreWorker<C> {
             self.inboxes.apply.push(work);
         }
         self.measure();
+        if let Some(term) = out.transfer_term {
+            self.chronicle.note_transfer(term);
+        }
         if out.status_changed {
             self.publish(out.lead_ended);
         }

@@ -161,6 +161,7 @@ impl Replica {
             timer.extend(self.config.election_ticks_max);
         }
         self.term = self.term.next();
+        self.out.transfer_term = transfer.then_some(self.term);
         self.vote = Some(self.config.id);
         let own_vote_at = self.durability.next_position();
         self.enter(Role::Candidate(Candidate {

@@ -96,7 +96,12 @@ impl Told {
 #[test]
 fn an_election_is_one_line_with_both_leaders_and_the_gap() {
     let mut told = Told::new(status(RoleName::Follower, 4, Some(2)));
-    assert_eq!(told.sentences(), ["member 2 (h2:27017) leads in term 4"]);
+    // A transfer into an earlier term does not disguise the failover.
+    told.chronicle.note_transfer(Term(4));
+    assert_eq!(
+        told.sentences(),
+        ["member 2 (h2:27017) elected leader in term 4"]
+    );
     told.change(status(RoleName::Follower, 4, None), None, ms(1_000));
     told.change(status(RoleName::PreCandidate, 4, None), None, ms(1_005));
     told.change(status(RoleName::Candidate, 5, None), None, ms(1_010));
@@ -105,8 +110,8 @@ fn an_election_is_one_line_with_both_leaders_and_the_gap() {
     assert_eq!(lines.len(), 1, "{lines:?}");
     assert_eq!(
         lines[0].sentence,
-        "member 1 (h1:27017) leads in term 5, before it member 2 (h2:27017) did; nobody led for 37 ms: \
-         member 2 (h2:27017) is not heard any more"
+        "member 1 (h1:27017) elected leader in term 5; previous leader 2, failover 37 ms: \
+         lost contact with member 2 (h2:27017)"
     );
     let detail = |name| {
         let mut details = lines[0].details.iter();
@@ -122,15 +127,16 @@ fn an_election_is_one_line_with_both_leaders_and_the_gap() {
 fn a_leader_says_why_it_leads_no_more() {
     let mut told = Told::new(status(RoleName::Leader, 4, Some(1)));
     told.take();
+    told.chronicle.note_transfer(Term(5));
     let end = Some(LeadEnd::HandedOver(NodeId(3)));
     told.change(status(RoleName::Follower, 5, None), end, ms(10));
     told.change(status(RoleName::Follower, 5, Some(3)), None, ms(14));
     assert_eq!(
         told.sentences(),
         [
-            "this member, member 1 (h1:27017), does not lead any more: it handed over to member 3 (h3:27017)",
-            "member 3 (h3:27017) leads in term 5, before it member 1 (h1:27017) did; nobody led for 4 ms: \
-             it handed over to member 3 (h3:27017)",
+            "member 1 (h1:27017) stepped down: leadership transferred to member 3 (h3:27017)",
+            "member 3 (h3:27017) elected leader in term 5; previous leader 1, leadership transfer 4 ms: \
+             the leader stepped down",
         ]
     );
 }
@@ -141,10 +147,7 @@ fn a_term_that_was_begun_for_nothing_is_told() {
     told.change(status(RoleName::Candidate, 5, None), None, ms(10));
     told.change(status(RoleName::Candidate, 6, None), None, ms(300));
     let said = told.sentences();
-    assert_eq!(
-        said,
-        ["this member asked for votes in term 5 and did not get a majority"]
-    );
+    assert_eq!(said, ["election in term 5 failed: no majority"]);
 }
 
 #[test]
@@ -161,9 +164,9 @@ fn members_that_come_and_go_are_told() {
     assert_eq!(
         told.sentences(),
         [
-            "member 4 (h4:27017) has joined, and catches up before it votes",
-            "member 4 (h4:27017) has caught up, and votes",
-            "member 4 (h4:27017) is no member any more",
+            "member 4 (h4:27017) joined as a learner",
+            "member 4 (h4:27017) promoted to voter",
+            "member 4 (h4:27017) removed from the cluster",
         ]
     );
 }
@@ -201,12 +204,12 @@ fn a_member_is_lost_once_and_regained_once() {
     assert_eq!(look(PeerState::Connected, ms(100)), [""; 0]);
     assert_eq!(
         look(PeerState::Unreachable, ms(200)),
-        ["member 3 (h3:27017) does not answer any more: refused"]
+        ["member 3 (h3:27017) is unreachable: refused"]
     );
     assert_eq!(look(PeerState::Silent, ms(300)), [""; 0]);
     assert_eq!(
         look(PeerState::Connected, ms(1_700)),
-        ["member 3 (h3:27017) answers again, after 1.5 s"]
+        ["member 3 (h3:27017) is reachable again; down for 1.5 s"]
     );
 }
 
@@ -220,8 +223,6 @@ fn a_long_time_without_a_leader_is_warned_of_once() {
     }
     assert_eq!(
         told.sentences(),
-        [
-            "nobody has led for 5 s: of 3 voters this member hears 1, itself included, and 2 are needed"
-        ]
+        ["no leader for 5 s: 1 of 3 voters reachable (including this member), quorum is 2"]
     );
 }

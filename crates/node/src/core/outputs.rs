@@ -2,7 +2,7 @@
 
 use consensus::{
     Effects, Entry, Envelope, LeadEnd, LogIndex, LogPosition, Persist, PersistPosition, ProposalId,
-    ProposalResult, ReadTicket, SnapshotMeta,
+    ProposalResult, ReadTicket, SnapshotMeta, Term,
 };
 
 use super::{Answer, Core, LogSizes};
@@ -22,6 +22,7 @@ pub(crate) struct Outputs {
     pub apply: Vec<ApplyWork>,
     pub status_changed: bool,
     pub lead_ended: Option<LeadEnd>,
+    pub transfer_term: Option<Term>,
     /// Reads to answer once this index is applied.
     pub reads: Vec<(LogIndex, ReadDone)>,
     pub answers: Vec<Answer>,
@@ -59,6 +60,7 @@ impl Core {
             install_snapshot,
             status_changed,
             lead_ended,
+            transfer_term,
         } = effects;
         // One that is not accepted is let go.
         let staged = self.staged.take();
@@ -91,6 +93,7 @@ impl Core {
         }
         out.status_changed |= status_changed;
         out.lead_ended = lead_ended.or(out.lead_ended);
+        out.transfer_term = transfer_term.or(out.transfer_term);
     }
 
     fn proposal_answered(&mut self, id: ProposalId, result: ProposalResult, out: &mut Outputs) {

@@ -310,11 +310,11 @@ mod tests {
             ..Event::default()
         };
         let events = told_once(vec![
-            event(1_000, 1, "member 2 (h:1) leads; nobody led for 9 ms"),
-            event(1_000, 1, "member 3 (h:2) does not answer: reset"),
-            event(1_400, 2, "member 2 (h:1) leads; nobody led for 12 ms"),
-            event(2_000, 1, "member 2 (h:1) leads"),
-            event(99_000, 3, "member 2 (h:1) leads"),
+            event(1_000, 1, "member 2 (h:1) elected leader; failover 9 ms"),
+            event(1_000, 1, "member 3 (h:2) is unreachable: reset"),
+            event(1_400, 2, "member 2 (h:1) elected leader; failover 12 ms"),
+            event(2_000, 1, "member 2 (h:1) elected leader"),
+            event(99_000, 3, "member 2 (h:1) elected leader"),
         ]);
         let told: Vec<_> = events
             .iter()

@@ -9,7 +9,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
-    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error,
+    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
     SignatureScheme, StreamOwned,
 };
 
@@ -22,7 +22,7 @@ use crate::session::server_name;
 /// What a connection string says of TLS.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClientOptions {
-    /// `tlsCAFile`: who may have signed the server's certificate.
+    /// `tlsCAFile`: the trusted CA certificates; the system trust store if absent.
     pub ca_file: Option<PathBuf>,
     /// `tlsCertificateKeyFile`: the client's own certificate and key.
     pub certificate_key_file: Option<PathBuf>,
@@ -46,33 +46,32 @@ impl ClientTls {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .expect("the provider knows the default versions");
-        let builder = match (&options.ca_file, options) {
-            (_, options) if options.allow_invalid_certificates => builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(Lenient {
-                    provider,
-                    checked: None,
-                })),
-            (None, _) => return Err(TlsError::NoAuthority),
-            (Some(path), options) if options.allow_invalid_hostnames => {
-                let checked = WebPkiServerVerifier::builder_with_provider(
-                    authorities(path)?,
-                    provider.clone(),
-                )
+        let verifier: Arc<dyn ServerCertVerifier> = if options.allow_invalid_certificates {
+            Arc::new(Lenient {
+                provider,
+                checked: None,
+            })
+        } else {
+            let roots = match &options.ca_file {
+                Some(path) => authorities(path)?,
+                None => system_roots(),
+            };
+            // Without revocation lists, this fails only if there are no roots.
+            let strict = WebPkiServerVerifier::builder_with_provider(roots, provider.clone())
                 .build()
-                .map_err(|error| TlsError::NotPem {
-                    path: path.clone(),
-                    reason: error.to_string(),
-                })?;
-                builder
-                    .dangerous()
-                    .with_custom_certificate_verifier(Arc::new(Lenient {
-                        provider,
-                        checked: Some(checked),
-                    }))
+                .map_err(|_| TlsError::NoAuthority)?;
+            if options.allow_invalid_hostnames {
+                Arc::new(Lenient {
+                    provider,
+                    checked: Some(strict),
+                })
+            } else {
+                strict
             }
-            (Some(path), _) => builder.with_root_certificates(authorities(path)?),
         };
+        let builder = builder
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
         let config = match &options.certificate_key_file {
             None => builder.with_no_client_auth(),
             Some(path) => {
@@ -115,6 +114,14 @@ impl ClientTls {
         }
         Ok(StreamOwned::new(connection, socket))
     }
+}
+
+/// The system trust store, which `SSL_CERT_FILE` and `SSL_CERT_DIR` override. Unreadable entries
+/// are skipped.
+fn system_roots() -> Arc<RootCertStore> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    Arc::new(roots)
 }
 
 /// Takes certificates that are not right; the server must have their key all the same.

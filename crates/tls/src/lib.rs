@@ -109,8 +109,8 @@ pub enum TlsError {
         /// What is wrong with it.
         reason: String,
     },
-    /// Nothing says whom to trust.
-    #[error("no CA certificate configured; set tlsCAFile")]
+    /// No CA file was given, and the system trust store is empty.
+    #[error("no CA certificates found in the system trust store; set tlsCAFile")]
     NoAuthority,
     /// Not a name that a certificate could be for.
     #[error("{host:?} is neither a host name nor an address")]

@@ -366,6 +366,4 @@ fn clients_check_the_server_as_their_options_say() {
         ..foreign
     };
     assert_eq!(ask(anybody, "127.0.0.1"), Ok(None));
-    let nobody = ClientTls::load(&ClientOptions::default());
-    assert!(matches!(nobody, Err(TlsError::NoAuthority)));
 }

@@ -21,3 +21,47 @@ fn a_mistyped_flag_is_a_usage_error_with_a_suggestion() {
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("--data-dir"));
 }
+
+/// The help text without line wrapping.
+fn help(arguments: &[&str]) -> String {
+    let output = cstore(arguments);
+    let text = String::from_utf8_lossy(&output.stdout);
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn the_help_of_restore_describes_dumps_and_backups() {
+    for arguments in [&["--help"][..], &["restore", "-h"], &["restore", "--help"]] {
+        let text = help(arguments);
+        assert!(
+            text.contains("a dump into a running cluster, or a backup"),
+            "{text}"
+        );
+    }
+}
+
+/// A doc comment on a subcommand's variant silently resets the `long_about` of its arguments.
+#[test]
+fn long_descriptions_are_shown() {
+    for (subcommand, words) in [
+        ("restore", "Without --data-dir"),
+        ("recover", "Without either flag"),
+        ("health", "Check whether a node is ready"),
+        ("init", "Run this once"),
+        ("dump", "consistent snapshot"),
+        ("completions", "cstore completions bash >"),
+        ("man", "man DIR/cstore.1"),
+    ] {
+        let text = help(&[subcommand, "--help"]);
+        assert!(text.contains(words), "{text}");
+    }
+}
+
+#[test]
+fn the_help_says_when_priority_0_leads() {
+    let text = help(&["serve", "--help"]);
+    assert!(
+        text.contains("priority 0 becomes leader only if no other member can"),
+        "{text}"
+    );
+}

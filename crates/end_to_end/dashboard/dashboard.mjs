@@ -32,6 +32,19 @@ async function picture(page, name) {
   if (process.env.SCREENSHOTS) await page.screenshot({ path: path.join(process.env.SCREENSHOTS, `${name}.png`), fullPage: true });
 }
 
+/** Each percentile has its own colour, which is the same in the legend and in the chart. */
+async function checkLegends(page) {
+  for (const chart of ['#writes', '#reads']) {
+    await page.locator(`${chart} path.line`).nth(2).waitFor({ state: 'attached' });
+    const [legend, lines] = await page.locator(chart).evaluate((root) => {
+      const colours = (selector, property) => [...root.querySelectorAll(selector)].map((node) => globalThis.getComputedStyle(node)[property]);
+      return [colours('.legend li', 'borderLeftColor'), colours('path.line', 'stroke')];
+    });
+    assert.equal(new Set(legend).size, 3, `${chart}: ${legend}`);
+    assert.deepEqual(legend, lines);
+  }
+}
+
 /** Writes and reads until it is told to stop; errors while nobody leads are the driver's business. */
 function work(client) {
   const collection = client.db('shop').collection(COLLECTION);
@@ -84,18 +97,20 @@ async function failOver(browser) {
     await client.db('shop').collection('orders').insertOne({ open: true }, { session });
 
     const page = await open(browser, asked.admin, { viewport: { width: 1280, height: 900 } });
-    await shows(page, '#state', `member ${leader} leads`);
+    await shows(page, '#state', `leader ${leader},`);
     assert.equal(await page.locator('#members tbody tr').count(), 3);
     for (const place of ['#collections', '#slow']) await shows(page, place, COLLECTION);
     await shows(page, '#transactions', APPLICATION);
     await page.locator('#operations path.write').waitFor({ state: 'attached' });
     assert.equal(await page.locator('main img, #injected').count(), 0, 'a name has become HTML');
+    await checkLegends(page);
     await picture(page, 'working');
 
     const phone = await open(browser, asked.admin, { viewport: { width: 390, height: 800 }, colorScheme: 'dark' });
     await shows(phone, '#collections', COLLECTION);
     const [wide, shown] = await phone.evaluate('[document.documentElement.scrollWidth, window.innerWidth]');
     assert.ok(wide <= shown, `on a phone the page is ${wide} wide`);
+    await checkLegends(phone);
     await picture(phone, 'phone');
     assert.deepEqual(phone.errors, []);
     await phone.close();
@@ -103,11 +118,11 @@ async function failOver(browser) {
     const before = await page.locator('#events li.election').count();
     const top = await terminal(cluster.uri, leader);
     await cluster.kill(first);
-    await shows(page, '#state', `lost: member ${leader}`);
+    await shows(page, '#state', `unreachable: member ${leader}`);
     await shows(page, '#members tr.gone', address);
     await until('another member leads', async () => {
       const text = await page.locator('#state').textContent();
-      return /member \d+ leads/.test(text) && !text.startsWith(`member ${leader} leads`);
+      return /leader \d+,/.test(text) && !text.startsWith(`leader ${leader},`);
     });
     await until('the election stands in the time line', async () => (await page.locator('#events li.election').count()) > before);
     assert.equal(await top.ended, 0);
@@ -116,12 +131,12 @@ async function failOver(browser) {
     assert.equal(await page.title(), 'cstore · Collection Store');
 
     await cluster.kill(asked);
-    await shows(page, '#lost', 'has not answered since');
+    await shows(page, '#lost', 'has not responded since');
     await picture(page, 'lost');
     await page.locator('#lost a', { hasText: other.admin }).click();
-    await shows(page, '#state', 'nobody leads');
+    await shows(page, '#state', 'no leader');
     cluster.start(first);
-    await shows(page, '#state', /member \d+ leads/);
+    await shows(page, '#state', /leader \d+,/);
     passed = true;
   } finally {
     await stop();
@@ -144,10 +159,10 @@ async function token(browser) {
       await page.locator('#login button').click();
     };
     await answer('wrong');
-    await shows(page, '#refused', 'not its token');
+    await shows(page, '#refused', 'Invalid token');
     assert.equal(await page.locator('#members tr').count(), 0);
     await answer('open sesame');
-    await shows(page, '#state', 'leads');
+    await shows(page, '#state', 'leader 1,');
     passed = true;
   } finally {
     await cluster.end(passed);

@@ -34,9 +34,9 @@ def main():
     fcntl.ioctl(inside, termios.TIOCSWINSZ, struct.pack("HHHH", 30, 60, 0, 0))
     before = termios.tcgetattr(inside)
     top = subprocess.Popen([cstore, "top", "--uri", uri], stdin=inside, stdout=inside, stderr=inside)
-    read_until(terminal, rb"member %s leads" % leader.encode())
+    read_until(terminal, rb"leader %s, term" % leader.encode())
     print("watching", flush=True)
-    read_until(terminal, rb"member (?!%s )\d+ leads.*lost: member %s" % (leader.encode(), leader.encode()))
+    read_until(terminal, rb"leader (?!%s,)\d+, term.*unreachable: member %s" % (leader.encode(), leader.encode()))
     os.write(terminal, b"q")
     read_until(terminal, re.escape(LEAVES_ITS_SCREEN))
     assert top.wait(PATIENCE) == 0, f"cstore top ended with {top.returncode}"

@@ -163,8 +163,8 @@ async fn a_log_on_its_own_disk_is_waited_for_and_stays_there_through_repairs() {
         std::fs::remove_file(data.join("wal")).expect("removes");
     };
     let steps: [(&dyn Fn(), &[&str]); 5] = [
-        (&|| {}, &["the log is in"]),
-        (&unmount, &["waiting for the log's disk"]),
+        (&|| {}, &["the WAL is in"]),
+        (&unmount, &["waiting for the WAL disk"]),
         (&damage, AS_NEW),
         (&|| {}, &[]),
         (&replace_disk, AS_NEW),
@@ -339,7 +339,7 @@ async fn a_damaged_lone_member_refuses_and_says_what_to_do() {
 
     let checked = run(&["check"], &directory).await;
     assert!(
-        !checked.status.success() && text(&checked).contains("DAMAGED"),
+        !checked.status.success() && text(&checked).contains("CORRUPT"),
         "{}",
         text(&checked)
     );

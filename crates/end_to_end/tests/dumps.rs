@@ -94,7 +94,7 @@ async fn dumps_come_back_as_they_were_and_damaged_ones_change_nothing() {
     let refusal = cluster
         .cstore_refuses(&["dump", "--db", "shop", "--out", text(&folder)])
         .await;
-    assert!(refusal.contains("is there already"), "{refusal}");
+    assert!(refusal.contains("already exists"), "{refusal}");
 
     let move_it = ["--nsFrom", "shop.*", "--nsTo", "copy.*", "--drop"];
     for from in [&folder, &archive] {
@@ -119,10 +119,10 @@ async fn dumps_come_back_as_they_were_and_damaged_ones_change_nothing() {
     };
     let packed = std::fs::read(&archive).expect("it is there");
     for (path, cause) in [
-        (file("cut.bson", &whole[..whole.len() - 9]), "cut off"),
-        (file("cut", &packed[..packed.len() - 9]), "cut off"),
+        (file("cut.bson", &whole[..whole.len() - 9]), "truncated"),
+        (file("cut", &packed[..packed.len() - 9]), "truncated"),
         (file("people.json", b"{\"a\": 1}\n"), "cstore import"),
-        (file("table", b"a,b\n1,2\n"), "no dump"),
+        (file("table", b"a,b\n1,2\n"), "not a dump"),
         (scratch.path().join("missing"), "No such file"),
     ] {
         let restore = ["restore", "--from", text(&path), "--db", "shop", "--drop"];

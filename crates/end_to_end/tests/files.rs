@@ -47,7 +47,7 @@ async fn files_go_in_whole_or_not_at_all_and_come_out_as_they_were() {
     let import = ["import", &damaged, "-d", "shop", "-c", "people", "--drop"];
     let refusal = cluster.cstore_refuses(&import).await;
     assert!(
-        refusal.contains("line 29992, column 7") && refusal.contains("never closed"),
+        refusal.contains("line 29992, column 7") && refusal.contains("unterminated"),
         "{refusal}"
     );
     assert_eq!(contents(&people).await, stored);
@@ -96,7 +96,7 @@ async fn files_go_in_whole_or_not_at_all_and_come_out_as_they_were() {
     let stopped = ["import", &change, "-d=shop", "-c=people", "--stopOnError"];
     let refusal = cluster.cstore_refuses(&stopped).await;
     assert!(
-        refusal.contains("1 documents were refused") && refusal.contains("E11000"),
+        refusal.contains("1 documents were rejected") && refusal.contains("E11000"),
         "{refusal}"
     );
     let expected = [doc! { "_id": 1, "m": 1 }, stored[1].clone()];
@@ -164,6 +164,6 @@ async fn files_go_in_whole_or_not_at_all_and_come_out_as_they_were() {
         out,
     ];
     let refusal = cluster.cstore_refuses(&missing).await;
-    assert!(refusal.contains("no collection shop.missing"), "{refusal}");
+    assert!(refusal.contains("shop.missing does not exist"), "{refusal}");
     assert_eq!(std::fs::read(out).expect("still there"), exported);
 }

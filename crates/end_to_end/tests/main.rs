@@ -18,6 +18,7 @@ mod full_disk;
 mod membership;
 mod network;
 mod old_drivers;
+mod operator;
 mod recovery;
 mod released;
 mod rules;

@@ -30,7 +30,10 @@ async fn grow_and_shrink(remove: impl Fn(usize, usize) -> Vec<Vec<usize>>) {
         let new = cluster.add_member();
         let peer = cluster.peer_listen(new).to_owned();
         let said = cluster.cstore(&["member", "add", &peer]).await;
-        assert!(said.contains("votes; the cluster has"), "{said}");
+        assert!(
+            said.contains("is now a voter; the cluster now has"),
+            "{said}"
+        );
         load.progress(100).await;
     }
     cluster.wait_for_voters(5).await;
@@ -83,15 +86,21 @@ async fn the_lead_is_handed_over_on_request_and_no_operation_fails() {
         let id = id_of(&cluster, leader, next).await;
         let said = cluster.cstore(&["member", "transfer-leader", &id]).await;
         assert!(
-            said.starts_with(&format!("member {id} ({}) leads now", cluster.listen(next))),
+            said.starts_with(&format!(
+                "member {id} ({}) is now the leader",
+                cluster.listen(next)
+            )),
             "{said}"
         );
         let again = cluster.cstore(&["member", "transfer-leader", &id]).await;
-        assert!(again.contains("leads already"), "{again}");
+        assert!(again.contains("is already the leader"), "{again}");
     }
     let before = cluster.leader().await;
     let said = cluster.cstore(&["member", "transfer-leader"]).await;
-    assert!(said.contains("leads now; before it was"), "{said}");
+    assert!(
+        said.contains("is now the leader; the previous leader was"),
+        "{said}"
+    );
     assert_ne!(cluster.leader().await, before);
     load.progress(50).await;
     let written = load.finish().await;
@@ -118,7 +127,7 @@ async fn what_cannot_be_done_is_explained() {
         .cstore_refuses(&["member", "remove", "127.0.0.1:1"])
         .await;
     assert!(
-        said.contains("no member is reached at 127.0.0.1:1"),
+        said.contains("no member has the address 127.0.0.1:1"),
         "{said}"
     );
     let said = cluster
@@ -126,7 +135,7 @@ async fn what_cannot_be_done_is_explained() {
         .await;
     assert!(said.contains("is the last voter"), "{said}");
     let said = cluster.cstore(&["member", "promote", &alive]).await;
-    assert!(said.contains("votes already"), "{said}");
+    assert!(said.contains("is already a voter"), "{said}");
     let said = cluster
         .cstore_refuses(&["member", "add", "127.0.0.1:1", "--timeout", "1"])
         .await;
@@ -137,10 +146,10 @@ async fn what_cannot_be_done_is_explained() {
     let said = cluster.cstore_refuses(&["member", "remove", &alive]).await;
     assert!(said.contains("would lose its quorum"), "{said}");
     let said = cluster.cstore(&["member", "remove", &dead]).await;
-    assert!(said.contains("should it come back"), "{said}");
-    assert!(said.contains("the cluster has 2 voters now"), "{said}");
+    assert!(said.contains("if restarted"), "{said}");
+    assert!(said.contains("the cluster now has 2 voters"), "{said}");
     let said = cluster.cstore(&["member", "remove", &dead]).await;
-    assert!(said.contains("was removed before"), "{said}");
+    assert!(said.contains("was already removed"), "{said}");
 
     // It comes back, and learns of it.
     cluster.start_member(others[0]);
@@ -209,7 +218,7 @@ async fn a_frozen_leader_is_removed() {
     let id = id_of(&cluster, leader, leader).await;
     cluster.pause(leader);
     let said = cluster.cstore(&["member", "remove", &id]).await;
-    assert!(said.contains("the cluster has 2 voters now"), "{said}");
+    assert!(said.contains("the cluster now has 2 voters"), "{said}");
     things.insert_one(doc! { "_id": 2 }).await.expect("inserts");
     cluster.resume(leader);
     assert_eq!(cluster.wait_for_end(leader).await.code(), Some(0));

@@ -151,7 +151,10 @@ async fn verify_indexes(cluster: &Cluster, client: &Client) {
     assert_eq!(found.get_i32("_id").ok(), Some(2077));
     // Every entry of every index against the documents, both ways.
     let checked = cluster.cstore(&["check"]).await;
-    assert!(checked.contains("indexes and documents agree"), "{checked}");
+    assert!(
+        checked.contains("indexes are consistent with documents"),
+        "{checked}"
+    );
 }
 
 /// What is written to a released directory, and taken back, so that its contents are again those described.

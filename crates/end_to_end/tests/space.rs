@@ -103,7 +103,7 @@ async fn status_shows_where_the_bytes_are() {
 
     let table = in_background(arguments(&["status", "--uri", &uri])).await;
     assert!(
-        table.contains("damaged") && table.contains("12.06 KiB"),
+        table.contains("quarantined") && table.contains("12.06 KiB"),
         "{table}"
     );
     assert!(table.contains("test.things"), "{table}");
@@ -123,7 +123,7 @@ async fn bench_shows_how_a_paced_load_went_and_what_it_cost() {
     all.push(uri.clone());
     let text = in_background(all).await;
     assert!(text.contains("fsyncs/s"), "{text}");
-    assert!(text.contains("per byte of documents"), "{text}");
+    assert!(text.contains("write amplification"), "{text}");
 
     let result = json(&std::fs::read_to_string(series).expect("it was written"));
     let operations = number(&result, "operations");

@@ -85,7 +85,9 @@ async fn users_do_what_their_roles_allow() {
     anybody
         .may("user add chief --role root --new-password-file first")
         .await;
-    anybody.may_not("status", "To log in, name a user").await;
+    anybody
+        .may_not("status", "To authenticate, use --uri")
+        .await;
     chief.write("second", second);
     chief
         .may("user add clerk --role readWrite@shop --role backup --new-password-file second")
@@ -116,17 +118,21 @@ async fn users_do_what_their_roles_allow() {
     chief
         .may("user passwd clerk --new-password-file third")
         .await;
-    clerk.may_not(export, "cannot log in as clerk@admin").await;
+    clerk
+        .may_not(export, "authentication failed for clerk@admin")
+        .await;
     let clerk = user("clerk", third);
     clerk.may(export).await;
     chief.may("user remove clerk").await;
-    clerk.may_not(export, "cannot log in as clerk@admin").await;
+    clerk
+        .may_not(export, "authentication failed for clerk@admin")
+        .await;
 
     let mut restore = Command::new(cstore());
     restore.args(["restore", "--from", "everything", "--data-dir", "restored"]);
     let restored = restore.current_dir(chief.directory()).output();
     let said = String::from_utf8_lossy(&restored.expect("cstore runs").stdout).into_owned();
-    assert!(said.contains("users in it: 2"), "{said}");
+    assert!(said.contains("users restored: 2"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -138,14 +144,14 @@ async fn a_missing_password_is_asked_for_and_not_shown() {
         password: "",
     };
     let [first, second, _] = SECRETS;
-    let (new, again) = ("new password of chief@admin: ", "the same again: ");
+    let (new, again) = ("new password for chief@admin: ", "confirm password: ");
     let add = user("").command("user add chief --role root");
     let said = on_terminal(&add, &[(new, first), (again, second)]).await;
-    assert!(said.contains("two different passwords"), "{said}");
+    assert!(said.contains("passwords do not match"), "{said}");
     let said = on_terminal(&add, &[(new, first), (again, first)]).await;
-    assert!(said.contains("chief@admin may log in now"), "{said}");
+    assert!(said.contains("user chief@admin created"), "{said}");
     let status = user("chief").command("status");
-    let said = on_terminal(&status, &[("password of chief: ", first)]).await;
+    let said = on_terminal(&status, &[("password for chief: ", first)]).await;
     assert!(said.contains("leader"), "{said}");
 }
 

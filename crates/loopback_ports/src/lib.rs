@@ -21,6 +21,14 @@ static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 /// # Panics
 /// If there is none.
 pub fn reserve() -> u16 {
+    reserve_with_offsets(&[0])
+}
+
+/// A base port such that `base + offset` is reserved for every offset.
+///
+/// # Panics
+/// If there is none.
+pub fn reserve_with_offsets(offsets: &[u16]) -> u16 {
     let outgoing = outgoing_ports();
     let (mut outside, mut inside): (Vec<u16>, Vec<u16>) =
         PORTS.partition(|port| !outgoing.contains(port));
@@ -31,14 +39,20 @@ pub fn reserve() -> u16 {
         ports.rotate_left(begin % count);
     }
     let mut reserved = RESERVED.lock().expect("nothing panics while it is held");
-    let free = outside.into_iter().chain(inside).find_map(|port| {
-        let mark = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
-        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
-        Some((port, mark))
+    let free = outside.into_iter().chain(inside).find_map(|base| {
+        let marks = offsets.iter().map(|offset| {
+            let port = base
+                .checked_add(*offset)
+                .filter(|port| PORTS.contains(port))?;
+            let mark = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+            TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+            Some(mark)
+        });
+        Some((base, marks.collect::<Option<Vec<_>>>()?))
     });
-    let (port, mark) = free.expect("the loopback interface has a free port");
-    reserved.push(mark);
-    port
+    let (base, marks) = free.expect("the loopback interface has a free port");
+    reserved.extend(marks);
+    base
 }
 
 /// The same as `127.0.0.1:port`.

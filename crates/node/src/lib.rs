@@ -89,7 +89,7 @@ pub use events::{
 pub use founding::{Founding, found};
 pub use handle::Node;
 pub use housekeeping::ClientDrivesBuild;
-pub use identity::{hex, unhex};
+pub use identity::{Identity, hex, unhex};
 pub use inbound::RequestHandler;
 pub use last_resort::{
     AcceptedLosses, DirectoryReport, LastResort, examine_directory, examine_directory_with,

@@ -32,22 +32,22 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct BackupArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// The file to write; - for standard output
+    /// Backup file to write, or - for standard output
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Instead: read a backup, and say whether it is whole; - for standard input
+    /// Verify an existing backup instead of taking one; - reads standard input
     #[arg(long, value_name = "FILE")]
     verify: Option<PathBuf>,
-    /// Replace a file that is there
+    /// Overwrite the output file if it exists
     #[arg(long, requires = "out")]
     force: bool,
-    /// The member to take it from, by its client address [default: a follower]
+    /// Client address of the member to back up [default: a follower]
     #[arg(long, value_name = "HOST:PORT", requires = "out")]
     member: Option<String>,
-    /// Pace, so that writers notice little; of bytes as they are written; 0 for none
+    /// Rate limit on the bytes written, to reduce the impact on clients; 0 for no limit
     #[arg(long, value_name = "MIB", default_value_t = 16)]
     mib_per_second: u64,
-    /// No progress bar
+    /// Do not show a progress bar
     #[arg(long, short)]
     quiet: bool,
 }
@@ -68,7 +68,7 @@ pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, CliError> {
 fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
     if !args.force && out.exists() {
         return Err(CliError::Failed(format!(
-            "{} is there already; choose another name, or replace it with --force",
+            "{} already exists; choose another name or overwrite it with --force",
             out.display()
         )));
     }
@@ -148,7 +148,7 @@ fn take<W: Write>(args: &BackupArgs, output: W) -> Result<(W, String), CliError>
     let (id, head) = begin(&member, &begun)?;
     let expected = integer(&begun, "bytes").and_then(|bytes| u64::try_from(bytes).ok());
     let progress = TransferProgress::new(expected, args.quiet);
-    let failed = |error: node::BackupError| CliError::Failed(format!("the backup: {error}"));
+    let failed = |error: node::BackupError| CliError::Failed(format!("backup: {error}"));
     let mut writer = BackupWriter::new(output, &head).map_err(failed)?;
     let mut pace = Pace::new(args.mib_per_second << 20);
     while !writer.is_whole() {
@@ -226,7 +226,7 @@ fn choose(members: Vec<MemberStatus>) -> Result<String, CliError> {
         (member.role == "leader", !member.voter, lag)
     });
     best.map(|member| member.listen)
-        .ok_or_else(|| CliError::Failed("no member can be reached".to_owned()))
+        .ok_or_else(|| CliError::Failed("no member is reachable".to_owned()))
 }
 
 /// Keeps to so many bytes per second; 0 for no limit. A pause is not made up for.
@@ -301,7 +301,11 @@ fn verify(file: &Path, quiet: bool) -> Result<(), CliError> {
     let verified = reader.verify(|reader| progress.at(reader.offset(), reader.total().documents));
     progress.finish();
     let summary = verified.map_err(|error| file_error(file, error.to_string()))?;
-    let mut text = format!("{}: whole; {}\n", file.display(), describe(&head, &summary));
+    let mut text = format!(
+        "{}: verified; {}\n",
+        file.display(),
+        describe(&head, &summary)
+    );
     for collection in &summary.collections {
         text.push_str(&format!(
             "  {}  {}  {} documents\n",

@@ -31,17 +31,16 @@ const READS: &str = "reads";
 pub(crate) struct CheckArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Print the hashes, differences and errors as one JSON document
+    /// Print hashes, differences and errors as JSON
     #[arg(long)]
     json: bool,
-    /// Compare the members, and leave out whether their indexes agree with their documents
+    /// Compare the members without verifying indexes against documents
     #[arg(long)]
     no_indexes: bool,
-    /// Give up on a member that has not hashed everything by then
+    /// Time limit for each member to hash its data
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     timeout: u64,
-    /// Instead: read a stopped directory, compare every file of it with its checksum, and its
-    /// indexes with its documents
+    /// Check a stopped member's data directory offline: verify file checksums and indexes
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
@@ -90,7 +89,7 @@ pub(crate) fn run(args: &CheckArgs) -> Result<ExitCode, CliError> {
 /// Reads all of a stopped directory, and shows how far that is.
 pub(super) fn examine(directory: &Path) -> Result<DirectoryReport, CliError> {
     let progress = TransferProgress::of(Unit::Time, None, false);
-    progress.say("comparing files with their checksums");
+    progress.say("verifying checksums");
     let examined = node::examine_directory_with(&OsDisk, directory, &|done, total| {
         progress.at_of(done, total);
         if done == 0 {
@@ -118,10 +117,10 @@ pub(crate) fn directory_text(directory: &Path, report: &DirectoryReport) -> Stri
         text.push_str(&format!("  {line}\n"));
     }
     for damage in &report.damage {
-        text.push_str(&format!("  DAMAGED: {damage}\n"));
+        text.push_str(&format!("  CORRUPT: {damage}\n"));
     }
     if report.damage.is_empty() {
-        text.push_str("  everything is as it was written\n");
+        text.push_str("  no corruption found\n");
     }
     text
 }
@@ -136,7 +135,7 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
         let (members, away): (Vec<_>, Vec<_>) =
             members.into_iter().partition(|member| member.reachable);
         let missing = away.into_iter().map(|member| {
-            let why = member.error.unwrap_or("no answer".to_owned());
+            let why = member.error.unwrap_or("no response".to_owned());
             (format!("{} (member {})", member.listen, member.id), why)
         });
         let index = members
@@ -164,7 +163,7 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
         for (member, thread) in asked {
             let hashed = thread
                 .join()
-                .map_err(|_| CliError::Failed("a thread broke".to_owned()))?;
+                .map_err(|_| CliError::Failed("a worker thread panicked".to_owned()))?;
             match hashed {
                 Ok(Some((hashes, errors))) => {
                     if !errors.is_empty() {
@@ -172,7 +171,11 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
                     }
                     found.hashes.insert(member, hashes);
                 }
-                Ok(None) => last = Some(format!("{member} hashed another index than {index}")),
+                Ok(None) => {
+                    last = Some(format!(
+                        "{member} did not hash its data at log index {index}"
+                    ))
+                }
                 Err(error) if error.is_refusal() => return Err(error.into()),
                 Err(error @ ClientError::Network { .. }) => {
                     found.missing.insert(member, error.to_string());
@@ -193,7 +196,7 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
         }
     }
     Err(CliError::Failed(format!(
-        "the members could not be hashed at one index; last: {}",
+        "the members could not be hashed at the same log index; last error: {}",
         last.unwrap_or_default()
     )))
 }
@@ -257,12 +260,12 @@ fn hash(
     let document = Document::try_from(&*reply).map_err(|error| malformed(error.to_string()))?;
     let collections = document
         .get_array("collections")
-        .map_err(|_| malformed("a reply without collections".to_owned()))?;
+        .map_err(|_| malformed("the reply has no collections field".to_owned()))?;
     let mut hashes = Hashes::new();
     let mut errors = said(&document, "");
     for collection in collections {
         let (name, hash) = named_hash(collection)
-            .ok_or_else(|| malformed("a collection without ns and hash".to_owned()))?;
+            .ok_or_else(|| malformed("a collection in the reply lacks ns or hash".to_owned()))?;
         if let Some(collection) = collection.as_document() {
             errors.extend(said(collection, &format!("{name}: ")));
         }
@@ -322,16 +325,16 @@ fn as_text(found: &Comparison, differences: &BTreeSet<String>, verified: bool) -
         }
     }
     for (member, errors) in &found.errors {
-        text.push_str(&format!("{member} is DAMAGED:\n"));
+        text.push_str(&format!("{member} is CORRUPT:\n"));
         for error in errors {
             text.push_str(&format!("  {error}\n"));
         }
     }
     if verified && found.errors.is_empty() {
-        text.push_str("on each of them, indexes and documents agree\n");
+        text.push_str("indexes are consistent with documents on every member\n");
     }
     for (member, why) in &found.missing {
-        text.push_str(&format!("{member} is MISSING, and not compared: {why}\n"));
+        text.push_str(&format!("{member} is MISSING from the comparison: {why}\n"));
     }
     text
 }
@@ -375,7 +378,7 @@ mod tests {
         assert!(found.is_sound(&BTreeSet::new()));
         assert_eq!(
             as_text(&found, &BTreeSet::new(), true),
-            "1 collections are identical on 2 members at index 9\non each of them, indexes and documents agree\n"
+            "1 collections are identical on 2 members at index 9\nindexes are consistent with documents on every member\n"
         );
     }
 
@@ -396,13 +399,13 @@ mod tests {
         };
         assert!(!found.is_sound(&BTreeSet::new()));
         let text = as_text(&found, &differences, true);
-        let missing = "c:1 (member 3) is MISSING, and not compared: no answer in time\n";
+        let missing = "c:1 (member 3) is MISSING from the comparison: no answer in time\n";
         assert!(text.ends_with(missing), "{text}");
         assert!(text.contains("  b:1  (missing)\n"), "{text}");
         assert!(
-            text.contains("b:1 is DAMAGED:\n  d.c: index 'a' …\n"),
+            text.contains("b:1 is CORRUPT:\n  d.c: index 'a' …\n"),
             "{text}"
         );
-        assert!(!text.contains("agree"), "{text}");
+        assert!(!text.contains("consistent"), "{text}");
     }
 }

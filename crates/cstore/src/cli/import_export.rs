@@ -21,7 +21,7 @@ pub(crate) struct ConnectionArgs {
 pub(crate) struct ServerArgs {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Database [default: the one in the connection string, or test]
+    /// Database name [default: the database in the connection string, or test]
     #[arg(long, short)]
     db: Option<String>,
 }
@@ -33,31 +33,31 @@ struct NamedArgs {
     /// HOST, HOST:PORT or SET/HOST:PORT,HOST:PORT instead of a connection string
     #[arg(long, value_name = "HOST", hide = true)]
     host: Option<String>,
-    /// Port of a host without one
+    /// Port for hosts that do not specify one
     #[arg(long, value_name = "PORT", hide = true)]
     port: Option<u16>,
-    /// The user to log in as
+    /// User name for authentication
     #[arg(long, short, value_name = "USER", hide = true)]
     username: Option<String>,
-    /// The database that the user belongs to
+    /// Authentication database
     #[arg(long = "authenticationDatabase", value_name = "NAME", hide = true)]
     authentication_database: Option<String>,
-    /// How the password is proven
+    /// Authentication mechanism
     #[arg(long = "authenticationMechanism", value_name = "NAME", hide = true)]
     authentication_mechanism: Option<String>,
-    /// Encrypt the connection
+    /// Connect with TLS
     #[arg(long, alias = "tls", hide = true)]
     ssl: bool,
-    /// Whom to trust
+    /// PEM file with trusted CA certificates
     #[arg(long = "sslCAFile", value_name = "FILE", hide = true)]
     ca_file: Option<String>,
-    /// This client's certificate and key
+    /// PEM file with the client certificate and private key
     #[arg(long = "sslPEMKeyFile", value_name = "FILE", hide = true)]
     certificate_key_file: Option<String>,
-    /// Take any certificate
+    /// Skip server certificate verification
     #[arg(long = "sslAllowInvalidCertificates", hide = true)]
     allow_invalid_certificates: bool,
-    /// Take a certificate for another host
+    /// Skip host name verification
     #[arg(long = "sslAllowInvalidHostnames", hide = true)]
     allow_invalid_hostnames: bool,
 }
@@ -67,9 +67,9 @@ impl ConnectionArgs {
     pub fn cluster(&self) -> Result<ClusterArgs, CliError> {
         let mut cluster = self.cluster.clone();
         if let Some(uri) = self.named.connection_string(&cluster.uri.hosts) {
-            cluster.uri = uri
-                .parse()
-                .map_err(|error| CliError::Failed(format!("where the cluster is: {error}")))?;
+            cluster.uri = uri.parse().map_err(|error| {
+                CliError::Failed(format!("invalid connection options: {error}"))
+            })?;
         }
         Ok(cluster)
     }
@@ -166,11 +166,11 @@ pub(crate) fn delimiter(text: &str) -> Result<char, String> {
     }
 }
 
-const PASSWORD: &str = "ps would show it; without it the password is asked for, or comes from --password-file FILE or \
-                        $CSTORE_PASSWORD";
-const OTHER_LOGINS: &str = "this server knows passwords and certificates";
-const OTHER_TLS: &str =
-    "of its kind there are --ssl, --sslCAFile, --sslPEMKeyFile and --sslAllowInvalidCertificates";
+const PASSWORD: &str = "the password would be visible in the process list; enter it at the \
+ prompt, or use --password-file FILE or $CSTORE_PASSWORD";
+const OTHER_LOGINS: &str = "only SCRAM and X.509 authentication are available";
+const OTHER_TLS: &str = "the supported TLS flags are --ssl, --sslCAFile, --sslPEMKeyFile and \
+     --sslAllowInvalidCertificates";
 
 /// Flags of MongoDB's tools, by name and letter, and why they are refused.
 const FOREIGN: &[(&str, Option<char>, &str)] = &[
@@ -185,12 +185,12 @@ const FOREIGN: &[(&str, Option<char>, &str)] = &[
     (
         "config",
         None,
-        "the password alone may stand in a file: --password-file FILE",
+        "to read the password from a file, use --password-file FILE",
     ),
     (
         "legacy",
         None,
-        "older Extended JSON is read without it, and written by --json-format only in version 2",
+        "legacy Extended JSON is read automatically, and --json-format writes only version 2",
     ),
 ];
 
@@ -227,9 +227,8 @@ impl clap::FromArgMatches for ForeignFlags {
         {
             None => Ok(ForeignFlags),
             Some((name, _, reason)) => {
-                let message = format!(
-                    "--{name} is a flag of MongoDB's tools that cannot be used here: {reason}\n"
-                );
+                let message =
+                    format!("--{name} (a flag of the MongoDB tools) is not supported: {reason}\n");
                 Err(Error::raw(ErrorKind::UnknownArgument, message))
             }
         }

@@ -43,10 +43,13 @@ fn shown(command: Command) -> Command {
             argument.hide(hidden)
         })
         .long_about(
-            "Makes an empty data directory the first member of a new cluster, without running it. Then every node can be started \
-             alike, with the addresses of all of them as --join: the first one leads, the others are taken in, and one that comes \
-             back with an empty disk is taken in again. Do this once, on one machine.\n\n\
-             A directory that belongs to a member already is left as it is. All options of cstore serve are accepted.",
+            "Initialize an empty data directory as the first member of a new cluster, \
+             without starting it. Run this once, on one machine. Then start every node with \
+             the same --join list of all peer addresses: the initialized node becomes the \
+             leader and the others join it. A node that restarts with an empty disk rejoins \
+             automatically.\n\n\
+             An already initialized directory is left unchanged. All options of cstore serve \
+             are accepted.",
         )
 }
 
@@ -55,10 +58,12 @@ pub(crate) fn run(flags: InitFlags) -> Result<ExitCode, CliError> {
     let (directory, cluster) = (directory.display(), hex(&founding.cluster_id));
     super::print(&match founding.is_new {
         true => format!(
-            "{directory} is the first member of the new cluster {cluster}; start it with cstore serve\n"
+            "initialized {directory} as the first member of the new cluster {cluster}; start \
+             it with cstore serve\n"
         ),
         false => format!(
-            "{directory} belongs to a member of the cluster {cluster} already; nothing was changed\n"
+            "{directory} already belongs to a member of cluster {cluster}; nothing was \
+             changed\n"
         ),
     })?;
     Ok(ExitCode::SUCCESS)

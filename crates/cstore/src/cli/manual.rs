@@ -12,21 +12,23 @@ use super::{CliError, CommandLine};
 /// The flags of `completions`.
 #[derive(clap::Args, Debug)]
 #[command(
-    long_about = "Prints what completes this command line in a shell. Packages install it. By hand, for bash:\n\n  \
-cstore completions bash > ~/.local/share/bash-completion/completions/cstore"
+    long_about = "Print a shell completion script. The packages install these scripts; to \
+     install one manually for bash:\n\n  \
+     cstore completions bash > ~/.local/share/bash-completion/completions/cstore"
 )]
 pub(crate) struct CompletionsArgs {
-    /// Which shell
+    /// Shell to generate completions for
     shell: Shell,
 }
 
 /// The flags of `man`.
 #[derive(clap::Args, Debug)]
 #[command(
-    long_about = "Writes a manual page for the program and each subcommand. Packages install them. To read one: man DIR/cstore.1"
+    long_about = "Generate man pages for cstore and its subcommands. The packages install \
+     these pages; to read a generated one, run man DIR/cstore.1"
 )]
 pub(crate) struct ManArgs {
-    /// Directory for the pages; made if missing
+    /// Output directory; created if it does not exist
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
 }

@@ -49,59 +49,59 @@ struct CommandLine {
     command: Command,
 }
 
+// Variants whose arguments set `long_about` use `about`, because a doc comment would reset it.
 #[derive(Subcommand)]
 enum Command {
-    /// Run one node
+    /// Run a database server (one cluster member)
     Serve(crate::serve::ServeFlags),
-    /// Found a cluster in an empty directory, where every node is started with --join
+    #[command(about = "Initialize a new cluster in an empty data directory")]
     Init(init::InitFlags),
-    /// Run a local cluster, one process per node
+    /// Run a local development cluster, one process per node
     Dev(dev::DevArgs),
-    /// Show the members of a cluster and how far each has come
+    /// Show member roles, replication lag and disk usage
     Status(status::StatusArgs),
-    /// Watch a cluster at work: rates, latencies, busy collections, slow commands, events
+    /// Monitor throughput, latency, slow operations and cluster events
     Top(top::TopArgs),
-    /// Ask one node whether it can serve, for service managers and containers
+    #[command(about = "Check a node's health, for service managers and containers")]
     Health(health::HealthArgs),
-    /// List and change the members of a cluster
+    /// Manage cluster membership
     #[command(subcommand)]
     Member(member::MemberCommand),
-    /// List and change who may log in
+    /// Manage users
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Load JSON or CSV files into a collection
+    /// Import JSON, CSV or TSV into a collection
     Import(Box<import::ImportArgs>),
-    /// Write what a query finds as JSON or CSV
+    /// Export a collection as JSON, CSV or TSV
     Export(Box<export::ExportArgs>),
-    /// Write databases as mongodump does, to move them elsewhere
+    #[command(about = "Dump databases in mongodump format")]
     Dump(Box<dump::DumpArgs>),
     /// Measure throughput and latency
     Bench(bench::BenchArgs),
-    /// Write a consistent copy of everything into one file while the cluster works
+    /// Take or verify a consistent online backup
     Backup(backup::BackupArgs),
-    /// Make a new cluster from a backup, and an archive up to an index or a time
+    #[command(about = "Restore a dump into a running cluster, or a backup as a new cluster")]
     Restore(Box<restore::RestoreArgs>),
-    /// Compare every collection across the members of a cluster
+    /// Check data consistency across members, or check a data directory for corruption
     Check(check::CheckArgs),
-    /// Go on with what is left of a stopped directory, when the other members are lost for good
+    #[command(about = "Disaster recovery after permanent loss of quorum or WAL corruption")]
     Recover(recover::RecoverArgs),
-    /// Print what completes this command line in a shell
+    #[command(about = "Print a shell completion script")]
     Completions(manual::CompletionsArgs),
-    /// Write the manual pages of all subcommands
+    #[command(about = "Generate man pages")]
     Man(manual::ManArgs),
 }
 
 /// Which cluster a subcommand talks to.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ClusterArgs {
-    /// Connection string of the cluster, with the user: mongodb://USER@HOST:PORT/?tls=true
+    /// Connection string, for example mongodb://USER@HOST:PORT/?tls=true
     #[arg(long, value_name = "URI", default_value = URI_DEFAULT)]
     pub uri: ConnectionString,
-    /// The user's password is the line in this file [default: $CSTORE_PASSWORD, else it is asked
-    /// for]
+    /// Read the password from this file [default: $CSTORE_PASSWORD, or prompt]
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// How long to look for a primary, and to repeat what a fail-over interrupts
+    /// Time limit for finding a primary and for retrying after a failover
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     pub wait: u64,
 }
@@ -113,9 +113,13 @@ impl ClusterArgs {
         if let Some(file) = &self.password_file {
             let reason = match &self.uri.login {
                 Some(Login::Password { password: None, .. }) => None,
-                Some(Login::Password { .. }) => Some("the connection string has one too"),
-                Some(Login::Certificate { .. }) => Some("a certificate needs none"),
-                None => Some("name the user: --uri mongodb://USER@HOST:PORT"),
+                Some(Login::Password { .. }) => {
+                    Some("the connection string already contains a password")
+                }
+                Some(Login::Certificate { .. }) => {
+                    Some("X.509 authentication does not use a password")
+                }
+                None => Some("specify a user with --uri mongodb://USER@HOST:PORT"),
             };
             if let Some(reason) = reason {
                 let path = file.display();
@@ -141,7 +145,10 @@ pub(crate) enum CliError {
     Client(#[from] ClientError),
     #[error(transparent)]
     Tls(#[from] tls::TlsError),
-    #[error("{0} answered without the field {1:?}; is it a cstore of another version?")]
+    #[error(
+        "the reply from {0} lacks the field {1:?}; it may be running a different version of \
+     cstore"
+    )]
     Reply(String, &'static str),
     #[error("{path}: {reason}")]
     File { path: String, reason: String },
@@ -276,8 +283,8 @@ mod tests {
     #[test]
     fn a_password_file_belongs_to_a_user_without_a_password() {
         for (uri, reason) in [
-            ("mongodb://h", "name the user"),
-            ("mongodb://me:secret@h", "has one too"),
+            ("mongodb://h", "specify a user"),
+            ("mongodb://me:secret@h", "already contains a password"),
         ] {
             let arguments = ["cstore", "status", "--uri", uri, "--password-file", "/f"];
             let parsed = CommandLine::try_parse_from(arguments).expect("sound");

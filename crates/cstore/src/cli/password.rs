@@ -19,12 +19,12 @@ pub(super) fn of_login(user: &str, file: Option<&Path>) -> Result<Password, CliE
     }
     match std::env::var(VARIABLE) {
         Ok(password) if !password.is_empty() => Ok(Password::new(password)),
-        Err(std::env::VarError::NotUnicode(_)) => Err(CliError::Failed(format!(
-            "${VARIABLE} is not text in UTF-8"
-        ))),
+        Err(std::env::VarError::NotUnicode(_)) => {
+            Err(CliError::Failed(format!("${VARIABLE} is not valid UTF-8")))
+        }
         _ => ask(
-            &format!("password of {user}: "),
-            &format!("the password of {user}: give --password-file FILE or ${VARIABLE}"),
+            &format!("password for {user}: "),
+            &format!("the password of {user}; use --password-file FILE or ${VARIABLE}"),
         ),
     }
 }
@@ -34,12 +34,12 @@ pub(super) fn new_one(user: &str, file: Option<&Path>) -> Result<Password, CliEr
     if let Some(file) = file {
         return read(file);
     }
-    let otherwise = format!("the new password of {user}: give --new-password-file FILE");
-    let password = ask(&format!("new password of {user}: "), &otherwise)?;
-    match password == ask("the same again: ", &otherwise)? {
+    let otherwise = format!("the new password of {user}; use --new-password-file FILE");
+    let password = ask(&format!("new password for {user}: "), &otherwise)?;
+    match password == ask("confirm password: ", &otherwise)? {
         true => Ok(password),
         false => Err(CliError::Failed(
-            "these were two different passwords; nothing was changed".to_owned(),
+            "the passwords do not match; nothing was changed".to_owned(),
         )),
     }
 }
@@ -47,7 +47,7 @@ pub(super) fn new_one(user: &str, file: Option<&Path>) -> Result<Password, CliEr
 fn ask(question: &str, otherwise: &str) -> Result<Password, CliError> {
     let answer = rpassword::prompt_password(question).map_err(|error| {
         CliError::Failed(format!(
-            "there is no terminal to ask for {otherwise} ({error})"
+            "no terminal is available to prompt for {otherwise} ({error})"
         ))
     })?;
     match answer.is_empty() {
@@ -79,9 +79,9 @@ fn line(text: &str) -> Result<Password, &'static str> {
     let line = text.strip_suffix('\n').unwrap_or(text);
     let line = line.strip_suffix('\r').unwrap_or(line);
     match line {
-        "" => Err("a password was expected, and there is none"),
+        "" => Err("the password file is empty"),
         line if line.contains('\n') || line.len() as u64 >= BYTES_MAX => {
-            Err("a password was expected, alone on one line")
+            Err("the password file must contain exactly one line")
         }
         line => Ok(Password::new(line)),
     }

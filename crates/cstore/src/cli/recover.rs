@@ -14,26 +14,29 @@ use crate::serve::check_log_owner;
 /// The flags of `recover`.
 #[derive(clap::Args, Debug)]
 #[command(
-    long_about = "Goes on with what is left of a stopped data directory. A damaged member of a cluster whose majority lives \
-needs none of this: start it, and the others repair it. A majority that is only stopped needs none of this either: start it.\n\n\
---force-new-cluster makes the directory a cluster of one member, in a new term and under a new cluster id. Writes that were \
-acknowledged and that only the lost members had are gone. The other members' directories belong to the old cluster: wipe them \
-before they join this one, and never start a majority of them beside it.\n\n\
---accept-data-loss cuts a damaged log where it is damaged. Writes that were acknowledged and stood behind that are gone. \
-The damaged files are put aside, not deleted.\n\n\
-Without either, says what stands in the directory and changes nothing. Copy the directory first if you can."
+    long_about = "Disaster recovery for a stopped member's data directory. You do not need \
+     this command if a majority of the members is running or can be restarted: a corrupt \
+     member is repaired from the others when it starts.\n\n\
+     --force-new-cluster turns the directory into a single-member cluster with a new term \
+     and cluster ID. Acknowledged writes that only the lost members had are lost. The other \
+     members' directories still belong to the old cluster: wipe them before they join the \
+     new one, and never start a majority of them alongside it.\n\n\
+     --accept-data-loss truncates a corrupt WAL at the point of corruption. Acknowledged \
+     writes after that point are lost. The corrupt files are quarantined, not deleted.\n\n\
+     Without either flag, the command reports the state of the directory and changes \
+     nothing. Copy the directory first if you can."
 )]
 pub(crate) struct RecoverArgs {
-    /// The directory, which no process may have open
+    /// Data directory; must not be in use by another process
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Go on without the other members: acknowledged writes that only they had are lost
+    /// Form a single-member cluster; acknowledged writes that only other members had are lost
     #[arg(long)]
     force_new_cluster: bool,
-    /// Cut a damaged log where it is damaged: acknowledged writes behind that are lost
+    /// Truncate a corrupt WAL; acknowledged writes after the corruption are lost
     #[arg(long)]
     accept_data_loss: bool,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
 }
@@ -67,15 +70,18 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, CliError> {
 }
 
 fn warning(given_up: AcceptedLosses) -> String {
-    let mut text = String::from("\nWARNING: this gives up acknowledged writes.\n");
+    let mut text = String::from("\nWARNING: this operation can lose acknowledged writes.\n");
     if given_up.other_members {
         text.push_str(
-            "- Writes that only the other members had are lost. They belong to the old cluster from now on: wipe their \
-             directories before they join this one.\n",
+            "- Writes that only the other members had will be lost. Those members remain in \
+             the old cluster: wipe their data directories before they join this one.\n",
         );
     }
     if given_up.damaged_log {
-        text.push_str("- Writes that stood behind the damage of the log, and not in the engine yet, are lost.\n");
+        text.push_str(
+            "- Writes after the corrupt part of the WAL will be lost, unless they were already \
+         flushed to the storage engine.\n",
+        );
     }
     text
 }
@@ -83,12 +89,12 @@ fn warning(given_up: AcceptedLosses) -> String {
 /// Whether the operator types the cluster's id.
 fn confirmed(cluster_id: &str) -> Result<bool, CliError> {
     if !std::io::stdin().is_terminal() {
-        super::print("nobody can be asked: give --yes\n")?;
+        super::print("no terminal is available for confirmation; use --yes\n")?;
         return Ok(false);
     }
-    super::print(&format!("type the cluster id ({cluster_id}) to go on: "))?;
+    super::print(&format!("type the cluster ID ({cluster_id}) to continue: "))?;
     let mut line = String::new();
     let read = std::io::stdin().lock().read_line(&mut line);
-    read.map_err(|error| CliError::Failed(format!("cannot read the answer: {error}")))?;
+    read.map_err(|error| CliError::Failed(format!("cannot read the confirmation: {error}")))?;
     Ok(line.trim() == cluster_id)
 }

@@ -111,7 +111,7 @@ impl Senders {
         let to = Arc::clone(to);
         queue
             .send(Batch { to, statements })
-            .map_err(|_| CliError::Failed("all connections have given up".to_owned()))
+            .map_err(|_| CliError::Failed("all connections have failed".to_owned()))
     }
 
     /// Waits until everything queued is in.
@@ -119,7 +119,7 @@ impl Senders {
         self.queue = None;
         let mut outcome = Ok(());
         for thread in self.threads.drain(..) {
-            let broke = |_| Err(CliError::Failed("a sending thread broke".to_owned()));
+            let broke = |_| Err(CliError::Failed("a worker thread panicked".to_owned()));
             let done = thread.join().unwrap_or_else(broke);
             if done.is_err() {
                 outcome = done;

@@ -14,7 +14,7 @@ use crate::client::{Access, Client};
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Print the status as one JSON document
+    /// Print the status as JSON
     #[arg(long)]
     json: bool,
 }
@@ -112,7 +112,7 @@ pub(crate) fn fetch(access: &Access) -> Result<Document, CliError> {
 
 /// The status document in a reply.
 pub(crate) fn document(from: &str, reply: &RawDocument) -> Result<Document, CliError> {
-    let malformed = |error| CliError::Failed(format!("{from}: a malformed status: {error}"));
+    let malformed = |error| CliError::Failed(format!("{from}: malformed status reply: {error}"));
     let mut document = Document::try_from(reply).map_err(malformed)?;
     document.remove("ok");
     Ok(document)
@@ -130,8 +130,9 @@ pub(crate) fn notes(document: &Document) -> String {
     if !document.get_bool("joint").unwrap_or(false) {
         return String::new();
     }
-    "\nthe members are being changed: until that is finished, a majority of the old voters and one of the new must \
-     agree\n"
+    "\n\
+     membership change in progress: commits need a majority of both the old and the new \
+     voters\n"
         .to_owned()
 }
 
@@ -150,7 +151,7 @@ pub(crate) fn members(document: &Document) -> Result<Vec<MemberStatus>, CliError
 fn member(document: &Document) -> Result<MemberStatus, CliError> {
     let id = integer(document, "id").ok_or_else(|| missing("members.id"))?;
     let member: MemberStatus = bson::deserialize_from_document(document.clone())
-        .map_err(|error| CliError::Failed(format!("the status of member {id}: {error}")))?;
+        .map_err(|error| CliError::Failed(format!("malformed status for member {id}: {error}")))?;
     // What an unreachable member last was, or zeros, would only mislead.
     Ok(match member.reachable {
         true => member,
@@ -213,7 +214,7 @@ fn troubles(members: &[MemberStatus]) -> String {
             text.push_str(&format!("\nmember {id}, archive: {error}\n"));
         }
         if let Some(what) = &member.disk_full {
-            text.push_str(&format!("\nmember {id}: its disk is full ({what})\n"));
+            text.push_str(&format!("\nmember {id}: disk is full ({what})\n"));
         }
     }
     text
@@ -243,11 +244,11 @@ fn documents<'a>(document: &'a Document, field: &str) -> impl Iterator<Item = &'
 /// Where the members' bytes are; nothing if none of them says.
 fn space(document: &Document) -> String {
     const COLUMNS: [(&str, &str); 7] = [
-        ("log", "log_bytes"),
+        ("WAL", "log_bytes"),
         ("spare", "log_spare_bytes"),
         ("engine", "engine_bytes"),
         ("staging", "staging_bytes"),
-        ("damaged", "damaged_bytes"),
+        ("quarantined", "damaged_bytes"),
         ("disk free", "disk_free_bytes"),
         ("memtables", "memtable_bytes"),
     ];
@@ -276,12 +277,7 @@ fn space(document: &Document) -> String {
 
 /// The largest collections.
 fn collections(document: &Document) -> String {
-    let head = [
-        "collection",
-        "documents",
-        "their bytes",
-        "index bytes, about",
-    ];
+    let head = ["collection", "documents", "data size", "index size (est.)"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     for collection in documents(document, "collections") {
         let bytes = |field| integer(collection, field).map_or("-".to_owned(), bytes_text);
@@ -385,7 +381,7 @@ mod tests {
         let text = space(&document);
         assert!(text.contains("\n1   3.00 MiB  0      -"), "{text}");
         assert!(
-            text.contains("\na.b         5          2.00 KiB     100 B"),
+            text.contains("\na.b         5          2.00 KiB   100 B"),
             "{text}"
         );
     }
@@ -398,9 +394,6 @@ mod tests {
             "{text}"
         );
         assert!(text.contains("2   leader    yes    h:2      -"), "{text}");
-        assert!(
-            text.contains("member 3: its disk is full (a write)"),
-            "{text}"
-        );
+        assert!(text.contains("member 3: disk is full (a write)"), "{text}");
     }
 }

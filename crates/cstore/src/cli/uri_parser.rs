@@ -34,7 +34,7 @@ impl TypedValueParser for UriParser {
             Error::raw(ErrorKind::ValueValidation, format!("--uri: {reason}\n")).with_cmd(command)
         };
         let text = value.to_str();
-        let text = text.ok_or_else(|| refused("it is not text in UTF-8".to_owned()))?;
+        let text = text.ok_or_else(|| refused("not valid UTF-8".to_owned()))?;
         text.parse()
             .map_err(|error: ConnectionStringError| refused(error.to_string()))
     }

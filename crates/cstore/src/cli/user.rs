@@ -20,23 +20,23 @@ const DATABASE_DEFAULT: &str = "admin";
 /// What can be done about users.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum UserCommand {
-    /// List the users, and what they may do
+    /// List users and their roles
     List(ListArgs),
-    /// Let somebody in; the password is asked for
+    /// Create a user; prompts for the password
     Add(AddArgs),
-    /// Let somebody in no more
+    /// Delete a user
     Remove(RemoveArgs),
-    /// Change a password, which is asked for
+    /// Change a user's password; prompts for the new password
     Passwd(PasswdArgs),
 }
 
 /// The flags of `user list`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct ListArgs {
-    /// Only users who belong to this database
+    /// List only the users of this authentication database
     #[arg(long, value_name = "DATABASE")]
     db: Option<String>,
-    /// Print the users as one JSON document
+    /// Print the users as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -46,11 +46,11 @@ pub(crate) struct ListArgs {
 /// The flags of `user add`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct AddArgs {
-    /// The user's name
+    /// User name
     name: String,
-    /// What the user may do, and in which database [default: the user's]: read, readWrite, dbAdmin,
-    /// userAdmin, clusterMonitor, clusterManager, backup, root … or a role of your own; may be
-    /// repeated
+    /// Role to grant, in the user's database unless one is given: read, readWrite, dbAdmin,
+    /// userAdmin, clusterMonitor, clusterManager, backup, root, or another built-in or custom role;
+    /// may be repeated
     #[arg(long = "role", value_name = "ROLE[@DATABASE]", required = true)]
     roles: Vec<String>,
     #[command(flatten)]
@@ -64,7 +64,7 @@ pub(crate) struct AddArgs {
 /// The flags of `user remove`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct RemoveArgs {
-    /// The user's name
+    /// User name
     name: String,
     #[command(flatten)]
     home: HomeArgs,
@@ -75,7 +75,7 @@ pub(crate) struct RemoveArgs {
 /// The flags of `user passwd`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct PasswdArgs {
-    /// The user's name [default: yours]
+    /// User name [default: the authenticated user]
     name: Option<String>,
     #[command(flatten)]
     home: HomeArgs,
@@ -88,7 +88,7 @@ pub(crate) struct PasswdArgs {
 /// Where a user is at home.
 #[derive(clap::Args, Debug)]
 struct HomeArgs {
-    /// Database that the user belongs to; others than admin are named by authSource at a login
+    /// The user's authentication database; if it is not admin, clients must set authSource
     #[arg(long, value_name = "DATABASE", default_value = DATABASE_DEFAULT)]
     db: String,
 }
@@ -96,7 +96,7 @@ struct HomeArgs {
 /// Where a new password comes from.
 #[derive(clap::Args, Debug)]
 struct NewPasswordArgs {
-    /// Do not ask: the new password is the line in this file; - for standard input
+    /// Read the new password from this file instead of prompting; - for standard input
     #[arg(long, value_name = "FILE")]
     new_password_file: Option<PathBuf>,
 }
@@ -163,7 +163,7 @@ fn as_table(users: &[Document]) -> String {
         ]);
     }
     match rows.len() {
-        1 => "there are no users; make the first: cstore user add NAME --role root\n".to_owned(),
+        1 => "no users exist; create the first with cstore user add NAME --role root\n".to_owned(),
         _ => table(&rows),
     }
 }
@@ -185,15 +185,15 @@ fn add(args: &AddArgs) -> Result<(), CliError> {
             ClientError::Command {
                 code: USER_EXISTS, ..
             } => CliError::Failed(format!(
-                "there is a user {name} already; cstore user passwd changes the password"
+                "user {name} already exists; use cstore user passwd to change the password"
             )),
             error => error.into(),
         })?;
     let login = match &**database {
         DATABASE_DEFAULT => String::new(),
-        other => format!("; logs in with authSource={other}"),
+        other => format!("; connect with authSource={other}"),
     };
-    print(&format!("{name} may log in now{login}\n"))
+    print(&format!("user {name} created{login}\n"))
 }
 
 fn create(name: &str, password: &Password, roles: &[String], database: &str) -> RawDocumentBuf {
@@ -212,7 +212,7 @@ fn remove(args: &RemoveArgs) -> Result<(), CliError> {
     let mut client = args.cluster.client()?;
     let removed = client.run(&args.home.db, &rawdoc! { "dropUser": &*args.name });
     removed.map_err(|error| unknown(error, &name))?;
-    print(&format!("{name} was removed\n"))
+    print(&format!("user {name} deleted\n"))
 }
 
 fn passwd(args: &PasswdArgs) -> Result<(), CliError> {
@@ -221,7 +221,8 @@ fn passwd(args: &PasswdArgs) -> Result<(), CliError> {
         (Some(name), _) => (name.clone(), args.home.db.clone()),
         (None, Some(Credentials::Password { user, source, .. })) => (user.clone(), source.clone()),
         (None, _) => {
-            let reason = "whose password? name the user, or log in: --uri mongodb://USER@HOST:PORT";
+            let reason = "no user specified; give a user name, or authenticate with --uri \
+             mongodb://USER@HOST:PORT";
             return Err(CliError::Failed(reason.to_owned()));
         }
     };
@@ -231,7 +232,7 @@ fn passwd(args: &PasswdArgs) -> Result<(), CliError> {
     let command = rawdoc! { "updateUser": user, "pwd": password.reveal() };
     let changed = client.run(&database, &command);
     changed.map_err(|error| unknown(error, &name))?;
-    print(&format!("the password of {name} was changed\n"))
+    print(&format!("password changed for {name}\n"))
 }
 
 /// Connects before it asks: a wrong address or a failed login need no new password first.
@@ -243,7 +244,8 @@ fn new_password(
     let primary = client.primary()?;
     if !primary.is_private() {
         eprintln!(
-            "WARNING: the connection to {} is not encrypted, and the new password goes over it; tls=true encrypts it",
+            "WARNING: the connection to {} is not encrypted, so the new password is sent in \
+             plaintext; use tls=true",
             primary.address()
         );
     }
@@ -255,7 +257,7 @@ fn unknown(error: ClientError, name: &str) -> CliError {
         ClientError::Command {
             code: USER_NOT_FOUND,
             ..
-        } => CliError::Failed(format!("there is no user {name}; see cstore user list")),
+        } => CliError::Failed(format!("user {name} does not exist; see cstore user list")),
         error => error.into(),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tls::{ClientTls, TlsError};
+use tls::{ClientOptions, ClientTls, TlsError};
 
 use super::address::Login;
 use super::log_in::{Credentials, Learned};
@@ -87,6 +87,39 @@ impl Access {
             connect_timeout,
             reply_timeout,
         )
+    }
+
+    /// Detects a member that responds only with the opposite TLS setting. Such a member just closes
+    /// the connection, as does one that is restarting. The probe sends `hello`, never credentials.
+    pub(super) fn tls_mismatch(&self, address: &str, timeout: Duration) -> Option<ClientError> {
+        let (tls, advice) = if self.tls.is_some() {
+            (
+                None,
+                "does not accept TLS; check its --tls-mode, or remove the TLS options from --uri",
+            )
+        } else {
+            let unverified = ClientOptions {
+                allow_invalid_certificates: true,
+                ..ClientOptions::default()
+            };
+            (
+                Some(ClientTls::load(&unverified).ok()?),
+                "requires TLS; add tls=true to --uri, and tlsCAFile=FILE for a private CA",
+            )
+        };
+        let opposite = Access {
+            tls,
+            credentials: None,
+            ..self.clone()
+        };
+        let hello = |access: &Access| access.connect(address, timeout, timeout)?.hello();
+        // Check the original setting again: the member may have just finished starting.
+        let is_mismatch =
+            hello(&opposite).is_ok() && matches!(hello(self), Err(ClientError::Network { .. }));
+        is_mismatch.then(|| ClientError::TlsMismatch {
+            address: address.to_owned(),
+            advice,
+        })
     }
 
     /// Connects to a member and logs in.

@@ -5,6 +5,8 @@
 //! The text may hold a password. So an error repeats nothing of it but hosts and the names of
 //! options.
 
+use std::collections::BTreeMap;
+
 use percent_encoding::percent_decode_str;
 use tls::ClientOptions;
 
@@ -15,6 +17,12 @@ const PORT_DEFAULT: u16 = 27017;
 const SOURCE_DEFAULT: &str = "admin";
 /// Where users are looked up whom something else than a password identifies.
 const SOURCE_EXTERNAL: &str = "$external";
+/// Pairs of options that control the same setting, and must agree if both are given.
+const OVERLAPPING: [(&str, &str); 3] = [
+    ("tls", "ssl"),
+    ("tlsInsecure", "tlsAllowInvalidCertificates"),
+    ("tlsInsecure", "tlsAllowInvalidHostnames"),
+];
 
 /// Where a cluster may be found, and how it lets its users in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,24 +75,26 @@ impl ScramMechanism {
 /// Why a connection string cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConnectionStringError {
-    #[error("{0:?} is not a connection string; write mongodb://HOST:PORT[,HOST:PORT]")]
+    #[error("{0:?} is not a connection string; expected mongodb://HOST:PORT[,HOST:PORT]")]
     Scheme(String),
-    #[error(
-        "mongodb+srv:// is not supported here; name the hosts: mongodb://HOST:PORT[,HOST:PORT]"
-    )]
+    #[error("mongodb+srv:// is not supported; list the hosts as mongodb://HOST:PORT[,HOST:PORT]")]
     Srv,
     #[error("{0:?} is not HOST:PORT")]
     Host(String),
     #[error(
-        "before the @ stands USER or USER:PASSWORD, and in both of them some characters are written differently: \
-         % as %25, : as %3A, / as %2F, ? as %3F, # as %23, @ as %40"
+        "expected USER or USER:PASSWORD before the @, with special characters \
+         percent-encoded: % as %25, : as %3A, / as %2F, ? as %3F, # as %23, @ as %40"
     )]
     UserInfo,
-    #[error("the option {name} cannot be that: {expected}")]
+    #[error("invalid value for option {name}: {expected}")]
     Option {
         name: &'static str,
         expected: &'static str,
     },
+    #[error("conflicting values for options {0} and {1}")]
+    Conflict(&'static str, &'static str),
+    #[error("option {0} is given more than once with different values")]
+    Repeated(String),
     #[error("{0}")]
     Login(&'static str),
 }
@@ -126,7 +136,7 @@ impl std::str::FromStr for ConnectionString {
                 .is_none_or(|tls| tls.certificate_key_file.is_none())
         {
             return Err(ConnectionStringError::Login(
-                "MONGODB-X509 logs in by a certificate: give it with tlsCertificateKeyFile=FILE",
+                "MONGODB-X509 requires a client certificate; set tlsCertificateKeyFile=FILE",
             ));
         }
         Ok(ConnectionString {
@@ -186,14 +196,27 @@ enum Mechanism {
 impl Options {
     fn parse(text: &str) -> Result<Options, ConnectionStringError> {
         let mut options = Options::default();
+        let mut values = BTreeMap::new();
         for option in text.split('&') {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
-            options.take(&name.to_ascii_lowercase(), value)?;
+            let key = name.to_ascii_lowercase();
+            let is_used = options.take(&key, value)?;
+            let previous = values.insert(key, decoded(value));
+            if is_used && previous.is_some_and(|previous| previous != decoded(value)) {
+                return Err(ConnectionStringError::Repeated(name.to_owned()));
+            }
+        }
+        let value = |name: &str| values.get(&name.to_ascii_lowercase());
+        for (first, second) in OVERLAPPING {
+            if value(first).zip(value(second)).is_some_and(|(a, b)| a != b) {
+                return Err(ConnectionStringError::Conflict(first, second));
+            }
         }
         Ok(options)
     }
 
-    fn take(&mut self, name: &str, value: &str) -> Result<(), ConnectionStringError> {
+    /// Returns whether this client uses the option.
+    fn take(&mut self, name: &str, value: &str) -> Result<bool, ConnectionStringError> {
         match name {
             "replicaset" => self.replica_set = Some(text("replicaSet", value)?),
             "authsource" => self.source = Some(text("authSource", value)?),
@@ -211,9 +234,9 @@ impl Options {
             "tlsallowinvalidhostnames" => {
                 self.files.allow_invalid_hostnames = truth("tlsAllowInvalidHostnames", value)?;
             }
-            _ => {}
+            _ => return Ok(false),
         }
-        Ok(())
+        Ok(true)
     }
 
     fn login(
@@ -229,7 +252,7 @@ impl Options {
         let Some(UserInfo { user, password }) = user_info else {
             return match mechanism {
                 Some(_) => Err(ConnectionStringError::Login(
-                    "authMechanism needs a user: mongodb://USER@HOST:PORT",
+                    "authMechanism requires a user: mongodb://USER@HOST:PORT",
                 )),
                 None => Ok(None),
             };
@@ -246,7 +269,7 @@ impl Options {
     fn certificate(&self, user_info: Option<UserInfo>) -> Result<Login, ConnectionStringError> {
         if user_info.as_ref().is_some_and(|it| it.password.is_some()) {
             return Err(ConnectionStringError::Login(
-                "MONGODB-X509 takes no password: the certificate is the proof",
+                "MONGODB-X509 does not accept a password",
             ));
         }
         if self
@@ -256,7 +279,7 @@ impl Options {
         {
             return Err(ConnectionStringError::Option {
                 name: "authSource",
-                expected: "users with certificates belong to $external",
+                expected: "MONGODB-X509 requires $external",
             });
         }
         Ok(Login::Certificate {
@@ -270,7 +293,7 @@ impl Options {
         match self.tls {
             Some(false) if named => Err(ConnectionStringError::Option {
                 name: "tls",
-                expected: "the other tls options need tls=true",
+                expected: "the other TLS options require tls=true",
             }),
             Some(true) => Ok(Some(self.files.clone())),
             None if named => Ok(Some(self.files.clone())),
@@ -280,14 +303,14 @@ impl Options {
 }
 
 fn text(name: &'static str, value: &str) -> Result<String, ConnectionStringError> {
-    let expected = "it is empty, or has a % that is not written %25";
+    let expected = "the value is empty or contains a % that is not encoded as %25";
     decoded(value)
         .filter(|value| !value.is_empty())
         .ok_or(ConnectionStringError::Option { name, expected })
 }
 
 fn truth(name: &'static str, value: &str) -> Result<bool, ConnectionStringError> {
-    let expected = "write true or false";
+    let expected = "expected true or false";
     value
         .parse()
         .map_err(|_| ConnectionStringError::Option { name, expected })
@@ -300,7 +323,7 @@ fn mechanism(value: &str) -> Result<Mechanism, ConnectionStringError> {
         "MONGODB-X509" => Ok(Mechanism::X509),
         _ => Err(ConnectionStringError::Option {
             name: "authMechanism",
-            expected: "there are SCRAM-SHA-256, SCRAM-SHA-1 and MONGODB-X509",
+            expected: "expected SCRAM-SHA-256, SCRAM-SHA-1 or MONGODB-X509",
         }),
     }
 }

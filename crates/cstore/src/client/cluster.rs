@@ -71,7 +71,13 @@ impl Client {
                 decided => return decided,
             }
         }
-        Err(last.expect("a connection string names at least one host"))
+        let error = self.tls_mismatch().or(last);
+        Err(error.expect("a connection string names at least one host"))
+    }
+
+    fn tls_mismatch(&self) -> Option<ClientError> {
+        let mut hosts = self.known.iter();
+        hosts.find_map(|host| self.access.tls_mismatch(host, HELLO_TIMEOUT))
     }
 
     /// A connection to the first member that calls itself a secondary, if one does.
@@ -154,14 +160,19 @@ impl Client {
 
     fn find_primary(&mut self) -> Result<Connection, ClientError> {
         let deadline = Instant::now() + self.access.patience;
-        let mut last = "nobody was asked".to_owned();
+        let mut last = "no host was contacted".to_owned();
+        // Probe TLS once, and only if no member has responded.
+        let mut probe_tls = true;
         loop {
             let hosts = self.known.clone();
             let mut untrusted = 0;
             for host in &hosts {
                 match self.ask(host) {
                     Ok(Some(connection)) => return Ok(connection),
-                    Ok(None) => last = format!("{host} is not primary"),
+                    Ok(None) => {
+                        probe_tls = false;
+                        last = format!("{host} is not primary");
+                    }
                     Err(error) if error.is_refusal() => return Err(error),
                     Err(error @ ClientError::Encryption { .. }) => {
                         untrusted += 1;
@@ -174,6 +185,11 @@ impl Client {
                     }
                     Err(error) => last = error.to_string(),
                 }
+            }
+            if std::mem::take(&mut probe_tls)
+                && let Some(error) = self.tls_mismatch()
+            {
+                return Err(error);
             }
             if Instant::now() >= deadline {
                 let hosts = self.known.iter().cloned().collect::<Vec<_>>().join(", ");

@@ -14,7 +14,7 @@ use super::{Access, ClientError, LogIn, message, reply_error};
 const UNAUTHORIZED: i32 = 13;
 
 const WANTS_TLS: &str =
-    "the server closed the connection at once; does it want it encrypted (tls=true)?";
+    "the server closed the connection immediately; it may require TLS (tls=true)";
 
 /// A connection and who has logged in on it.
 pub(crate) struct Connection {
@@ -36,7 +36,10 @@ impl Connection {
         reply_timeout: Duration,
     ) -> Result<Self, ClientError> {
         let network = |error: io::Error| network_error(address, &error);
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+        let mut last = io::Error::new(
+            io::ErrorKind::NotFound,
+            "the host name did not resolve to an address",
+        );
         for socket_address in address.to_socket_addrs().map_err(network)? {
             match TcpStream::connect_timeout(&socket_address, connect_timeout) {
                 Ok(socket) => {
@@ -161,7 +164,7 @@ impl Connection {
         let length = match message::length(&header) {
             Ok(Some(length)) => length,
             Ok(None) | Err(_) => {
-                return Err(protocol("a reply with an impossible length".to_owned()));
+                return Err(protocol("invalid reply length".to_owned()));
             }
         };
         self.buffer.clear();
@@ -178,7 +181,7 @@ impl Connection {
             message::decode(&self.buffer).map_err(protocol)?;
         if response_to != self.request_id {
             return Err(protocol(format!(
-                "a reply to request {response_to}, not {}",
+                "received a reply to request {response_to}, expected {}",
                 self.request_id
             )));
         }
@@ -200,11 +203,11 @@ pub(crate) fn network_error(address: &str, error: &io::Error) -> ClientError {
                 reason: tls::explain(error),
             };
         }
-        io::ErrorKind::ConnectionRefused => {
-            "connection refused; no server listens there".to_owned()
-        }
+        io::ErrorKind::ConnectionRefused => "connection refused; is the server running?".to_owned(),
         io::ErrorKind::UnexpectedEof => "the server closed the connection".to_owned(),
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => "no answer in time".to_owned(),
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
+            "timed out waiting for a response".to_owned()
+        }
         _ => error.to_string(),
     };
     ClientError::Network {

@@ -55,7 +55,7 @@ impl Credentials {
         match self {
             Credentials::Password { user, source, .. } => format!("{user}@{source}"),
             Credentials::Certificate { user: Some(user) } => format!("{user}@$external"),
-            Credentials::Certificate { user: None } => "the certificate's user".to_owned(),
+            Credentials::Certificate { user: None } => "the certificate subject".to_owned(),
         }
     }
 
@@ -81,13 +81,16 @@ impl Credentials {
         };
         let reason = match (code, self) {
             (AUTHENTICATION_FAILED, Credentials::Password { source, .. }) => format!(
-                "the name or the password is wrong, or the user belongs to another database than {source} (authSource=DATABASE)"
+                "wrong user name or password, or the authentication database is not {source} \
+                 (set authSource=DATABASE)"
             ),
             (AUTHENTICATION_FAILED, Credentials::Certificate { .. }) => {
-                "there is no user of the certificate's subject".to_owned()
+                "no user matches the certificate subject".to_owned()
             }
             (COMMAND_NOT_FOUND, _) => {
-                "the server knows no users; leave the user out of the connection string".to_owned()
+                "the server does not support authentication; remove the user from the \
+                 connection string"
+                    .to_owned()
             }
             _ => format!("{message} (code {code})"),
         };

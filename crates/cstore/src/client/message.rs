@@ -62,21 +62,21 @@ pub(crate) fn length(bytes: &[u8]) -> Result<Option<usize>, i64> {
 
 /// The body of a whole reply and the request it answers.
 pub(crate) fn decode(message: &[u8]) -> Result<(i32, &RawDocument), String> {
-    let opcode = integer_at(message, OPCODE_AT).ok_or("a truncated header")?;
+    let opcode = integer_at(message, OPCODE_AT).ok_or("truncated header")?;
     if opcode != OP_MSG {
         return Err(format!("opcode {opcode} where OP_MSG was expected"));
     }
     let flags = integer_at(message, FLAGS_AT).ok_or("truncated flags")?;
     if flags & 1 != 0 {
-        return Err("a checksum nobody asked for".to_owned());
+        return Err("unexpected checksum".to_owned());
     }
     if message.get(SECTION_AT) != Some(&0) {
-        return Err("a reply that does not begin with its body".to_owned());
+        return Err("the reply does not start with a body section".to_owned());
     }
-    let response_to = integer_at(message, RESPONSE_TO_AT).ok_or("a truncated header")?;
-    let body = message.get(BODY_AT..).ok_or("a truncated body")?;
+    let response_to = integer_at(message, RESPONSE_TO_AT).ok_or("truncated header")?;
+    let body = message.get(BODY_AT..).ok_or("truncated body")?;
     let body =
-        RawDocument::from_bytes(body).map_err(|error| format!("a malformed document: {error}"))?;
+        RawDocument::from_bytes(body).map_err(|error| format!("malformed document: {error}"))?;
     Ok((response_to, body))
 }
 

@@ -58,10 +58,16 @@ pub(crate) enum ClientError {
         transient: bool,
     },
     /// The two sides cannot agree on an encrypted connection; nor will they at the next try.
-    #[error("no encrypted connection to {address}: {reason}")]
+    #[error("TLS connection to {address} failed: {reason}")]
     Encryption { address: String, reason: String },
+    /// One side uses TLS and the other does not.
+    #[error("{address} {advice}")]
+    TlsMismatch {
+        address: String,
+        advice: &'static str,
+    },
     /// The server does not let the user in; it will not at the next try either.
-    #[error("{address}: cannot log in as {user}: {reason}")]
+    #[error("{address}: authentication failed for {user}: {reason}")]
     LogIn {
         address: String,
         user: String,
@@ -85,7 +91,8 @@ pub(crate) enum ClientError {
     },
     /// No member that takes writes was found in time.
     #[error(
-        "no primary among {hosts} within {seconds} s; last: {last}. Is the cluster running, with a majority of its voters?"
+        "no primary found among {hosts} within {seconds} s (last error: {last}); check that \
+         a majority of the voters is running"
     )]
     NoPrimary {
         hosts: String,
@@ -102,6 +109,7 @@ impl ClientError {
             ClientError::Command { retryable, .. } => *retryable,
             ClientError::Protocol { .. }
             | ClientError::Encryption { .. }
+            | ClientError::TlsMismatch { .. }
             | ClientError::LogIn { .. }
             | ClientError::Unauthorized { .. }
             | ClientError::OtherReplicaSet { .. }

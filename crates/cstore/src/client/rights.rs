@@ -60,9 +60,12 @@ pub(super) fn role_for(command: &RawDocument, database: &str) -> Option<String> 
 pub(super) fn advice(user: Option<&str>, role: Option<&str>) -> String {
     match (user, role) {
         (_, None) => String::new(),
-        (None, Some(_)) => ". To log in, name a user: --uri mongodb://USER@HOST:PORT; the password is asked for. The first \
-                            user of all is made without a login, by cstore user add on the primary's own machine"
-            .to_owned(),
+        (None, Some(_)) => {
+            ". To authenticate, use --uri mongodb://USER@HOST:PORT and enter the password at the \
+         prompt. If no user exists yet, run cstore user add on the primary's host (localhost \
+         exception)"
+                .to_owned()
+        }
         (Some(user), Some(role)) => {
             format!(". {user} lacks the role {role}, or one that includes it")
         }

@@ -25,17 +25,18 @@ const GS2_HEADER: &str = "n,,";
 pub(crate) enum ScramError {
     #[error("the password has characters that SCRAM-SHA-256 forbids ({0})")]
     Password(String),
-    #[error("the server's part of the login is malformed")]
+    #[error("malformed SCRAM message from the server")]
     Malformed,
-    #[error("the server answers to another login than this one")]
+    #[error("the server's SCRAM nonce does not match")]
     Nonce,
     #[error(
-        "the server asks for {0} rounds of hashing; between {ITERATIONS_MIN} and {ITERATIONS_MAX} are sound"
+        "the server requested {0} SCRAM iterations; the allowed range is {ITERATIONS_MIN} to \
+         {ITERATIONS_MAX}"
     )]
     Iterations(u32),
-    #[error("the server refuses the proof: {0}")]
+    #[error("the server rejected the client proof: {0}")]
     Refused(String),
-    #[error("the server does not know the password itself: it is not the one it claims to be")]
+    #[error("invalid SCRAM server signature: the server's identity could not be verified")]
     Impostor,
 }
 
@@ -180,7 +181,7 @@ pub(super) fn prepare(
 
 /// Why SASLprep refuses a text, without the character: it is a part of the password.
 fn reason(_: &stringprep::Error) -> String {
-    "control characters, unassigned ones, or letters of two directions (RFC 4013)".to_owned()
+    "control characters, unassigned code points or mixed text directions; see RFC 4013".to_owned()
 }
 
 impl Keys {

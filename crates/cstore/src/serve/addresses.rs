@@ -73,7 +73,7 @@ fn socket_address(flag: &'static str, value: &str) -> Result<SocketAddr, Setting
         .map_err(|error| bad(error.to_string()))?;
     found
         .next()
-        .ok_or_else(|| bad("the name has no address".to_owned()))
+        .ok_or_else(|| bad("the host name did not resolve to an address".to_owned()))
 }
 
 /// The same address, with a port that is higher by `offset`.
@@ -133,7 +133,7 @@ fn check_host_port(flag: &'static str, value: &str) -> Result<(), SettingsError>
         Err(SettingsError::BadAddress {
             flag,
             value: value.to_owned(),
-            reason: "no host or no port".to_owned(),
+            reason: "missing host or port".to_owned(),
         })
     }
 }

@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::builder::ValueParser;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use serde::Deserialize;
@@ -272,16 +273,34 @@ pub(crate) enum ConfigError {
 }
 
 impl ServeOptions {
-    fn load(path: &Path) -> Result<Self, ConfigError> {
+    fn load(path: &Path, flags: &ArgMatches) -> Result<Self, ConfigError> {
         let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Unreadable {
             path: path.to_owned(),
             source,
         })?;
-        toml::from_str(&text).map_err(|error| ConfigError::Invalid {
+        let invalid = |message| ConfigError::Invalid {
             path: path.to_owned(),
-            message: error.to_string(),
-        })
+            message,
+        };
+        let options = toml::from_str(&text).map_err(|error| invalid(error.to_string()))?;
+        match empty_path(&text, flags) {
+            Some(key) => Err(invalid(format!("{key} must not be empty"))),
+            None => Ok(options),
+        }
     }
+}
+
+/// The first key that sets a path to "" and is not overridden by a flag.
+fn empty_path(text: &str, flags: &ArgMatches) -> Option<String> {
+    let table: toml::Table = toml::from_str(text).ok()?;
+    let path_type = ValueParser::path_buf().type_id();
+    ServeOptions::augment_args(Command::new("serve"))
+        .get_arguments()
+        .filter(|flag| flag.get_value_parser().type_id() == path_type)
+        .map(|flag| flag.get_id().to_string())
+        .find(|key| {
+            table.get(key).and_then(toml::Value::as_str) == Some("") && !flags.contains_id(key)
+        })
 }
 
 /// The flags as they were given; [`ServeFlags::options`] joins them with the configuration file.
@@ -295,7 +314,7 @@ impl ServeFlags {
         let Some(path) = &options.config else {
             return Ok(options);
         };
-        let mut options = ServeOptions::load(path)?;
+        let mut options = ServeOptions::load(path, &self.0)?;
         let defaults: Vec<clap::Id> = self
             .0
             .ids()

@@ -28,7 +28,8 @@ const LOOK_PAUSE_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ServeError {
     #[error(
-        "cannot listen for {whom} on {address}: {source}; is another process using the port? choose one with --{flag}{hint}"
+        "cannot listen for {whom} on {address}: {source}; if another process uses the port, \
+         choose a different one with --{flag}{hint}"
     )]
     Listen {
         whom: &'static str,
@@ -40,13 +41,13 @@ pub(super) enum ServeError {
     },
     #[error("cannot start threads: {0}")]
     Runtime(std::io::Error),
-    #[error("cannot watch for signals: {0}")]
+    #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
     #[error(transparent)]
     LogDir(#[from] LogDirError),
     #[error(transparent)]
     Start(#[from] StartError),
-    #[error("the node ended: {0}")]
+    #[error("the node stopped: {0}")]
     Ended(ExitReason),
 }
 
@@ -128,7 +129,7 @@ fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<Node, ServeE
         log_dir::place(&config.data_dir, wanted, &config.notices)?;
         match Node::start(config.clone(), platform()) {
             Err(missing @ StartError::NotMounted { .. }) => {
-                let sentence = format!("waiting for the log's disk: {missing}");
+                let sentence = format!("waiting for the WAL disk: {missing}");
                 config.notices.warn(Part::Storage, sentence);
                 std::thread::sleep(pause);
                 pause = (pause * 2).min(LOOK_PAUSE_MAX);

@@ -82,12 +82,12 @@ fn encryption(
     let certificate = needed(
         certificate,
         "tls-certificate-key-file",
-        "the certificate that this node shows, and its key",
+        "this node's certificate and private key",
     )?;
     let authorities = needed(
         authorities,
         "tls-ca-file",
-        "members check each other's certificates with it",
+        "the CA certificates that verify other members",
     )?;
     Ok(Some(Encryption {
         credentials: Arc::new(Credentials::load(

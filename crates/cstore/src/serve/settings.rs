@@ -42,23 +42,23 @@ pub(crate) enum SettingsError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Protection(#[from] ProtectionError),
-    #[error("no data directory: give --data-dir DIR (or data_dir in the configuration file)")]
+    #[error("no data directory: set --data-dir DIR (or data_dir in the configuration file)")]
     NoDataDir,
-    #[error("--{flag} {value}: not an address ({reason}); write HOST:PORT")]
+    #[error("--{flag} {value}: invalid address ({reason}); expected HOST:PORT")]
     BadAddress {
         flag: &'static str,
         value: String,
         reason: String,
     },
-    #[error("--{flag}: the client port {port} + {offset} is beyond 65535; give --{flag} HOST:PORT")]
+    #[error("--{flag}: the default port ({port} + {offset}) exceeds 65535; set --{flag} HOST:PORT")]
     PortOverflow {
         flag: &'static str,
         port: u16,
         offset: u16,
     },
     #[error(
-        "--{flag} {address} listens beyond this machine and nobody has to prove there who he is; give {protection}, listen \
-         on a loopback address, or accept the risk with --insecure"
+        "--{flag} {address} would accept remote connections without authentication; set \
+         {protection}, listen on a loopback address, or accept the risk with --insecure"
     )]
     Insecure {
         flag: &'static str,
@@ -67,7 +67,8 @@ pub(crate) enum SettingsError {
         protection: &'static str,
     },
     #[error(
-        "--advertise: {listen} is no address others can dial; say which with --advertise HOST:PORT"
+        "cannot advertise the wildcard address {listen}; set --advertise HOST:PORT to an \
+         address that clients can reach"
     )]
     NothingToAdvertise { listen: SocketAddr },
     #[error("--{flag} {}: {reason}", path.display())]
@@ -231,7 +232,7 @@ fn read_token(path: &Path) -> Result<String, SettingsError> {
     let text = std::fs::read_to_string(path).map_err(|error| unusable(error.to_string()))?;
     match text.trim() {
         "" => Err(unusable(
-            "it is empty; put a token into it, a long random word".to_owned(),
+            "the file is empty; it must contain a long random token".to_owned(),
         )),
         token => Ok(token.to_owned()),
     }

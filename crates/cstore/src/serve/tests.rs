@@ -467,3 +467,21 @@ fn what_is_wrong_in_the_file_is_named() {
         "{missing}"
     );
 }
+
+#[test]
+fn an_empty_path_in_the_file_is_reported_by_its_key() {
+    for key in [
+        "data_dir",
+        "log_dir",
+        "archive_dir",
+        "audit_log",
+        "key_file",
+    ] {
+        let error = started_with(&[], &format!("{key} = ''")).expect_err(key);
+        assert!(
+            error.contains(&format!("{key} must not be empty")),
+            "{error}"
+        );
+    }
+    started_with(&["--data-dir=a"], "data_dir = ''").expect("the flag overrides the file");
+}

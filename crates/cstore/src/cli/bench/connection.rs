@@ -207,7 +207,7 @@ impl Connection {
                 Ok(Some(length)) if self.buffer.len() >= length => return Ok(()),
                 Ok(_) => {}
                 Err(length) => {
-                    let reason = format!("a reply of {length} bytes");
+                    let reason = format!("invalid reply length {length}");
                     return Err(std::io::Error::other(reason));
                 }
             }
@@ -251,7 +251,7 @@ async fn in_time<T>(
 /// A command has done what it should if nothing of it was refused, and a read found its document.
 fn judge(reply: &RawDocument) -> Result<(), String> {
     if let Ok(errors) = reply.get_array("writeErrors") {
-        return Err(format!("a write was refused: {errors:?}"));
+        return Err(format!("write failed: {errors:?}"));
     }
     let cursor = reply.get_document("cursor");
     let batch = cursor.and_then(|cursor| cursor.get_array("firstBatch"));

@@ -57,7 +57,7 @@ fn draw(bar: &ProgressBar, view: &LiveView<'_>, ended: u64, rate: f64) {
         Some(point) => {
             let ms = |us: u64| us as f64 / 1000.0;
             message.push_str(&format!(
-                "  p50 {:.2} ms  p99 {:.2} ms  max {:.2} ms in the last whole second",
+                "  p50 {:.2} ms  p99 {:.2} ms  max {:.2} ms in the last second",
                 ms(point.p50_us),
                 ms(point.p99_us),
                 ms(point.max_us)

@@ -175,7 +175,7 @@ pub(super) fn run(args: &BenchArgs, access: &Access, address: String) -> Result<
     for thread in running {
         let tally = thread
             .join()
-            .map_err(|_| CliError::Failed("a thread broke".to_owned()))??;
+            .map_err(|_| CliError::Failed("a worker thread panicked".to_owned()))??;
         if let Some(failure) = tally.failure {
             return Err(failure.into());
         }
@@ -233,8 +233,8 @@ fn run_thread(
         local.spawn_local(worker.run());
     }
     runtime.block_on(local);
-    let tally =
-        Rc::try_unwrap(tally).map_err(|_| CliError::Failed("a task did not end".to_owned()))?;
+    let tally = Rc::try_unwrap(tally)
+        .map_err(|_| CliError::Failed("a worker task did not finish".to_owned()))?;
     Ok(tally.into_inner())
 }
 

@@ -94,7 +94,7 @@ impl Watchers {
         // Only cursors that nobody waits on end with their session.
         self.told.is_enough.store(true, Ordering::Relaxed);
         if self.thread.join().is_err() {
-            return Err(CliError::Failed("a thread broke".to_owned()));
+            return Err(CliError::Failed("a worker thread panicked".to_owned()));
         }
         client.run("admin", &rawdoc! { "endSessions": [self.session] })?;
         Ok(())
@@ -102,7 +102,7 @@ impl Watchers {
 
     fn check(&self) -> Result<(), CliError> {
         match self.failure.try_recv() {
-            Ok(error) => Err(CliError::Failed(format!("a change stream ended: {error}"))),
+            Ok(error) => Err(CliError::Failed(format!("change stream failed: {error}"))),
             Err(_) => Ok(()),
         }
     }
@@ -188,8 +188,9 @@ impl OpenTransactions {
             };
             client.run("admin", &command).map_err(|error| {
                 CliError::Failed(format!(
-                    "a transaction that was to stay open did not: {error}. They end by themselves after a while (60 s, unless \
-                     transactionLifetimeLimitSeconds says otherwise): measure for a shorter time"
+                    "a background transaction was aborted: {error}. Transactions expire \
+                     after transactionLifetimeLimitSeconds (default 60); use a shorter \
+                     --duration"
                 ))
             })?;
         }

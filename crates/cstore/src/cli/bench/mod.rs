@@ -40,60 +40,59 @@ const LOAD_BATCH: i64 = 1000;
 pub(crate) struct BenchArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// What every connection does, over and over
+    /// Operation that each connection repeats
     #[arg(long, value_enum, default_value_t = Workload::Insert)]
     workload: Workload,
-    /// Connections, each with one operation under way
+    /// Number of connections, each with one operation in flight
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     concurrency: u32,
-    /// How long to measure [default: 10, unless --operations is given]
+    /// Duration of the measurement [default: 10, unless --operations is given]
     #[arg(long, value_name = "SECONDS")]
     duration: Option<f64>,
-    /// How many operations to measure
+    /// Number of operations to measure
     #[arg(long, value_name = "N", conflicts_with = "duration")]
     operations: Option<u64>,
-    /// Run this long before measuring
+    /// Warm-up time before the measurement starts
     #[arg(long, value_name = "SECONDS", default_value_t = 1.0)]
     warmup: f64,
-    /// Size of a document
+    /// Document size
     #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = clap::value_parser!(u32).range(64..=16_000_000))]
     document_bytes: u32,
-    /// insertMany and the bulks: documents per operation
+    /// Documents per operation (insertMany and bulk workloads)
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     batch: u32,
-    /// The bulks: the field that their filters name; any but _id gets a unique index
+    /// Field that the bulk workloads filter on; a field other than _id gets a unique index
     #[arg(long, value_name = "FIELD", default_value = "_id", value_parser = ["_id", "k"])]
     by: String,
-    /// All but the inserts and bulkUpsert: documents loaded beforehand
+    /// Number of documents to preload (all workloads except the inserts and bulkUpsert)
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     documents: u32,
-    /// transaction: what its reads promise
+    /// Isolation level of the transaction workload
     #[arg(long, value_enum, default_value_t = Level::Snapshot)]
     level: Level,
-    /// Connections that are told of every change of the collection meanwhile
+    /// Number of change streams that watch the collection during the run
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=10_000))]
     watchers: u32,
-    /// Transactions that stay open meanwhile, each with a document that it has written
+    /// Number of transactions held open during the run, each with one uncommitted write
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     open_transactions: u32,
-    /// Threads that drive the connections
+    /// Number of client threads
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=64))]
     threads: u8,
-    /// Database
+    /// Database name
     #[arg(long, default_value = "bench")]
     db: String,
-    /// Collection; dropped first
+    /// Collection name; the collection is dropped before the run
     #[arg(long, default_value = "bench")]
     collection: String,
-    /// Begin so many operations a second, however long they take; latency then counts from when an
-    /// operation was due
+    /// Start operations at this fixed rate per second (open loop); latency is measured from each
+    /// operation's scheduled start
     #[arg(long, value_name = "PER_SECOND", value_parser = positive)]
     rate: Option<f64>,
-    /// Draw latency and throughput over time
+    /// Write an SVG plot of latency and throughput over time
     #[arg(long, value_name = "FILE.svg")]
     plot: Option<PathBuf>,
-    /// The result with its second-by-second series as one JSON document, into a file or to standard
-    /// output
+    /// Write the result and its per-second series as JSON, to a file or standard output
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
     json: Option<PathBuf>,
 }
@@ -101,7 +100,7 @@ pub(crate) struct BenchArgs {
 fn positive(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(number) if number.is_finite() && number > 0.0 => Ok(number),
-        _ => Err("a number above 0 is needed".to_owned()),
+        _ => Err("expected a number greater than 0".to_owned()),
     }
 }
 
@@ -113,22 +112,22 @@ pub(crate) enum Workload {
     /// Insert a batch of documents
     #[value(name = "insertMany", alias = "insert-many")]
     InsertMany,
-    /// Find one document by its _id, linearizably
+    /// Find one document by _id (linearizable read)
     Read,
     /// Increment a counter in one document
     Update,
     /// Half reads, half updates
     Mixed,
-    /// Move one unit from a document to another in a transaction; after each, increment a counter
-    /// outside, to compare
+    /// Transfer one unit between two documents in a transaction, followed by a single update for
+    /// comparison
     Transaction,
-    /// Increment a counter in each of a batch of documents, one statement for each, unordered
+    /// Increment a counter in a batch of documents (unordered, one statement per document)
     #[value(name = "bulkUpdate")]
     BulkUpdate,
-    /// The same as upserts of documents that are not there
+    /// Upsert a batch of new documents (unordered, one statement per document)
     #[value(name = "bulkUpsert")]
     BulkUpsert,
-    /// Delete all --documents in batches, one statement for each
+    /// Delete all --documents in batches (one statement per document)
     #[value(name = "bulkDelete")]
     BulkDelete,
 }
@@ -172,17 +171,17 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, CliError> {
         || !(0.0..1e6).contains(&args.warmup)
     {
         return Err(CliError::Failed(
-            "--duration and --warmup are positive numbers of seconds".to_owned(),
+            "--duration and --warmup must be positive numbers of seconds".to_owned(),
         ));
     }
     if u64::from(args.batch) * u64::from(args.document_bytes) > 40_000_000 {
         return Err(CliError::Failed(
-            "a batch may have 40 MB; lower --batch or --document-bytes".to_owned(),
+            "the batch exceeds the 40 MB limit; lower --batch or --document-bytes".to_owned(),
         ));
     }
     if args.workload.needs_documents() && args.workload.batch(args) > args.documents {
         return Err(CliError::Failed(
-            "an operation cannot name more than all --documents".to_owned(),
+            "one operation needs more documents than --documents provides".to_owned(),
         ));
     }
     let access = args.cluster.access()?;

@@ -211,7 +211,7 @@ fn draw_time(picture: &mut String, time: &Axis) {
         (middle, bottom + 40.0),
         "middle",
         12,
-        "seconds since the measurement began",
+        "elapsed time, seconds",
     );
 }
 

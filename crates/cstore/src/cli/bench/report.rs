@@ -94,7 +94,7 @@ pub(super) fn figures(outcome: &Outcome) -> String {
 /// What a picture is of.
 pub(super) fn title(args: &BenchArgs) -> String {
     let paced = args.rate.map_or(String::new(), |rate| {
-        format!(", {rate} operations/s asked for")
+        format!(", target rate {rate} operations/s")
     });
     format!(
         "cstore bench: {}, {} connections, documents of {} bytes{paced}",
@@ -135,8 +135,8 @@ pub(super) fn as_text(args: &BenchArgs, outcome: &Outcome, cost: Option<&Cost>) 
     if args.workload == Workload::Transaction {
         let updates = &outcome.beside.update_us;
         text.push_str(&format!(
-            "  single updates meanwhile: p50 {}  p99 {} ms; a transaction takes {:.2} times as long\n  {:.2}% of the transactions \
-             were run again, because others had got in their way\n",
+            "  single updates: p50 {}  p99 {} ms; a transaction takes {:.2} times as long\n  \
+             {:.2}% of transactions were retried after a conflict\n",
             milliseconds(updates.value_at_quantile(0.5) as f64),
             milliseconds(updates.value_at_quantile(0.99) as f64),
             p50_ratio(outcome),
@@ -145,7 +145,7 @@ pub(super) fn as_text(args: &BenchArgs, outcome: &Outcome, cost: Option<&Cost>) 
     }
     if args.watchers > 0 {
         text.push_str(&format!(
-            "  {} watchers were told {} events, warming up included\n",
+            "  {} change streams received {} events, including warm-up\n",
             args.watchers, outcome.events_told
         ));
     }
@@ -154,7 +154,7 @@ pub(super) fn as_text(args: &BenchArgs, outcome: &Outcome, cost: Option<&Cost>) 
     }
     if outcome.retries > 0 {
         text.push_str(&format!(
-            "  {} repetitions after lost connections or changes of the primary\n",
+            "  {} retries after connection errors or failovers\n",
             outcome.retries
         ));
     }

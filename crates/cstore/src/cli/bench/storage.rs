@@ -142,8 +142,8 @@ impl Cost {
         if let Some(amplification) = self.amplification() {
             let part = |bytes: u64| bytes as f64 / self.user_bytes as f64;
             text.push_str(&format!(
-                ", {amplification:.2} bytes written per byte of documents (log {:.2}, flushed {:.2}, merged {:.2}, still \
-                 in memory {:.2})",
+                ", write amplification {amplification:.2} (WAL {:.2}, flush {:.2}, \
+                 compaction {:.2}, not yet flushed {:.2})",
                 part(self.log_bytes),
                 part(self.flushed_bytes),
                 part(self.compacted_bytes),
@@ -158,7 +158,7 @@ impl Cost {
         text.push('\n');
         if let Some(us) = self.processor_us_per_operation {
             text.push_str(&format!(
-                "  all members: {us:.1} µs of processor time per operation\n"
+                "  all members: {us:.1} µs of CPU time per operation\n"
             ));
         }
         text
@@ -215,7 +215,7 @@ mod tests {
         assert_eq!(number("bytes_per_document"), 50.0);
         assert!(
             cost.as_text()
-                .contains("5 fsyncs/s (4.0 writes each), 1.85 bytes")
+                .contains("5 fsyncs/s (4.0 writes each), write amplification 1.85")
         );
     }
 

@@ -15,9 +15,9 @@ use crate::client::{Client, integer};
 /// What reads of a transaction promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Level {
-    /// All as of one moment
+    /// Snapshot isolation
     Snapshot,
-    /// As if transactions ran one after the other
+    /// Strict serializability
     Strict,
 }
 
@@ -78,8 +78,8 @@ pub(super) fn check_sum(client: &mut Client, args: &BenchArgs) -> Result<(), Cli
     match total.and_then(|total| integer(total, "sum")) {
         Some(0) => Ok(()),
         other => Err(CliError::Failed(format!(
-            "the transfers should have left the accounts' sum at 0; it is {other:?}: transactions were applied in parts, or \
-             more than once"
+            "the account balances sum to {other:?} instead of 0: transactions were applied \
+             partially or more than once"
         ))),
     }
 }

@@ -12,9 +12,10 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use bson::rawdoc;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::CliError;
-use crate::client::{ClientError, Connection, ConnectionString};
+use crate::client::{ClientError, Connection};
 pub(crate) use processes::stop_with_parent;
 use processes::{Death, Node, Plan};
 
@@ -26,26 +27,27 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A signal repeated this soon is the same one.
 const REPEATED_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+const URI_RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// The flags of `dev`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct DevArgs {
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
-    /// Client port of the first node; node K uses this plus K
+    /// Client port of the first node; the other nodes use the following ports
     #[arg(long, value_name = "PORT", default_value_t = 27017, value_parser = clap::value_parser!(u16).range(1..=55_000))]
     base_port: u16,
-    /// Where the nodes keep their data and logs
+    /// Directory for the nodes' data and server logs
     #[arg(long, value_name = "DIR", default_value = "./cstore-dev")]
     data_dir: PathBuf,
-    /// Start a node again when its process has died
+    /// Restart a node when its process exits
     #[arg(long)]
     restart: bool,
-    /// Clients must log in; the first user is made over loopback
+    /// Enable authentication; create the first user with `cstore user add`
     #[arg(long)]
     auth: bool,
-    /// Further flags for every `cstore serve`
+    /// Additional flags passed to every `cstore serve`
     #[arg(last = true, value_name = "SERVE_FLAGS")]
     serve_flags: Vec<String>,
 }
@@ -59,11 +61,7 @@ pub(crate) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
 }
 
 async fn supervise(args: DevArgs) -> Result<ExitCode, CliError> {
-    let plans = plan(&args)?;
-    let mut nodes = Vec::new();
-    for plan in plans {
-        nodes.push(Node::start(plan)?);
-    }
+    let mut nodes: Vec<Node> = plan(&args)?.into_iter().map(Node::new).collect();
     let mut stop = Stop::listen()?;
     let outcome = tokio::select! {
         biased;
@@ -85,16 +83,16 @@ async fn supervise(args: DevArgs) -> Result<ExitCode, CliError> {
 
 /// Waits until all nodes serve, says so, and reports deaths. Ends only with an error.
 async fn look_after(nodes: &mut Vec<Node>, args: &DevArgs) -> Result<(), CliError> {
-    wait_until_ready(nodes, args.auth).await?;
-    super::print(&describe(nodes, args.auth))?;
+    let replica_set = wait_until_ready(nodes, args.auth).await?;
+    super::print(&describe(nodes, &replica_set, args.auth))?;
     loop {
         for node in nodes.iter_mut() {
             match node.has_died()? {
                 Some(Death::Died(how)) => {
                     eprintln!("{how}");
                     if args.restart {
-                        node.start_again()?;
-                        eprintln!("node {} runs again, pid {}", node.plan.number, node.pid());
+                        node.start()?;
+                        eprintln!("{} restarted, pid {}", node.plan.name(), node.pid());
                     }
                 }
                 Some(Death::Removed(how)) => eprintln!("{how}"),
@@ -102,16 +100,31 @@ async fn look_after(nodes: &mut Vec<Node>, args: &DevArgs) -> Result<(), CliErro
             }
         }
         if nodes.iter().all(|node| node.pid() == 0) {
-            return Err(CliError::Failed("all nodes have died".to_owned()));
+            return Err(CliError::Failed("all nodes have exited".to_owned()));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// Waits for all that are members; those that were removed from the cluster are let go.
-async fn wait_until_ready(nodes: &mut Vec<Node>, auth: bool) -> Result<(), CliError> {
+/// Starts the existing members, and new nodes one at a time so that member IDs follow port order.
+fn start_pending(nodes: &mut [Node]) -> Result<(), CliError> {
+    let mut one_is_joining = false;
+    for node in nodes {
+        let is_member = has_identity(&node.plan.directory);
+        if node.pid() == 0 && (is_member || !one_is_joining) {
+            node.start()?;
+        }
+        one_is_joining |= !is_member;
+    }
+    Ok(())
+}
+
+/// Starts the nodes and waits until they are ready, dropping those that were removed from the
+/// cluster. Returns the replica set name.
+async fn wait_until_ready(nodes: &mut Vec<Node>, auth: bool) -> Result<String, CliError> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
+        start_pending(nodes)?;
         let mut at = 0;
         while at < nodes.len() {
             match nodes[at].has_died()? {
@@ -127,19 +140,20 @@ async fn wait_until_ready(nodes: &mut Vec<Node>, auth: bool) -> Result<(), CliEr
             }
         }
         if nodes.is_empty() {
-            let text = "none of the nodes is a member of a cluster any more";
+            let text = "all nodes have been removed from the cluster";
             return Err(CliError::Failed(text.to_owned()));
         }
         let asked: Vec<String> = nodes.iter().map(|node| node.plan.client()).collect();
-        let not_ready = tokio::task::spawn_blocking(move || not_ready(&asked, auth));
-        let reason = match not_ready.await {
-            Ok(None) => return Ok(()),
-            Ok(Some(reason)) => reason,
+        let ready = tokio::task::spawn_blocking(move || check_ready(&asked, auth));
+        let reason = match ready.await {
+            Ok(Ok(replica_set)) => return Ok(replica_set),
+            Ok(Err(reason)) => reason,
             Err(error) => error.to_string(),
         };
         if Instant::now() >= deadline {
             return Err(CliError::Failed(format!(
-                "the cluster is not ready after {} s: {reason}; the nodes' logs are beside their data",
+                "the cluster is not ready after {} s: {reason}; see the server logs in the \
+                 data directory",
                 READY_TIMEOUT.as_secs()
             )));
         }
@@ -147,25 +161,26 @@ async fn wait_until_ready(nodes: &mut Vec<Node>, auth: bool) -> Result<(), CliEr
     }
 }
 
-/// Why the cluster is not ready yet: every node must be a voter and know the primary.
-fn not_ready(addresses: &[String], auth: bool) -> Option<String> {
+/// The replica set name once every node is a voter; otherwise why the cluster is not ready.
+fn check_ready(addresses: &[String], auth: bool) -> Result<String, String> {
     let mut primary = None;
     for address in addresses {
         let hello = match Connection::open(address, None, CONNECT_TIMEOUT, CONNECT_TIMEOUT)
             .and_then(|mut it| it.hello())
         {
             Ok(hello) => hello,
-            Err(error) => return Some(error.to_string()),
+            Err(error) => return Err(error.to_string()),
         };
         if hello.get_bool("isWritablePrimary").unwrap_or(false) {
             let hosts = hello.get_array("hosts").into_iter().flatten().count();
-            primary = Some((address, hosts));
+            let replica_set = hello.get_str("setName").unwrap_or_default().to_owned();
+            primary = Some((address, hosts, replica_set));
         } else if !hello.get_bool("secondary").unwrap_or(false) {
-            return Some(format!("{address} is neither primary nor secondary yet"));
+            return Err(format!("{address} is neither primary nor secondary yet"));
         }
     }
-    let Some((primary, hosts)) = primary else {
-        return Some("no primary has been elected yet".to_owned());
+    let Some((primary, hosts, replica_set)) = primary else {
+        return Err("no primary has been elected yet".to_owned());
     };
     // Who has not logged in is told no more than the voters' addresses.
     let voters = if auth {
@@ -176,9 +191,9 @@ fn not_ready(addresses: &[String], auth: bool) -> Option<String> {
     match voters {
         // More, where a node was started anew on an empty directory: its former self is still a
         // member.
-        Ok(voters) if voters >= addresses.len() => None,
-        Ok(voters) => Some(format!("{voters} of {} nodes vote", addresses.len())),
-        Err(error) => Some(error.to_string()),
+        Ok(voters) if voters >= addresses.len() => Ok(replica_set),
+        Ok(voters) => Err(format!("{voters} of {} nodes are voters", addresses.len())),
+        Err(error) => Err(error.to_string()),
     }
 }
 
@@ -200,22 +215,22 @@ fn count_voters(primary: &str) -> Result<usize, CliError> {
         .count())
 }
 
-fn describe(nodes: &[Node], auth: bool) -> String {
+fn describe(nodes: &[Node], replica_set: &str, auth: bool) -> String {
     let hosts: Vec<String> = nodes.iter().map(|node| node.plan.client()).collect();
-    let connection_string = format!("mongodb://{}/?replicaSet=cstore", hosts.join(","));
-    debug_assert!(connection_string.parse::<ConnectionString>().is_ok());
+    let replica_set = utf8_percent_encode(replica_set, URI_RESERVED);
+    let connection_string = format!("mongodb://{}/?replicaSet={replica_set}", hosts.join(","));
     let mut text = format!("{connection_string}\n\n");
     for node in nodes {
         text.push_str(&format!(
-            "node {}  pid {:<8}  http://{}  {}\n",
-            node.plan.number,
+            "{}  pid {:<8}  http://{}  {}\n",
+            node.plan.name(),
             node.pid(),
             node.plan.admin(),
             node.plan.directory.display()
         ));
     }
     if auth {
-        text.push_str("\nclients must log in; see cstore user add for the first user\n");
+        text.push_str("\nauthentication is enabled; create the first user with cstore user add\n");
     }
     text.push_str("\nready; Ctrl-C stops all nodes\n");
     text
@@ -225,7 +240,7 @@ fn describe(nodes: &[Node], auth: bool) -> String {
 /// in its log.
 fn plan(args: &DevArgs) -> Result<Vec<Plan>, CliError> {
     let executable = std::env::current_exe().map_err(|error| {
-        CliError::Failed(format!("cannot find this program's own file: {error}"))
+        CliError::Failed(format!("cannot locate the cstore executable: {error}"))
     })?;
     let directory = |number: u16| args.data_dir.join(format!("node{number}"));
     let peer = |number: u16| format!("127.0.0.1:{}", args.base_port + number + PEER_PORT_OFFSET);
@@ -256,7 +271,6 @@ fn plan(args: &DevArgs) -> Result<Vec<Plan>, CliError> {
             reason: error.to_string(),
         })?;
         plans.push(Plan {
-            number,
             executable: executable.clone(),
             directory: directory(number),
             log: args.data_dir.join(format!("node{number}.log")),
@@ -275,12 +289,15 @@ fn has_identity(directory: &Path) -> bool {
 }
 
 fn require_free(port: u16) -> Result<(), CliError> {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map(drop).map_err(|error| {
-        CliError::Failed(format!(
-            "port {port} of 127.0.0.1 cannot be used: {error}; stop what uses it, or choose others with --base-port{}",
-            platform::taken_port_hint(port)
-        ))
-    })
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+        .map(drop)
+        .map_err(|error| {
+            CliError::Failed(format!(
+                "cannot listen on 127.0.0.1:{port}: {error}; free the port or choose another \
+             range with --base-port{}",
+                platform::taken_port_hint(port)
+            ))
+        })
 }
 
 /// Ctrl-C, SIGTERM, or the terminal's end.
@@ -294,8 +311,9 @@ impl Stop {
     fn listen() -> Result<Stop, CliError> {
         use tokio::signal::unix::{SignalKind, signal};
         let listen = |kind| {
-            signal(kind)
-                .map_err(|error| CliError::Failed(format!("cannot wait for signals: {error}")))
+            signal(kind).map_err(|error| {
+                CliError::Failed(format!("cannot install signal handlers: {error}"))
+            })
         };
         Ok(Stop {
             interrupt: listen(SignalKind::interrupt())?,

@@ -37,7 +37,6 @@ pub(crate) fn stop_with_parent() {
 
 /// What a node is started with.
 pub(super) struct Plan {
-    pub number: u16,
     pub executable: PathBuf,
     pub directory: PathBuf,
     pub log: PathBuf,
@@ -49,6 +48,14 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// The member ID that `cstore status` shows, or the address if the node has not joined yet.
+    pub fn name(&self) -> String {
+        match node::Identity::read(&platform::OsDisk, &self.directory) {
+            Ok(Some(identity)) => format!("member {}", identity.node_id.0),
+            Ok(None) | Err(_) => format!("node {}", self.client()),
+        }
+    }
+
     pub fn client(&self) -> String {
         format!("127.0.0.1:{}", self.client_port)
     }
@@ -105,19 +112,14 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub fn start(plan: Plan) -> Result<Node, CliError> {
-        let mut node = Node { plan, child: None };
-        node.start_again()?;
-        Ok(node)
+    pub fn new(plan: Plan) -> Node {
+        Node { plan, child: None }
     }
 
-    pub fn start_again(&mut self) -> Result<(), CliError> {
+    pub fn start(&mut self) -> Result<(), CliError> {
         let started = self.plan.command().and_then(|mut command| command.spawn());
         let child = started.map_err(|error| {
-            CliError::Failed(format!(
-                "node {} cannot be started: {error}",
-                self.plan.number
-            ))
+            CliError::Failed(format!("cannot start {}: {error}", self.plan.name()))
         })?;
         self.child = Some(child);
         Ok(())
@@ -134,20 +136,19 @@ impl Node {
             return Ok(None);
         };
         let pid = child.id();
-        let status = child
-            .try_wait()
-            .map_err(|error| CliError::Failed(format!("cannot watch pid {pid}: {error}")))?;
+        let status = child.try_wait().map_err(|error| {
+            CliError::Failed(format!("cannot get the status of pid {pid}: {error}"))
+        })?;
         Ok(status.map(|status| {
             self.child = None;
-            let (number, log) = (self.plan.number, self.plan.log.display());
+            let (name, log) = (self.plan.name(), self.plan.log.display());
             match status.success() && self.last_words().contains(REMOVED) {
                 true => Death::Removed(format!(
-                    "node {number} is no member of the cluster any more and stays away; to have it join anew, delete {}",
+                    "{name} was removed from the cluster and will not be restarted; to add \
+                     it again, delete {}",
                     self.plan.directory.display()
                 )),
-                false => Death::Died(format!(
-                    "node {number} (pid {pid}) has died: {status}; its log is {log}"
-                )),
+                false => Death::Died(format!("{name} (pid {pid}) exited: {status}; see {log}")),
             }
         }))
     }
@@ -205,10 +206,7 @@ pub(super) async fn stop_all(nodes: &mut [Node]) {
 pub(super) fn kill_all(nodes: &mut [Node]) {
     for node in nodes {
         if let Some(mut child) = node.child.take() {
-            eprintln!(
-                "node {} did not stop in time and is killed",
-                node.plan.number
-            );
+            eprintln!("{} did not stop in time; killing it", node.plan.name());
             let _ = child.kill();
             let _ = child.wait();
         }

@@ -11,21 +11,23 @@ use super::super::import_export::{ConnectionArgs, ForeignFlags};
 /// The flags of `dump`.
 #[derive(clap::Args, Debug)]
 #[command(
-    long_about = "Writes databases as mongodump does: a folder with DB/COLL.bson and DB/COLL.metadata.json, or one archive. \
-mongorestore and cstore restore read it. All of it is as of one moment, whatever is written meanwhile.\n\n\
-For a copy to restore this cluster from, cstore backup is faster and checks more."
+    long_about = "Dump databases in mongodump format: a directory of DB/COLL.bson and \
+     DB/COLL.metadata.json files, or a single archive. Both mongorestore and cstore restore \
+     can read it. The dump is a consistent snapshot, even under concurrent writes.\n\n\
+     To back up this cluster, prefer cstore backup, which is faster and has more integrity \
+     checks."
 )]
 pub(crate) struct DumpArgs {
     #[command(flatten)]
     pub connection: ConnectionArgs,
-    /// Only this database [default: the one in the connection string, or all]
+    /// Database to dump [default: the database in the connection string, or all]
     #[arg(long, short)]
     db: Option<String>,
-    /// Only this collection of it
+    /// Collection to dump
     #[arg(long, short)]
     pub collection: Option<String>,
-    /// The folder to write, which appears when it is whole; - for the documents of one collection on
-    /// standard output
+    /// Output directory, created only if the dump succeeds; - writes one collection to standard
+    /// output
     #[arg(
         long,
         short,
@@ -34,7 +36,7 @@ pub(crate) struct DumpArgs {
         conflicts_with = "archive"
     )]
     pub out: PathBuf,
-    /// Write one file instead; without a name, to standard output
+    /// Write a single archive file, or to standard output if no file is given
     #[arg(
         long,
         value_name = "FILE",
@@ -43,13 +45,13 @@ pub(crate) struct DumpArgs {
         default_missing_value = "-"
     )]
     pub archive: Option<PathBuf>,
-    /// Pack it
+    /// Compress with gzip
     #[arg(long)]
     pub gzip: bool,
-    /// Only documents that this filter finds, in Extended JSON
+    /// Query filter in Extended JSON
     #[arg(long, short, value_name = "JSON", requires = "collection")]
     query: Option<String>,
-    /// A file with the filter
+    /// Read the query filter from a file
     #[arg(
         long,
         alias = "queryFile",
@@ -58,7 +60,7 @@ pub(crate) struct DumpArgs {
         requires = "collection"
     )]
     query_file: Option<PathBuf>,
-    /// Leave out this collection of the database
+    /// Exclude this collection
     #[arg(
         long,
         alias = "excludeCollection",
@@ -66,7 +68,7 @@ pub(crate) struct DumpArgs {
         conflicts_with = "collection"
     )]
     exclude_collection: Vec<String>,
-    /// Leave out collections whose names begin so
+    /// Exclude collections whose names start with this prefix
     #[arg(
         long,
         alias = "excludeCollectionsWithPrefix",
@@ -74,10 +76,10 @@ pub(crate) struct DumpArgs {
         conflicts_with = "collection"
     )]
     exclude_collections_with_prefix: Vec<String>,
-    /// Write what views show, and nothing else
+    /// Dump only views, with their results stored as collections
     #[arg(long, alias = "viewsAsCollections")]
     pub views_as_collections: bool,
-    /// With a database, its users and roles too; a dump of everything has all of them
+    /// Include the users and roles of --db; a full dump always includes all users and roles
     #[arg(
         long,
         alias = "dumpDbUsersAndRoles",
@@ -85,7 +87,7 @@ pub(crate) struct DumpArgs {
         conflicts_with = "collection"
     )]
     pub dump_db_users_and_roles: bool,
-    /// Which member to read from
+    /// Read preference
     #[arg(
         long,
         alias = "readPreference",
@@ -94,7 +96,7 @@ pub(crate) struct DumpArgs {
         ignore_case = true
     )]
     pub read_preference: ReadPreference,
-    /// How many collections are read side by side
+    /// Number of collections to dump in parallel
     #[arg(
         long,
         short = 'j',
@@ -104,10 +106,10 @@ pub(crate) struct DumpArgs {
         value_parser = clap::value_parser!(u8).range(1..=64)
     )]
     pub parallel_collections: u8,
-    /// Add an empty oplog, for mongorestore --oplogReplay: without it, too, all is as of one moment
+    /// Add an empty oplog for mongorestore --oplogReplay; the dump is consistent without it
     #[arg(long, conflicts_with = "db")]
     pub oplog: bool,
-    /// No progress bar
+    /// Do not show a progress bar
     #[arg(long)]
     pub quiet: bool,
     #[command(flatten)]
@@ -123,7 +125,7 @@ impl DumpArgs {
             || !self.exclude_collections_with_prefix.is_empty();
         match database {
             None if needs_one => Err(CliError::Failed(
-                "of which database? name it with --db".to_owned(),
+                "no database specified; use --db".to_owned(),
             )),
             database => Ok(database),
         }

@@ -164,7 +164,7 @@ pub(super) fn bytes(member: &mut Member, source: &Source) -> u64 {
 fn decoded(raw: &bson::RawDocument) -> Result<Document, CliError> {
     Document::try_from(raw).map_err(|error| {
         CliError::Failed(format!(
-            "the server describes a collection in no sound BSON: {error}"
+            "the server returned invalid BSON for a collection description: {error}"
         ))
     })
 }

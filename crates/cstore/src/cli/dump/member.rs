@@ -64,7 +64,8 @@ impl Member {
         match secondary {
             Some(connection) => Ok(connection.address().to_owned()),
             None if preference == ReadPreference::Secondary => Err(CliError::Failed(
-                "no secondary answers; --read-preference secondaryPreferred reads from the primary then"
+                "no secondary is reachable; use --read-preference secondaryPreferred to fall \
+                 back to the primary"
                     .to_owned(),
             )),
             None => Ok(client.primary()?.address().to_owned()),

@@ -46,7 +46,7 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, CliError> {
         && collections.is_empty()
     {
         return Err(CliError::Failed(format!(
-            "there is no collection {only} in that database"
+            "collection {only} does not exist in the database"
         )));
     }
     let about = member.run("admin", rawdoc! { "buildInfo": 1 })?;
@@ -101,8 +101,8 @@ fn as_of_one_moment(
         before = after;
     }
     Err(CliError::Failed(
-        "collections or indexes are made, changed or dropped all the time: no moment could be found to dump; try again later, \
-         or leave out what changes (--exclude-collection)"
+        "cannot take a consistent snapshot because collections or indexes keep being \
+         created, modified or dropped; retry later, or exclude them with --exclude-collection"
             .to_owned(),
     ))
 }
@@ -199,8 +199,9 @@ impl<'a> Dump<'a> {
             let mut outcome = Ok(());
             for thread in threads {
                 let done = thread.join();
-                let done =
-                    done.unwrap_or_else(|_| Err(CliError::Failed("a thread broke".to_owned())));
+                let done = done.unwrap_or_else(|_| {
+                    Err(CliError::Failed("a worker thread panicked".to_owned()))
+                });
                 outcome = outcome.and(done);
             }
             outcome
@@ -212,7 +213,8 @@ impl<'a> Dump<'a> {
         if let Some(source) = &collection.source {
             let broke_off = |error: CliError| match error {
                 CliError::Client(error) => CliError::Failed(format!(
-                    "{}.{}: the dump broke off, and nothing was kept; run it again: {error}",
+                    "{}.{}: the dump was interrupted and its output discarded; run it again: \
+                     {error}",
                     collection.database, collection.name
                 )),
                 other => other,

@@ -47,13 +47,12 @@ impl Output {
                 .map(|archive| Output::Archive(Box::new(archive))),
             None if args.out == Path::new("-") => match collections {
                 [_] if args.gzip => Err(CliError::Failed(
-                    "--gzip packs folders and archives, not the documents on standard output"
-                        .to_owned(),
+                    "--gzip applies to directories and archives, not to --out -".to_owned(),
                 )),
                 [_] => Ok(Output::Standard),
                 _ => Err(CliError::Failed(format!(
-                    "standard output takes one collection, and these are {}; name it with --db and --collection, or use \
-                     --archive",
+                    "--out - requires exactly one collection, but {} are selected; use --db \
+                     and --collection, or --archive",
                     collections.len()
                 ))),
             },
@@ -120,7 +119,7 @@ impl Folder {
         let path = args.out.clone();
         if fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_some()) || path.is_file() {
             return Err(CliError::Failed(format!(
-                "{} is there already; choose another name with --out, or remove it",
+                "{} already exists; remove it or choose another name with --out",
                 path.display()
             )));
         }

@@ -34,7 +34,7 @@ pub(in super::super) struct ArchiveEntry {
 impl ArchiveEntry {
     fn parse(document: &RawDocument) -> Result<ArchiveEntry, String> {
         let text = |field: &str| document.get_str(field).map(str::to_owned);
-        let missing = |_| "its head has an entry without db and collection".to_owned();
+        let missing = |_| "an archive header entry lacks db or collection".to_owned();
         Ok(ArchiveEntry {
             database: text("db").map_err(missing)?,
             collection: text("collection").map_err(missing)?,
@@ -77,7 +77,7 @@ impl<R: Read> ArchiveReader<R> {
     pub fn new(input: R) -> Result<ArchiveReader<R>, Damage> {
         let mut input = Documents::new(input);
         if input.length()? != Some(MAGIC) {
-            return Err(input.damaged("it does not begin like an archive".to_owned()));
+            return Err(input.damaged("invalid archive signature".to_owned()));
         }
         input.passed();
         let mut entries = Vec::new();
@@ -85,7 +85,7 @@ impl<R: Read> ArchiveReader<R> {
         let mut is_first = true;
         loop {
             match input.length()? {
-                None => return Err(input.cut_off("its head")),
+                None => return Err(input.cut_off("the archive header")),
                 Some(TERMINATOR) => break,
                 Some(length) => {
                     let document = input.document(length)?;
@@ -119,7 +119,7 @@ impl<R: Read> ArchiveReader<R> {
         loop {
             match (self.input.length()?, &self.current) {
                 (None, None) => return self.finish(),
-                (None, Some(_)) => return Err(self.input.cut_off("a collection's data")),
+                (None, Some(_)) => return Err(self.input.cut_off("collection data")),
                 (Some(TERMINATOR), Some(_)) => {
                     self.input.passed();
                     self.current = None;
@@ -133,7 +133,7 @@ impl<R: Read> ArchiveReader<R> {
                 (Some(length), Some(current)) => {
                     let document = self.input.document(length)?;
                     let Some(checksum) = self.open.get_mut(current) else {
-                        let reason = "documents stand behind the end of their collection";
+                        let reason = "documents follow the end marker of their collection";
                         return Err(self.input.damaged(reason.to_owned()));
                     };
                     checksum.update(document.as_bytes());
@@ -148,7 +148,7 @@ impl<R: Read> ArchiveReader<R> {
         let entry = ArchiveEntry::parse(head);
         let entry = entry.map_err(|_| {
             self.input
-                .damaged("a piece does not say which collection it belongs to".to_owned())
+                .damaged("a block has no collection name".to_owned())
         })?;
         let name = (entry.database, entry.collection);
         self.current = Some(name.clone());
@@ -159,7 +159,7 @@ impl<R: Read> ArchiveReader<R> {
         let expected = head.get_i64("CRC").unwrap_or_default().cast_unsigned();
         let found = self.open.remove(&name).unwrap_or_else(|| CRC.digest());
         if found.finalize() != expected {
-            let reason = format!("{}.{} has another checksum than it had", name.0, name.1);
+            let reason = format!("checksum mismatch in {}.{}", name.0, name.1);
             return Err(self.input.damaged(reason));
         }
         self.ended += 1;
@@ -169,7 +169,7 @@ impl<R: Read> ArchiveReader<R> {
     fn finish(&mut self) -> Result<Option<ArchiveItem>, Damage> {
         match self.open.is_empty() && self.ended >= self.entries.len() {
             true => Ok(None),
-            false => Err(self.input.cut_off("a collection, or more,")),
+            false => Err(self.input.cut_off("one or more collections")),
         }
     }
 }
@@ -296,6 +296,6 @@ mod tests {
         let mut changed = whole;
         changed[id_of_the_last] = 9;
         let error = read(&changed).expect_err("another checksum").to_string();
-        assert!(error.contains("shop.a has another checksum"), "{error}");
+        assert!(error.contains("checksum mismatch in shop.a"), "{error}");
     }
 }

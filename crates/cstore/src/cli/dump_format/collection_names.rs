@@ -16,7 +16,7 @@ impl std::str::FromStr for Pattern {
 
     fn from_str(text: &str) -> Result<Pattern, String> {
         if text.is_empty() {
-            return Err("a name, or a pattern such as shop.* was expected".to_owned());
+            return Err("expected a namespace or a pattern such as shop.*".to_owned());
         }
         let mut pattern = Pattern {
             texts: vec![String::new()],
@@ -28,14 +28,16 @@ impl std::str::FromStr for Pattern {
                 '*' => None,
                 '$' => {
                     let (name, behind) = rest.as_str().split_once('$').ok_or_else(|| {
-                        "a $ begins a name, as in $year$; \\$ stands for itself".to_owned()
+                        "$ starts a variable such as $year$; use \\$ for a literal dollar \
+                         sign"
+                            .to_owned()
                     })?;
                     rest = behind.chars();
                     Some(name.to_owned())
                 }
                 character => {
                     let literal = match character {
-                        '\\' => rest.next().ok_or("nothing stands behind the last \\")?,
+                        '\\' => rest.next().ok_or("the pattern ends with an unescaped \\")?,
                         other => other,
                     };
                     pattern.texts.last_mut().expect("never empty").push(literal);
@@ -96,7 +98,7 @@ impl Renaming {
     pub fn new(from: &[Pattern], to: &[Pattern]) -> Result<Renaming, String> {
         if from.len() != to.len() {
             return Err(format!(
-                "--nsFrom is there {} times and --nsTo {} times: they belong together in pairs",
+                "--nsFrom is given {} times and --nsTo {} times; they must be given in pairs",
                 from.len(),
                 to.len()
             ));
@@ -106,7 +108,8 @@ impl Renaming {
             let is_known = |name: &&Option<String>| name.is_none() || from.open.contains(name);
             if stars(from) != stars(to) || !to.open.iter().all(|name| is_known(&name)) {
                 return Err(
-                    "what stands for any text in --nsTo must do so in its --nsFrom too".to_owned(),
+                    "every wildcard and variable in --nsTo must also appear in its --nsFrom"
+                        .to_owned(),
                 );
             }
         }

@@ -17,10 +17,11 @@ pub(in super::super) enum Damage {
     #[error("{0}")]
     Unreadable(#[from] io::Error),
     #[error(
-        "it is cut off: at byte {at} begins {what} that goes on beyond the end of the file; make the dump, or copy it, anew"
+        "the dump is truncated: unexpected end of file in {what} at byte {at}; create or \
+         copy the dump again"
     )]
     CutOff { at: u64, what: &'static str },
-    #[error("it is damaged: {reason} (at byte {at})")]
+    #[error("the dump is corrupt: {reason} (at byte {at})")]
     Damaged { at: u64, reason: String },
 }
 
@@ -51,11 +52,11 @@ impl<R: Read> Documents<R> {
         while filled < prefix.len() {
             match self.input.read(&mut prefix[filled..]) {
                 Ok(0) if filled == 0 => return Ok(None),
-                Ok(0) => return Err(self.cut_off("a length")),
+                Ok(0) => return Err(self.cut_off("a length prefix")),
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                    return Err(self.cut_off("packed data"));
+                    return Err(self.cut_off("compressed data"));
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -67,9 +68,7 @@ impl<R: Read> Documents<R> {
     pub(super) fn document(&mut self, length: u32) -> Result<RawDocumentBuf, Damage> {
         let size = length as usize;
         if !(DOCUMENT_BYTES_MIN..=DOCUMENT_BYTES_MAX).contains(&size) {
-            return Err(self.damaged(format!(
-                "a document was expected, and none has {length} bytes"
-            )));
+            return Err(self.damaged(format!("invalid document length {length}")));
         }
         let mut bytes = Vec::with_capacity(size);
         bytes.extend_from_slice(&length.to_le_bytes());
@@ -80,7 +79,7 @@ impl<R: Read> Documents<R> {
             Ok(_) if bytes.len() == size => {}
             Ok(_) => return Err(self.cut_off("a document")),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                return Err(self.cut_off("packed data"));
+                return Err(self.cut_off("compressed data"));
             }
             Err(error) => return Err(error.into()),
         }
@@ -147,6 +146,6 @@ mod tests {
         let error = read(&damaged).expect_err("an unknown type").to_string();
         assert!(error.contains(&format!("at byte {}", one.len())), "{error}");
         let error = read(b"{\"a\": 1}").expect_err("JSON").to_string();
-        assert!(error.contains("a document was expected"), "{error}");
+        assert!(error.contains("invalid document length"), "{error}");
     }
 }

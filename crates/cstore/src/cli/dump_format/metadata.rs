@@ -70,7 +70,7 @@ impl Metadata {
             Ok(read)
         }) {
             Ok(Json(Bson::Document(document))) => document,
-            Ok(_) => return Err("an object was expected".to_owned()),
+            Ok(_) => return Err("expected an object".to_owned()),
             Err(error) => return Err(error.to_string()),
         };
         let mut metadata = Metadata {
@@ -84,7 +84,7 @@ impl Metadata {
                     for index in indexes {
                         match index {
                             Bson::Document(index) => metadata.indexes.push(index),
-                            _ => return Err("an index is no object".to_owned()),
+                            _ => return Err("an index specification is not an object".to_owned()),
                         }
                     }
                 }
@@ -98,7 +98,9 @@ impl Metadata {
                 }
                 // An object without fields, in older versions.
                 ("options" | "indexes", Bson::Null) => {}
-                ("options" | "indexes", _) => return Err(format!("{name:?} has an unknown form")),
+                ("options" | "indexes", _) => {
+                    return Err(format!("{name:?} has an unrecognized format"));
+                }
                 _ => {}
             }
         }

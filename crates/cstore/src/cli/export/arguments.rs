@@ -10,13 +10,13 @@ use super::super::import_export::{ForeignFlags, ServerArgs, delimiter};
 pub(crate) struct ExportArgs {
     #[command(flatten)]
     pub server: ServerArgs,
-    /// Collection or view
+    /// Collection or view to export
     #[arg(long, short)]
     pub collection: String,
-    /// The file to write, which appears when it is whole [default: standard output]
+    /// Output file, created only if the export succeeds [default: standard output]
     #[arg(long, short, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Format
+    /// Output format
     #[arg(
         long = "type",
         value_name = "FORMAT",
@@ -24,8 +24,7 @@ pub(crate) struct ExportArgs {
         ignore_case = true
     )]
     pub format: Format,
-    /// JSON: types that JSON lacks are all kept (canonical), or numbers and dates stay easy to read
-    /// (relaxed)
+    /// JSON: Extended JSON mode
     #[arg(
         long,
         alias = "jsonFormat",
@@ -34,16 +33,16 @@ pub(crate) struct ExportArgs {
         ignore_case = true
     )]
     pub json_format: JsonFormat,
-    /// JSON: one array instead of a document a line
+    /// JSON: write one array instead of one document per line
     #[arg(long, alias = "jsonArray")]
     pub json_array: bool,
-    /// JSON: indented
+    /// JSON: indent the output
     #[arg(long)]
     pub pretty: bool,
-    /// Only these fields, with dots into documents; for tables, the columns
+    /// Fields to export, in dot notation; required for CSV and TSV
     #[arg(long, short, value_name = "NAMES", value_delimiter = ',')]
     fields: Vec<String>,
-    /// A file with the names of the fields, one a line
+    /// Read the field names from a file, one per line
     #[arg(
         long,
         alias = "fieldFile",
@@ -51,16 +50,16 @@ pub(crate) struct ExportArgs {
         conflicts_with = "fields"
     )]
     field_file: Option<PathBuf>,
-    /// CSV: leave out the line with the names
+    /// CSV: omit the header line
     #[arg(long, alias = "noHeaderLine")]
     pub no_header_line: bool,
-    /// CSV: character between fields, or tab
+    /// CSV: field delimiter, a single character or 'tab'
     #[arg(long, value_name = "CHAR", value_parser = delimiter)]
     pub delimiter: Option<char>,
-    /// Only documents that this filter finds, in Extended JSON
+    /// Query filter in Extended JSON
     #[arg(long, short, value_name = "JSON")]
     pub query: Option<String>,
-    /// A file with the filter
+    /// Read the query filter from a file
     #[arg(
         long,
         alias = "queryFile",
@@ -68,19 +67,19 @@ pub(crate) struct ExportArgs {
         conflicts_with = "query"
     )]
     pub query_file: Option<PathBuf>,
-    /// Order, such as {"name": 1}
+    /// Sort order, for example {"name": 1}
     #[arg(long, value_name = "JSON")]
     pub sort: Option<String>,
-    /// Leave out so many documents
+    /// Number of documents to skip
     #[arg(long, value_name = "N")]
     pub skip: Option<u32>,
-    /// Write so many documents at most
+    /// Maximum number of documents to export
     #[arg(long, value_name = "N")]
     pub limit: Option<u32>,
-    /// Read the collection itself, through no index
+    /// Force a collection scan instead of using an index
     #[arg(long, alias = "forceTableScan", hide = true)]
     pub force_table_scan: bool,
-    /// Which member to read from
+    /// Read preference
     #[arg(
         long,
         alias = "readPreference",
@@ -89,10 +88,10 @@ pub(crate) struct ExportArgs {
         ignore_case = true
     )]
     pub read_preference: ReadPreference,
-    /// Fail if there is no such collection
+    /// Fail if the collection does not exist
     #[arg(long, alias = "assertExists")]
     pub assert_exists: bool,
-    /// Do not say how many documents were written
+    /// Do not print the number of exported documents
     #[arg(long)]
     pub quiet: bool,
     #[command(flatten)]
@@ -106,16 +105,16 @@ pub(crate) enum Format {
     Json,
     /// Comma-separated values
     Csv,
-    /// Values separated by tabs
+    /// Tab-separated values
     Tsv,
 }
 
 /// How types are written that JSON lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum JsonFormat {
-    /// Every value says its type
+    /// Preserves every BSON type
     Canonical,
-    /// 64-bit integers come back as 32-bit ones where they fit
+    /// Readable numbers and dates; small 64-bit integers are re-imported as 32-bit
     Relaxed,
 }
 

@@ -31,7 +31,8 @@ impl Source {
                     Some(connection) => Member::Other(Box::new(connection)),
                     None if preference == ReadPreference::SecondaryPreferred => primary(),
                     None => {
-                        let reason = "no secondary answers; --read-preference secondaryPreferred reads from the primary then";
+                        let reason = "no secondary is reachable; use --read-preference \
+                         secondaryPreferred to fall back to the primary";
                         return Err(CliError::Failed(reason.to_owned()));
                     }
                 }
@@ -78,7 +79,8 @@ impl Source {
             };
             let reply = reply.map_err(|error| {
                 CliError::Failed(format!(
-                    "the export broke off, and nothing was kept; run it again: {error}"
+                    "the export was interrupted and its output discarded; run it again: \
+                     {error}"
                 ))
             })?;
             let batch = self.batch(&reply, "nextBatch")?;

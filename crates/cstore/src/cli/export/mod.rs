@@ -31,7 +31,8 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, CliError> {
     let database = args.server.database();
     let fields = args.field_names()?;
     if fields.is_empty() && args.format != Format::Json {
-        let reason = "a table needs its columns: --fields _id,name,address.city";
+        let reason =
+            "CSV and TSV output require a field list, for example --fields _id,name,address.city";
         return Err(CliError::Failed(reason.to_owned()));
     }
     let find = find(args, &fields)?;
@@ -40,7 +41,9 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, CliError> {
         let filter = rawdoc! { "listCollections": 1, "filter": { "name": &*args.collection }, "nameOnly": true };
         if source.find(&database, filter)?.is_empty() {
             let place = format!("{database}.{}", args.collection);
-            return Err(CliError::Failed(format!("there is no collection {place}")));
+            return Err(CliError::Failed(format!(
+                "collection {place} does not exist"
+            )));
         }
     }
     let is_filtered = find.get("filter").ok().flatten().is_some();
@@ -61,7 +64,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, CliError> {
     while !batch.is_empty() {
         for raw in &batch {
             let document = Document::try_from(raw).map_err(|error| {
-                CliError::Failed(format!("document {} is no sound BSON: {error}", count + 1))
+                CliError::Failed(format!("document {} is not valid BSON: {error}", count + 1))
             })?;
             writer
                 .write(document, &mut output)
@@ -154,10 +157,10 @@ pub(crate) fn object(text: &str, flag: &str) -> Result<RawDocumentBuf, CliError>
     match serde_json::from_str::<Json>(text) {
         Ok(Json(bson::Bson::Document(document))) => raw(&document, flag),
         Ok(_) => Err(CliError::Failed(format!(
-            "{flag}: an object was expected, such as {{\"a\": 1}}"
+            "{flag}: expected an object such as {{\"a\": 1}}"
         ))),
         Err(error) => Err(CliError::Failed(format!(
-            "{flag}: not valid JSON, whose names stand in quotes: {error}"
+            "{flag}: not valid JSON (field names must be quoted): {error}"
         ))),
     }
 }

@@ -205,7 +205,7 @@ fn the_query_is_what_the_flags_say() {
     );
     let refusal = command(&["--query={a: 1}"]).expect_err("no JSON");
     assert!(
-        refusal.contains("--query") && refusal.contains("quotes"),
+        refusal.contains("--query") && refusal.contains("quoted"),
         "{refusal}"
     );
 }

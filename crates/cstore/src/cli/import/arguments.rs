@@ -10,10 +10,10 @@ use super::column_types;
 /// The flags of `import`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct ImportArgs {
-    /// The file to read; - or none for standard input
+    /// Input file; omit it or use - for standard input
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
-    /// The same, as mongoimport has it
+    /// Input file (mongoimport syntax)
     #[arg(
         long = "file",
         value_name = "FILE",
@@ -23,26 +23,25 @@ pub(crate) struct ImportArgs {
     named_file: Option<PathBuf>,
     #[command(flatten)]
     pub server: ServerArgs,
-    /// Collection [default: the file's name up to its first dot]
+    /// Target collection [default: the file name up to its first dot]
     #[arg(long, short)]
     pub collection: Option<String>,
-    /// Format [default: by the file's name, else by its first character]
+    /// Input format [default: detected from the file name or first character]
     #[arg(long = "type", value_name = "FORMAT", ignore_case = true)]
     pub format: Option<Format>,
-    /// JSON: the file is one array (found out anyway)
+    /// JSON: the input is one array (detected automatically)
     #[arg(long, alias = "jsonArray", hide = true)]
     pub json_array: bool,
-    /// Encoding of the text, such as windows-1252 [default: as its byte-order mark says, else
-    /// UTF-8]
+    /// Character encoding, for example windows-1252 [default: from the byte order mark, or UTF-8]
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     pub encoding: Option<&'static Encoding>,
-    /// CSV: the first line names the fields (the default unless --fields is given)
+    /// CSV: the first line is a header (the default unless --fields is given)
     #[arg(long)]
     pub headerline: bool,
-    /// CSV: names of the fields; then the first line is data, unless --headerline says otherwise
+    /// CSV: field names; the first line is read as data unless --headerline is given
     #[arg(long, short, value_name = "NAMES")]
     fields: Vec<String>,
-    /// CSV: a file with the names of the fields, one a line
+    /// CSV: read the field names from a file, one per line
     #[arg(
         long,
         alias = "fieldFile",
@@ -50,10 +49,10 @@ pub(crate) struct ImportArgs {
         conflicts_with = "fields"
     )]
     field_file: Option<PathBuf>,
-    /// CSV: names are followed by types: zip.string(),age.int32(),born.date(2006-01-02)
+    /// CSV: field names include types, as in zip.string(),age.int32(),born.date(2006-01-02)
     #[arg(long, alias = "columnsHaveTypes")]
     pub columns_have_types: bool,
-    /// CSV: what becomes of a value that is not of its column's type
+    /// CSV: how to handle a value that does not match its column type
     #[arg(
         long,
         alias = "parseGrace",
@@ -62,31 +61,31 @@ pub(crate) struct ImportArgs {
         ignore_case = true
     )]
     pub parse_grace: ParseGrace,
-    /// CSV: names such as tags.0 and tags.1 make an array
+    /// CSV: build arrays from field names such as tags.0 and tags.1
     #[arg(long, alias = "useArrayIndexFields")]
     pub use_array_index_fields: bool,
-    /// CSV: character between fields, or tab [default: found out from the first lines]
+    /// CSV: field delimiter, a single character or 'tab' [default: detected from the first lines]
     #[arg(long, value_name = "CHAR", value_parser = super::super::import_export::delimiter)]
     pub delimiter: Option<char>,
-    /// CSV: quotes are ordinary characters
+    /// CSV: treat quotes as ordinary characters
     #[arg(long)]
     pub no_quotes: bool,
-    /// CSV: the comma is the decimal sign: 2,5
+    /// CSV: use the comma as the decimal separator, as in 2,5
     #[arg(long)]
     pub decimal_comma: bool,
-    /// CSV: keep every value a string
+    /// CSV: import every value as a string
     #[arg(long)]
     pub no_type_inference: bool,
-    /// CSV: leave out fields without a value
+    /// CSV: omit empty fields
     #[arg(long, alias = "ignoreBlanks")]
     pub ignore_blanks: bool,
-    /// Drop the collection first, once the file is known to be readable
+    /// Drop the collection before importing, after the input has been validated
     #[arg(long)]
     pub drop: bool,
-    /// What to do with each document [default: insert, or upsert where --upsert-fields is given]
+    /// Write mode [default: insert, or upsert if --upsert-fields is given]
     #[arg(long, value_name = "MODE", ignore_case = true)]
     pub mode: Option<Mode>,
-    /// Fields that tell which stored document is meant, for the other modes [default: _id]
+    /// Fields that match existing documents in upsert, merge and delete modes [default: _id]
     #[arg(
         long,
         alias = "upsertFields",
@@ -94,22 +93,22 @@ pub(crate) struct ImportArgs {
         value_delimiter = ','
     )]
     pub upsert_fields: Vec<String>,
-    /// End at the first document that the server refuses
+    /// Stop at the first document that the server rejects
     #[arg(long, alias = "stopOnError")]
     pub stop_on_error: bool,
-    /// Write in the file's order, over one connection, and end at the first refusal
+    /// Write in input order over one connection and stop at the first error
     #[arg(long, alias = "maintainInsertionOrder")]
     pub maintain_insertion_order: bool,
-    /// Store documents that the collection's validator refuses
+    /// Bypass schema validation
     #[arg(long, alias = "bypassDocumentValidation")]
     pub bypass_document_validation: bool,
-    /// Documents sent at once
+    /// Number of documents per batch
     #[arg(long, alias = "batchSize", value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub batch_size: u32,
-    /// Connections that send batches side by side
+    /// Number of parallel connections
     #[arg(long, short = 'j', alias = "numInsertionWorkers", value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=64))]
     pub connections: u8,
-    /// No progress bar
+    /// Do not show a progress bar
     #[arg(long, short)]
     pub quiet: bool,
     #[command(flatten)]
@@ -119,40 +118,40 @@ pub(crate) struct ImportArgs {
 /// What the file holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// One JSON document after another, or one array of them
+    /// A sequence of JSON documents, or one JSON array
     Json,
-    /// Comma-separated values, or with another delimiter
+    /// Values separated by commas or another delimiter
     Csv,
-    /// Values separated by tabs
+    /// Tab-separated values
     Tsv,
 }
 
 /// What becomes of a value that is not of its column's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum ParseGrace {
-    /// It gets the type that it reads as
+    /// Infer the type from the value
     #[value(alias = "autoCast")]
     AutoCast,
-    /// The field is left out
+    /// Skip the field
     #[value(alias = "skipField")]
     SkipField,
-    /// The line is left out
+    /// Skip the row
     #[value(alias = "skipRow")]
     SkipRow,
-    /// Nothing is imported
+    /// Fail without importing anything
     Stop,
 }
 
 /// What happens to the stored document that a document of the file means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Mode {
-    /// None is meant: every document is new
+    /// Insert every document
     Insert,
-    /// It is replaced, or the document inserted
+    /// Replace the matching document, or insert if there is none
     Upsert,
-    /// It gets the document's fields, or the document is inserted
+    /// Merge fields into the matching document, or insert if there is none
     Merge,
-    /// It is deleted
+    /// Delete the matching document
     Delete,
 }
 
@@ -188,6 +187,9 @@ impl ImportArgs {
 }
 
 fn encoding(name: &str) -> Result<&'static Encoding, String> {
-    Encoding::for_label(name.as_bytes())
-        .ok_or_else(|| "not an encoding's name; there are utf-8, utf-16le, windows-1252, shift_jis and the others of the web".to_owned())
+    Encoding::for_label(name.as_bytes()).ok_or_else(|| {
+        "unknown encoding; use a WHATWG label such as utf-8, utf-16le, windows-1252 or \
+         shift_jis"
+            .to_owned()
+    })
 }

@@ -47,7 +47,7 @@ pub(super) fn parse(specification: &str) -> Result<(String, ColumnType), String>
         {
             let argument = unescaped(&inner[at + 1..]);
             let kind = column_type(kind, &argument)
-                .map_err(|reason| format!("the column {specification:?}: {reason}"))?;
+                .map_err(|reason| format!("column {specification:?}: {reason}"))?;
             return Ok((name.to_owned(), kind));
         }
     }
@@ -106,8 +106,8 @@ fn column_type(name: &str, argument: &str) -> Result<ColumnType, String> {
         }),
         _ => {
             return Err(format!(
-                "there is no type {name:?}; there are auto, string, boolean, int32, int64, double, decimal, date, date_go, \
-                 date_ms, date_oracle and binary"
+                "unknown type {name:?}; expected auto, string, boolean, int32, int64, \
+                 double, decimal, date, date_go, date_ms, date_oracle or binary"
             ));
         }
     })
@@ -151,8 +151,8 @@ impl ColumnType {
             ColumnType::Int64 => "int64",
             ColumnType::Double => "double",
             ColumnType::Decimal => "decimal",
-            ColumnType::Date(_) => "date of that layout",
-            ColumnType::Binary(_) => "binary of that form",
+            ColumnType::Date(_) => "date in the given layout",
+            ColumnType::Binary(_) => "binary value in the given encoding",
         }
     }
 }

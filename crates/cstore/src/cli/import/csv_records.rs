@@ -172,8 +172,8 @@ impl Cutter {
             }
             (State::Plain, b'"') if self.dialect.quotes == Quotes::Strict => {
                 return Err(SourceError::Input(format!(
-                    "{at}: a quote inside a value that does not begin with one; write \"5\"\" pipe\" for 5\" pipe, or \
-                     give --no-quotes if quotes are ordinary characters here"
+                    "{at}: a quote inside an unquoted value; write \"5\"\" pipe\" for 5\" \
+                     pipe, or use --no-quotes to treat quotes as ordinary characters"
                 )));
             }
             (State::Start | State::Plain, _) => {
@@ -183,8 +183,8 @@ impl Cutter {
             (State::Quote | State::Closed, _) if blank => self.state = State::Closed,
             (State::Quote | State::Closed, _) => {
                 return Err(SourceError::Input(format!(
-                    "{at}: text behind the closing quote of the value that was opened at {}; a quote inside a quoted \
-                     value is written twice",
+                    "{at}: text after the closing quote of the value that starts at {}; \
+                     double any quote inside a quoted value",
                     self.opened
                 )));
             }
@@ -195,7 +195,7 @@ impl Cutter {
     fn end(&mut self, record: &mut Record) -> Result<(), SourceError> {
         if let State::Quoted = self.state {
             return Err(SourceError::Input(format!(
-                "{}: the quote that is opened here is never closed",
+                "{}: unterminated quoted value",
                 self.opened
             )));
         }

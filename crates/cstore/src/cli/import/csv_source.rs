@@ -160,7 +160,8 @@ impl<'a> CsvSource<'a> {
                 .any(|part| part.is_empty() || part.contains('\0'))
             {
                 return Err(refused(format!(
-                    "the name {name:?} of column {} has an empty part, or a zero byte",
+                    "the name {name:?} of column {} contains an empty path component or a \
+                     NUL byte",
                     columns.len() + 1
                 )));
             }
@@ -172,14 +173,16 @@ impl<'a> CsvSource<'a> {
             if !taken.insert(&*column.path) {
                 let name = column.path.join(".");
                 return Err(refused(format!(
-                    "two columns have the name {name:?}; rename one, or name all columns with --fields and --headerline"
+                    "duplicate column name {name:?}; rename one column, or name all columns \
+                     with --fields and --headerline"
                 )));
             }
         }
         for path in &taken {
             if let Some(outer) = (1..path.len()).find_map(|length| taken.get(&path[..length])) {
                 return Err(refused(format!(
-                    "the columns {:?} and {:?} exclude one another: a field is either a value or holds others",
+                    "columns {:?} and {:?} conflict: a field cannot be both a value and a \
+                     subdocument",
                     outer.join("."),
                     path.join(".")
                 )));
@@ -209,7 +212,7 @@ impl<'a> CsvSource<'a> {
                 }
                 return Err(SourceError::Input(match at < named {
                     true => format!(
-                        "line {line}: column {} has a value and no name; the first line names the columns",
+                        "line {line}: column {} has a value but no name in the header line",
                         at + 1
                     ),
                     false => format!(
@@ -237,11 +240,12 @@ impl<'a> CsvSource<'a> {
                     (None, ParseGrace::SkipRow) => return Ok(None),
                     (None, ParseGrace::Stop) => {
                         return Err(SourceError::Input(format!(
-                            "line {line}: column {:?}: {text:?} is no {}; --parse-grace says what to do with such values{}",
+                            "line {line}: column {:?}: {text:?} is not a valid {}; use \
+                             --parse-grace to handle such values{}",
                             column.path.join("."),
                             given.name(),
                             if text.is_empty() {
-                                ", and --ignore-blanks leaves out empty ones"
+                                ", or --ignore-blanks to omit empty ones"
                             } else {
                                 ""
                             }
@@ -311,7 +315,7 @@ fn check_indexes(paths: &BTreeSet<&[String]>) -> Result<(), String> {
         let whole = (0..names.len()).all(|at| names.contains(at.to_string().as_str()));
         if positions > 0 && !whole {
             return Err(format!(
-                "the positions in the array {:?} must go from 0 without a gap; there are {}",
+                "the indexes of array {:?} must start at 0 and have no gaps; found {}",
                 outer.join("."),
                 Vec::from_iter(names).join(", ")
             ));

@@ -144,7 +144,7 @@ fn translated(layout: &str, words: Words, example: &str) -> Result<DateLayout, S
     match found {
         true => Ok(DateLayout(format)),
         false => Err(format!(
-            "{layout:?} is no layout of a date; write it like {example:?}"
+            "invalid date layout {layout:?}; expected a layout such as {example:?}"
         )),
     }
 }

@@ -44,7 +44,8 @@ pub(super) fn find(
                     .map(|(it, _)| format!("{:?}", char::from(*it)))
                     .collect();
                 return Err(SourceError::Input(format!(
-                    "line 1 can be cut at {}; say which separates the values: --delimiter ';'",
+                    "ambiguous delimiter: line 1 can be split at {}; specify one, for \
+                     example --delimiter ';'",
                     named.join(" or at ")
                 )));
             }
@@ -62,8 +63,8 @@ fn refuse_title(start: &[u8]) -> Result<(), SourceError> {
             && rest.iter().all(|count| count == second)
         {
             return Err(SourceError::Input(format!(
-                "line 1 has one value and the next lines have {second}, separated by {:?}; the first line must name the fields: \
-                 take away what stands above the names, or name them with --fields",
+                "line 1 has one value but the next lines have {second}, separated by {:?}; \
+                 remove any lines above the header, or name the fields with --fields",
                 char::from(*delimiter)
             )));
         }

@@ -75,13 +75,12 @@ impl<'de> Visitor<'de> for AnyValue {
         let mut document = Document::new();
         while let Some(name) = fields.next_key::<String>()? {
             if name.contains('\0') {
-                let reason =
-                    format!("the name {name:?} holds a zero byte, which no field's name can");
+                let reason = format!("field name {name:?} contains a NUL byte");
                 return Err(A::Error::custom(reason));
             }
             let Json(value) = fields.next_value()?;
             if document.contains_key(&name) {
-                let reason = format!("the field {name:?} stands twice in one object");
+                let reason = format!("duplicate field {name:?} in one object");
                 return Err(A::Error::custom(reason));
             }
             document.insert(name, value);
@@ -152,7 +151,7 @@ fn typed(document: Document) -> Result<Bson, String> {
             .to_string();
         let text: String = text.chars().take(100).collect();
         format!(
-            "{text} is not what {} stands for in Extended JSON{}",
+            "{text} is not a valid Extended JSON {} value{}",
             names[0],
             hint(names[0])
         )
@@ -162,9 +161,10 @@ fn typed(document: Document) -> Result<Bson, String> {
 fn hint(name: &str) -> &'static str {
     match name {
         "$date" => {
-            ": a time with its zone, as in \"2017-09-02T08:07:00.069Z\", or milliseconds since 1970"
+            ": expected a timestamp with a time zone, such as \"2017-09-02T08:07:00.069Z\", \
+             or milliseconds since 1970"
         }
-        "$oid" => ": 24 hexadecimal digits",
+        "$oid" => ": expected 24 hexadecimal digits",
         _ => "",
     }
 }

@@ -143,7 +143,8 @@ impl ColumnSummary {
         };
         if let (Some(example), None) = (shown(&self.decimal_comma), shown(&self.text)) {
             return Some(format!(
-                "column {column:?} is kept as text ({example}); if the comma is its decimal sign, give --decimal-comma"
+                "column {column:?} is imported as text ({example}); if the comma is a \
+                 decimal separator, use --decimal-comma"
             ));
         }
         let number = shown(&self.number).or_else(|| shown(&self.scientific));
@@ -156,7 +157,8 @@ impl ColumnSummary {
         let kinds: Vec<String> = kinds.into_iter().flatten().collect();
         (kinds.len() > 1).then(|| {
             format!(
-                "column {column:?} holds {}, and each value keeps its own type; --columns-have-types gives the column one",
+                "column {column:?} mixes {}; each value keeps its own type. Use \
+                 --columns-have-types to set one type",
                 kinds.join(" and ")
             )
         })

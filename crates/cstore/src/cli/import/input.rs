@@ -40,7 +40,7 @@ impl Input {
                 Box::new(file)
             }
             None if io::stdin().is_terminal() => {
-                let reason = "which file? name one, or send it to standard input";
+                let reason = "no input: specify a file or pipe data to standard input";
                 return Err(CliError::Failed(reason.to_owned()));
             }
             None => Box::new(io::stdin()),
@@ -52,7 +52,7 @@ impl Input {
         kept.map_err(|error| CliError::File {
             path: name,
             reason: format!(
-                "cannot be kept in {} until all of it is read: {error}; TMPDIR names another place",
+                "cannot buffer the input in {}: {error}; set TMPDIR to use another directory",
                 std::env::temp_dir().display()
             ),
         })

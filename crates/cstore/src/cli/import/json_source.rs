@@ -23,14 +23,14 @@ pub(super) fn read(input: &mut impl BufRead, take: Take<'_>) -> Result<Vec<Strin
     let mut take = |Json(value): Json| {
         let located = |reason: String| {
             let line = watch.borrow().at.line;
-            SourceError::Input(format!("the document that ends in line {line}: {reason}"))
+            SourceError::Input(format!("document ending on line {line}: {reason}"))
         };
         match value {
             Bson::Document(document) => take(document).map_err(|error| match error {
                 SourceError::Input(reason) => located(reason),
                 sending => sending,
             }),
-            other => Err(located(format!("an object was expected, this is {other}"))),
+            other => Err(located(format!("expected an object, found {other}"))),
         }
     };
     match is_array {
@@ -156,8 +156,9 @@ impl Watch {
     fn warning(self) -> Option<String> {
         let (number, line) = self.beyond?;
         Some(format!(
-            "line {line}: {number} and other integers beyond 64 bits become doubles, with about 16 digits; quote them, or write \
-             {{\"$numberDecimal\": \"{number}\"}}, to keep all"
+            "line {line}: {number} and other integers beyond 64 bits become doubles with \
+             about 16 digits; to keep every digit, quote them or use {{\"$numberDecimal\": \
+             \"{number}\"}}"
         ))
     }
 }

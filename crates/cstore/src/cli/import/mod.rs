@@ -144,7 +144,7 @@ impl<'a> File<'a> {
         let start = text.fill_buf().map_err(unreadable)?;
         if args.drop && start.trim_ascii().is_empty() {
             // As a failed export leaves it.
-            let reason = "it is empty, and the collection was not dropped for nothing";
+            let reason = "the input is empty; the collection was not dropped";
             return Err(SourceError::Input(reason.to_owned()));
         }
         let format = args.format.map_or_else(|| format_of(args, start), Ok)?;
@@ -189,15 +189,14 @@ fn format_of(args: &ImportArgs, start: &[u8]) -> Result<Format, SourceError> {
         None => Ok(Format::Json),
         _ if args.json_array => Ok(Format::Json),
         _ => Err(SourceError::Input(
-            "JSON or CSV? say which with --type".to_owned(),
+            "cannot detect the input format; specify it with --type".to_owned(),
         )),
     }
 }
 
 /// Whether a document can be stored anywhere.
 fn check(document: &Document) -> Result<(), SourceError> {
-    let invalid =
-        |reason: String| SourceError::Input(format!("a document that cannot be stored: {reason}"));
+    let invalid = |reason: String| SourceError::Input(format!("invalid document: {reason}"));
     let raw = RawDocumentBuf::try_from(document).map_err(|error| invalid(error.to_string()))?;
     document::validate::document(&raw).map_err(|error| invalid(error.to_string()))
 }
@@ -224,7 +223,7 @@ fn report(totals: &Totals, done: &str, place: &str, seconds: f64) -> Result<(), 
     }
     let shown = totals.failures.join("\n  ");
     Err(CliError::Failed(format!(
-        "{} documents were refused; the first:\n  {shown}",
+        "{} documents were rejected; first errors:\n  {shown}",
         totals.failed
     )))
 }
@@ -296,7 +295,7 @@ fn collection(args: &ImportArgs) -> Result<String, CliError> {
         .map(str::to_owned)
         .ok_or_else(|| {
             CliError::Failed(
-                "which collection? the file's name does not say; give --collection NAME".to_owned(),
+                "cannot derive a collection name from the input; use --collection NAME".to_owned(),
             )
         })
 }

@@ -32,7 +32,7 @@ impl Statements {
         let given = !args.upsert_fields.is_empty();
         let mode = match args.mode {
             Some(Mode::Insert) if given => {
-                let reason = "--upsert-fields has no meaning with --mode insert";
+                let reason = "--upsert-fields cannot be used with --mode insert";
                 return Err(CliError::Failed(reason.to_owned()));
             }
             Some(mode) => mode,

@@ -13,21 +13,30 @@ const BUFFER_BYTES: usize = 1 << 16;
 
 /// Files that begin so are not text, and what to do with them.
 const NOT_TEXT: &[(&[u8], &str)] = &[
-    (b"\x1f\x8b", "it is compressed with gzip; unpack it first"),
+    (
+        b"\x1f\x8b",
+        "the input is compressed with gzip; decompress it first",
+    ),
     (
         b"\x28\xb5\x2f\xfd",
-        "it is compressed with Zstandard; unpack it first",
+        "the input is compressed with Zstandard; decompress it first",
     ),
     (
         b"PK\x03\x04",
-        "it is a ZIP archive, as workbooks (.xlsx, .ods) are; save the sheet as CSV",
+        "the input is a ZIP archive or a workbook (.xlsx, .ods); save the sheet as CSV",
     ),
     (
         b"\xd0\xcf\x11\xe0",
-        "it is a workbook (.xls); save the sheet as CSV",
+        "the input is a workbook (.xls); save the sheet as CSV",
     ),
-    (b"\xff\xfe\0\0", "it is UTF-32; save it as UTF-8"),
-    (b"\0\0\xfe\xff", "it is UTF-32; save it as UTF-8"),
+    (
+        b"\xff\xfe\0\0",
+        "UTF-32 is not supported; save the file as UTF-8",
+    ),
+    (
+        b"\0\0\xfe\xff",
+        "UTF-32 is not supported; save the file as UTF-8",
+    ),
 ];
 
 /// Reads decoded text.
@@ -112,11 +121,15 @@ impl<R: Read> Text<R> {
         );
         let hint = match encoding == UTF_8 {
             true => {
-                "; if Windows saved it in its own encoding, give --encoding windows-1252, else save it as UTF-8"
+                "; for a legacy Windows file use --encoding windows-1252, otherwise save it \
+                 as UTF-8"
             }
             false => "",
         };
-        invalid(format!("{at}: {byte} is not {}{hint}", encoding.name()))
+        invalid(format!(
+            "{at}: {byte} is not valid {}{hint}",
+            encoding.name()
+        ))
     }
 }
 

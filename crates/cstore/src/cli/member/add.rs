@@ -25,10 +25,10 @@ const LINE_PERIOD: Duration = Duration::from_secs(5);
 /// The flags of `member add`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct AddArgs {
-    /// Peer address of the node [default: whichever joins next]
+    /// Peer address of the new node [default: the next node that joins]
     #[arg(value_name = "HOST:PEERPORT")]
     peer: Option<String>,
-    /// Give up when it does not vote by then
+    /// Time limit for the node to become a voter
     #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
     timeout: u64,
     #[command(flatten)]
@@ -55,7 +55,7 @@ pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
         if let Some(member) = follower.look(&conversation, &cluster)? {
             follower.bar.finish();
             let name = cluster.name(member);
-            conversation.say(&format!("{name} votes; {}", cluster.strength()))?;
+            conversation.say(&format!("{name} is now a voter; {}", cluster.strength()))?;
             return conversation.conclude(&doc! {
                 "added": member,
                 "leader": cluster.leader,
@@ -103,10 +103,8 @@ impl Follower {
             self.id = Some(member.id);
             let name = cluster.name(member.id);
             let what = match member.voter {
-                true => format!("{name} is a member already"),
-                false => format!(
-                    "{name} joined as a learner: it receives the data and does not vote yet"
-                ),
+                true => format!("{name} is already a member"),
+                false => format!("{name} joined as a learner (non-voting until it has caught up)"),
             };
             self.bar.aside(|| conversation.say(&what))?;
         }
@@ -127,10 +125,13 @@ impl Follower {
         let (done, all) = (member.applied_index.unwrap_or(0), newest.unwrap_or(0));
         let text = match (member.reachable, member.snapshot_bytes) {
             (true, Some(bytes)) => {
-                format!("{} of a snapshot so far", HumanBytes(bytes.cast_unsigned()))
+                format!(
+                    "{} of the snapshot received",
+                    HumanBytes(bytes.cast_unsigned())
+                )
             }
             (true, None) => format!("{done} of {all} log entries"),
-            (false, _) => "it cannot be reached".to_owned(),
+            (false, _) => "unreachable".to_owned(),
         };
         let number = |value| u64::try_from(value).unwrap_or(0);
         match member.snapshot_bytes.map(number) {
@@ -151,7 +152,10 @@ impl Follower {
         let lines = self.bar.is_hidden() && Instant::now() >= self.next_line;
         if lines {
             self.next_line = Instant::now() + LINE_PERIOD;
-            conversation.say(&format!("{} catches up: {text}", cluster.name(member.id)))?;
+            conversation.say(&format!(
+                "{} is catching up: {text}",
+                cluster.name(member.id)
+            ))?;
         }
         Ok(())
     }
@@ -163,11 +167,12 @@ impl Follower {
                 instruction(cluster, self.peer.as_deref())
             ),
             Some(member) => format!(
-                "{} does not vote after {seconds} s: {}. It goes on catching up; see `cstore status`",
+                "{} is not a voter after {seconds} s: {}. Replication continues in the \
+                 background; see `cstore status`",
                 cluster.name(member.id),
                 match member.reachable {
                     true => "it is still catching up",
-                    false => "it cannot be reached",
+                    false => "it is unreachable",
                 }
             ),
         })
@@ -187,7 +192,8 @@ fn instruction(cluster: &Cluster, peer: Option<&str>) -> String {
         None => "--listen HOST:PORT".to_owned(),
     };
     format!(
-        "waiting for the node to ask; start it with an empty data directory, if it does not run yet:\n  \
+        "waiting for the node to join; if it is not running, start it with an empty data \
+         directory:\n  \
          cstore serve --data-dir DIR {listen} --join {}",
         contacts.join(",")
     )

@@ -9,7 +9,7 @@ use super::super::{CliError, ClusterArgs, print, status, table};
 pub(crate) struct ListArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Print the members as one JSON document
+    /// Print the members as JSON
     #[arg(long)]
     json: bool,
 }

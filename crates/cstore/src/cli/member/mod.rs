@@ -24,13 +24,13 @@ use crate::client::{Access, Client, ClientError};
 pub(crate) enum MemberCommand {
     /// List the members
     List(list::ListArgs),
-    /// Follow a node that joins until it votes, and say how to start it
+    /// Print the command that starts a new member and wait until it becomes a voter
     Add(add::AddArgs),
-    /// Take members out of the cluster, dead or alive
+    /// Remove running or failed members from the cluster
     Remove(remove::RemoveArgs),
-    /// Make a learner vote
+    /// Promote a learner to a voter
     Promote(promote::PromoteArgs),
-    /// Hand the lead to another member
+    /// Transfer leadership to another member
     TransferLeader(transfer::TransferArgs),
 }
 
@@ -39,7 +39,7 @@ pub(crate) enum MemberCommand {
 struct ChangeArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Say nothing meanwhile, and print the outcome as one JSON document
+    /// Suppress progress messages and print the result as JSON
     #[arg(long)]
     json: bool,
 }
@@ -123,7 +123,8 @@ impl Conversation {
                     }
                     let seconds = self.patience.as_secs();
                     Err(CliError::Failed(format!(
-                        "not finished after {seconds} s: {message}; see `cstore status`, and give the command again"
+                        "timed out after {seconds} s: {message}; check `cstore status` and \
+                         retry"
                     )))
                 }
                 Err(ClientError::Command { code, message, .. }) if REFUSALS.contains(&code) => {
@@ -173,7 +174,7 @@ impl Cluster {
         found.map(|member| member.id).ok_or_else(|| {
             let all: Vec<String> = self.members.iter().map(|it| self.name(it.id)).collect();
             CliError::Failed(format!(
-                "no member is reached at {named}; there are {}",
+                "no member has the address {named}; the members are {}",
                 all.join(", ")
             ))
         })
@@ -190,7 +191,7 @@ impl Cluster {
                 some => some.to_string(),
             },
         );
-        format!("the cluster has {voters} now and survives the loss of {losses}")
+        format!("the cluster now has {voters} and tolerates the loss of {losses}")
     }
 }
 

@@ -10,7 +10,7 @@ use super::{ChangeArgs, Conversation};
 /// The flags of `member promote`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct PromoteArgs {
-    /// Id or address of the member, as `cstore member list` shows it
+    /// Member ID or address, as shown by `cstore member list`
     #[arg(value_name = "ID|HOST:PORT")]
     member: String,
     #[command(flatten)]
@@ -26,8 +26,8 @@ pub(super) fn run(args: &PromoteArgs) -> Result<ExitCode, CliError> {
     let after = conversation.cluster()?;
     let name = after.name(id);
     match already {
-        true => conversation.say(&format!("{name} votes already; there is nothing to do"))?,
-        false => conversation.say(&format!("{name} votes now; {}", after.strength()))?,
+        true => conversation.say(&format!("{name} is already a voter; nothing to do"))?,
+        false => conversation.say(&format!("{name} is now a voter; {}", after.strength()))?,
     }
     conversation.conclude(&doc! { "promoted": id, "already": already, "leader": after.leader })
 }

@@ -11,7 +11,7 @@ use super::{ChangeArgs, Conversation, ids};
 /// The flags of `member remove`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct RemoveArgs {
-    /// Ids or addresses of the members, as `cstore member list` shows them
+    /// Member IDs or addresses, as shown by `cstore member list`
     #[arg(required = true, value_name = "ID|HOST:PORT")]
     members: Vec<String>,
     #[command(flatten)]
@@ -31,7 +31,9 @@ pub(super) fn run(args: &RemoveArgs) -> Result<ExitCode, CliError> {
         if before.members.iter().filter(|it| it.voter).count() > named.iter().filter(others).count()
         {
             let name = before.name(leader);
-            conversation.say(&format!("{name} leads: it hands over first"))?;
+            conversation.say(&format!(
+                "{name} is the leader; transferring leadership first"
+            ))?;
         }
     }
     let mut members = bson::RawArrayBuf::new();
@@ -46,7 +48,7 @@ pub(super) fn run(args: &RemoveArgs) -> Result<ExitCode, CliError> {
                 before.name(*id),
                 its_process(&before, *id)
             ),
-            false => format!("member {id} was removed before; there is nothing to do"),
+            false => format!("member {id} was already removed; nothing to do"),
         })?;
     }
     let after = conversation.cluster()?;
@@ -60,7 +62,7 @@ pub(super) fn run(args: &RemoveArgs) -> Result<ExitCode, CliError> {
 
 fn its_process(before: &super::Cluster, id: i64) -> &'static str {
     match before.member(id).is_some_and(|member| member.reachable) {
-        true => "; its process ends by itself",
-        false => "; should it come back, its process will say so and end",
+        true => "; its process will exit",
+        false => "; if restarted, it will log its removal and exit",
     }
 }

@@ -33,6 +33,6 @@ fn a_member_is_named_by_id_or_by_any_of_its_addresses() {
 fn the_strength_counts_voters_only() {
     assert_eq!(
         cluster().strength(),
-        "the cluster has 2 voters now and survives the loss of none of them"
+        "the cluster now has 2 voters and tolerates the loss of none of them"
     );
 }

@@ -10,7 +10,8 @@ use super::{ChangeArgs, Conversation};
 /// The flags of `member transfer-leader`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct TransferArgs {
-    /// Id or address of the next leader [default: the most caught-up voter of the highest priority]
+    /// ID or address of the new leader [default: the most up-to-date voter with the highest
+    /// priority]
     #[arg(value_name = "ID|HOST:PORT")]
     to: Option<String>,
     #[command(flatten)]
@@ -27,7 +28,7 @@ pub(super) fn run(args: &TransferArgs) -> Result<ExitCode, CliError> {
         .transpose()?;
     if to.is_some() && to == before.leader {
         let name = before.name(to.unwrap_or_default());
-        conversation.say(&format!("{name} leads already; there is nothing to do"))?;
+        conversation.say(&format!("{name} is already the leader; nothing to do"))?;
         return conversation.conclude(&doc! { "leader": to, "before": before.leader });
     }
     let mut command = rawdoc! { "cstoreTransferLeadership": 1 };
@@ -47,6 +48,8 @@ pub(super) fn run(args: &TransferArgs) -> Result<ExitCode, CliError> {
     let led = before
         .leader
         .map_or_else(|| "nobody".to_owned(), |id| before.name(id));
-    conversation.say(&format!("{leads} leads now; before it was {led}"))?;
+    conversation.say(&format!(
+        "{leads} is now the leader; the previous leader was {led}"
+    ))?;
     conversation.conclude(&doc! { "leader": after.leader, "before": before.leader })
 }

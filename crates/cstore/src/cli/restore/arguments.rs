@@ -11,22 +11,26 @@ use super::super::import_export::{ConnectionArgs, ForeignFlags};
 /// The flags of `restore`.
 #[derive(clap::Args, Debug)]
 #[command(
-    long_about = "With --data-dir: makes the first member of a new cluster from a backup (cstore backup). The directory must be \
-empty; start it with cstore serve afterwards, and let others join it as usual. The cluster has a new id: members of the old one \
-are refused by it. With --archive-dir the entries that members of the old cluster archived after the backup (cstore serve \
---archive-dir) are replayed: all of them, or up to --to-index, or up to --to-time. If entries are missing on the way, nothing \
-is restored, and they are named.\n\n\
-Without it: puts a dump (cstore dump, mongodump) into a running cluster: a folder, an archive or one .bson file, packed or not. \
-All of it is read before anything is written."
+    long_about = "Restore a dump into a running cluster, or a backup as a new cluster.\n\n\
+     Without --data-dir, loads a dump (from cstore dump or mongodump) into a running \
+     cluster. The dump can be a directory, an archive or one .bson file, optionally \
+     compressed with gzip. Unless it comes from a pipe, it is checked for corruption before \
+     anything is written.\n\n\
+     With --data-dir, restores a backup (from cstore backup) into an empty directory as the \
+     first member of a new cluster. Start it with cstore serve, then add members as usual. \
+     The cluster has a new ID and rejects members of the old one.\n\n\
+     For point-in-time recovery, add --archive-dir to replay the WAL archive written by \
+     cstore serve --archive-dir, either completely or up to --to-index or --to-time. If the \
+     archive has a gap, the missing entries are reported and nothing is restored."
 )]
 pub(crate) struct RestoreArgs {
-    /// The backup or the dump; - for standard input [default: the folder dump]
+    /// Backup or dump to restore, or - for standard input [default: ./dump]
     #[arg(long, value_name = "PATH", alias = "dir")]
     from: Option<PathBuf>,
-    /// The same
+    /// Same as --from
     #[arg(value_name = "PATH", hide = true, conflicts_with = "from")]
     path: Option<PathBuf>,
-    /// The same, in the words of mongorestore
+    /// Same as --from (mongorestore syntax)
     #[arg(
         long,
         value_name = "FILE",
@@ -43,7 +47,7 @@ pub(crate) struct RestoreArgs {
     pub connection: ConnectionArgs,
     #[command(flatten)]
     pub dump: DumpArgs,
-    /// The new member's directory, for a backup; made if missing
+    /// Restore a backup into this data directory; created if it does not exist
     #[arg(
         long,
         value_name = "DIR",
@@ -51,7 +55,7 @@ pub(crate) struct RestoreArgs {
         conflicts_with_all = ["uri", "host", "port", "db", "collection", "ns_include", "ns_exclude", "ns_from", "drop", "dry_run"]
     )]
     pub data_dir: Option<PathBuf>,
-    /// No progress bar
+    /// Do not show a progress bar
     #[arg(long, short)]
     pub quiet: bool,
     #[command(flatten)]
@@ -63,10 +67,10 @@ pub(crate) struct RestoreArgs {
 /// What is about a new cluster.
 #[derive(clap::Args, Debug)]
 pub(crate) struct NewClusterArgs {
-    /// What the old cluster's members were given as --archive-dir
+    /// WAL archive to replay (the old cluster's --archive-dir)
     #[arg(long, value_name = "DIR", requires = "data_dir")]
     pub archive_dir: Option<PathBuf>,
-    /// The last log entry to replay
+    /// Index of the last log entry to replay
     #[arg(
         long,
         value_name = "N",
@@ -74,7 +78,7 @@ pub(crate) struct NewClusterArgs {
         conflicts_with = "to_time"
     )]
     pub to_index: Option<u64>,
-    /// Replay what was written up to this time, such as 2026-05-01T12:30:00Z
+    /// Replay writes up to this time, for example 2026-05-01T12:30:00Z
     #[arg(long, value_name = "RFC3339", requires = "archive_dir", value_parser = super::new_cluster::parse_time)]
     pub to_time: Option<i64>,
 }
@@ -82,61 +86,60 @@ pub(crate) struct NewClusterArgs {
 /// What is about a dump.
 #[derive(clap::Args, Debug)]
 pub(crate) struct DumpArgs {
-    /// Only this database of the dump; for a folder or file of one, the database to put it into
+    /// Restore only this database; for a single-database directory or file, the target database
     #[arg(long, short)]
     pub db: Option<String>,
-    /// Only this collection of it; for one file, the collection to put it into
+    /// Restore only this collection; for a single file, the target collection
     #[arg(long, short)]
     pub collection: Option<String>,
-    /// Only these, as in shop.*
+    /// Include only namespaces that match this pattern, for example shop.*
     #[arg(long, alias = "nsInclude", value_name = "DB.COLL")]
     ns_include: Vec<Pattern>,
-    /// Not these
+    /// Exclude namespaces that match this pattern
     #[arg(long, alias = "nsExclude", value_name = "DB.COLL")]
     ns_exclude: Vec<Pattern>,
-    /// Give these other names, as in shop.*; * may stand for any text, and $name$ for some that --ns-to
-    /// repeats
+    /// Rename namespaces that match this pattern; * and $name$ capture text for --ns-to
     #[arg(long, alias = "nsFrom", value_name = "DB.COLL", requires = "ns_to")]
     ns_from: Vec<Pattern>,
-    /// Their new names, as in new_shop.*
+    /// New name for the namespaces matched by --ns-from, for example new_shop.*
     #[arg(long, alias = "nsTo", value_name = "DB.COLL", requires = "ns_from")]
     ns_to: Vec<Pattern>,
-    /// Drop each collection of the dump first
+    /// Drop each target collection before restoring it
     #[arg(long)]
     pub drop: bool,
-    /// Read and check everything, say what would be done, and change nothing
+    /// Validate the dump without connecting to the cluster; does not check privileges, duplicate
+    /// keys, conflicts with existing data or the effects of the oplog
     #[arg(long, alias = "dryRun")]
     pub dry_run: bool,
-    /// Apply what was written during the dump (mongodump --oplog); only to all of a dump, under its own names
+    /// Replay the oplog captured by mongodump --oplog; requires a full restore without renaming
     #[arg(
         long,
         alias = "oplogReplay",
         conflicts_with_all = ["db", "collection", "ns_include", "ns_exclude", "ns_from"]
     )]
     pub oplog_replay: bool,
-    /// Restore collections without the options and indexes that this server does not have, and name
-    /// them
+    /// Skip and report unsupported collection options, indexes and views
     #[arg(long)]
     pub skip_unsupported: bool,
-    /// Make no indexes
+    /// Do not restore indexes
     #[arg(long, alias = "noIndexRestore")]
     pub no_index_restore: bool,
-    /// Make collections without options
+    /// Do not restore collection options
     #[arg(long, alias = "noOptionsRestore")]
     pub no_options_restore: bool,
-    /// End at the first document that the server refuses
+    /// Stop at the first document that the server rejects
     #[arg(long, alias = "stopOnError")]
     pub stop_on_error: bool,
-    /// Insert in the order of the dump
+    /// Insert documents in dump order
     #[arg(long, alias = "maintainInsertionOrder")]
     pub maintain_insertion_order: bool,
-    /// Take documents that the collections' validators refuse
+    /// Bypass schema validation
     #[arg(long, alias = "bypassDocumentValidation")]
     pub bypass_document_validation: bool,
-    /// With --db, its users and roles too; from a dump of everything all of them are restored
+    /// Restore the users and roles of --db; a full restore always includes all users and roles
     #[arg(long, alias = "restoreDbUsersAndRoles", requires = "db")]
     pub restore_db_users_and_roles: bool,
-    /// How many connections insert side by side
+    /// Number of parallel connections
     #[arg(
         long,
         short = 'j',
@@ -147,10 +150,10 @@ pub(crate) struct DumpArgs {
         value_parser = clap::value_parser!(u8).range(1..=64)
     )]
     pub connections: u8,
-    /// Whether it is packed is seen from what is in it
+    /// No effect: compression is detected automatically
     #[arg(long, hide = true)]
     gzip: bool,
-    /// All documents are checked anyway
+    /// No effect: documents are always validated
     #[arg(long, hide = true)]
     objcheck: bool,
 }
@@ -180,21 +183,21 @@ impl DumpArgs {
     }
 }
 
-const OWN_IDS: &str = "every collection gets an id of its own here";
-const NO_OLD_INDEXES: &str = "indexes are always made in the form of today";
+const OWN_IDS: &str = "restored collections always get new UUIDs";
+const NO_OLD_INDEXES: &str = "indexes are always built in the current format";
 
 /// mongorestore's flags that cannot be followed here, and why.
 const REFUSED: &[(&str, &str)] = &[
     ("preserveUUID", OWN_IDS),
     (
         "oplogFile",
-        "the oplog is the file oplog.bson in the dump's folder",
+        "the oplog is read from oplog.bson in the dump directory",
     ),
-    ("oplogLimit", "all of the oplog is applied, or none"),
+    ("oplogLimit", "the oplog can only be replayed in full"),
     ("keepIndexVersion", NO_OLD_INDEXES),
     ("convertLegacyIndexes", NO_OLD_INDEXES),
     ("fixDottedHashIndex", NO_OLD_INDEXES),
-    ("writeConcern", "every write is on the disks of a majority"),
+    ("writeConcern", "writes are always durable on a majority"),
 ];
 
 /// The flags that are refused; there is nothing in it.
@@ -220,7 +223,7 @@ impl clap::FromArgMatches for RefusedFlags {
             None => Ok(RefusedFlags),
             Some((name, reason)) => Err(Error::raw(
                 ErrorKind::UnknownArgument,
-                format!("--{name} is a flag of mongorestore that cannot be used here: {reason}\n"),
+                format!("--{name} (a mongorestore flag) is not supported: {reason}\n"),
             )),
         }
     }

@@ -41,13 +41,14 @@ pub(super) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
     if plan.targets.is_empty() && (plan.oplog.is_none() || !dump.oplog_replay) {
         return Err(CliError::File {
             path: args.from().display().to_string(),
-            reason: "nothing in it was asked for".to_owned(),
+            reason: "no collection in the dump matches the selection".to_owned(),
         });
     }
     if dump.oplog_replay && plan.oplog.is_none() {
         return Err(CliError::File {
             path: args.from().display().to_string(),
-            reason: "it has no oplog; mongodump --oplog adds one, and what cstore dump writes is as of one moment without it"
+            reason: "the dump has no oplog; mongodump --oplog adds one, and cstore dump is \
+             consistent without one"
                 .to_owned(),
         });
     }
@@ -59,11 +60,12 @@ pub(super) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
     let restored = restore(args, &mut source, &plan, &progress);
     progress.finish();
     for what in &plan.left_out {
-        eprintln!("cstore: left out: {what}");
+        eprintln!("cstore: skipped {what}");
     }
     if plan.oplog.is_some() && !dump.oplog_replay {
         eprintln!(
-            "cstore: left out: the oplog, what was written during the dump; --oplog-replay applies it"
+            "cstore: skipped the oplog (writes made during the dump); use --oplog-replay to \
+             apply it"
         );
     }
     restored?.report(dump.dry_run, started.elapsed().as_secs_f64())
@@ -85,7 +87,8 @@ impl Restored {
         let (collections, documents) = (self.collections, HumanCount(self.documents));
         let mut text = match is_dry_run {
             true => format!(
-                "{collections} collections, {documents} documents could be restored; nothing was changed"
+                "dry run: {collections} collections, {documents} documents passed \
+                 validation; nothing was changed"
             ),
             false => {
                 let rate = self.documents as f64 / seconds.max(1e-9);
@@ -96,7 +99,7 @@ impl Restored {
         };
         if self.entries > 0 {
             text.push_str(&format!(
-                ", {} entries of the oplog applied",
+                ", {} oplog entries applied",
                 HumanCount(self.entries)
             ));
         }
@@ -108,7 +111,7 @@ impl Restored {
             0 if self.refused_indexes.is_empty() => Ok(ExitCode::SUCCESS),
             0 => Ok(ExitCode::FAILURE),
             refused => Err(CliError::Failed(format!(
-                "{refused} documents were refused; the first:\n  {}",
+                "{refused} documents were rejected; first errors:\n  {}",
                 self.failures.join("\n  ")
             ))),
         }
@@ -145,7 +148,7 @@ fn restore(
     let access = args.connection.cluster()?.access()?;
     let mut client = Client::new(&access);
     client.primary()?;
-    progress.say("making collections");
+    progress.say("creating collections");
     if plan.targets.iter().any(Target::is_about_access) {
         access::remove(&mut client)?;
     }
@@ -255,7 +258,7 @@ fn make_collections(access: &Access, plan: &Plan, args: &RestoreArgs) -> Result<
         let jobs = usize::from(args.dump.connections).min(collections.len());
         let threads: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
         threads.into_iter().try_for_each(|thread| {
-            let broke = |_| Err(CliError::Failed("a thread broke".to_owned()));
+            let broke = |_| Err(CliError::Failed("a worker thread panicked".to_owned()));
             thread.join().unwrap_or_else(broke)
         })
     })?;
@@ -296,7 +299,7 @@ fn make(client: &mut Client, target: &Target, args: &RestoreArgs) -> Result<(), 
 
 fn raw(document: &Document) -> Result<RawDocumentBuf, CliError> {
     RawDocumentBuf::try_from(document)
-        .map_err(|error| CliError::Failed(format!("options or indexes: {error}")))
+        .map_err(|error| CliError::Failed(format!("invalid options or indexes: {error}")))
 }
 
 fn destination(target: &Target, args: &RestoreArgs) -> Arc<Destination> {

@@ -19,7 +19,8 @@ pub(super) fn parse_time(text: &str) -> Result<i64, String> {
     bson::DateTime::parse_rfc3339_str(text)
         .map(bson::DateTime::timestamp_millis)
         .map_err(|_| {
-            "not a time; write it as 2026-05-01T12:30:00Z or 2026-05-01T14:30:00.250+02:00"
+            "invalid timestamp; expected RFC 3339, such as 2026-05-01T12:30:00Z or \
+             2026-05-01T14:30:00.250+02:00"
                 .to_owned()
         })
 }
@@ -41,7 +42,7 @@ pub(super) fn run(args: &RestoreArgs, data_dir: &Path) -> Result<ExitCode, CliEr
     let progress = TransferProgress::new(length, args.quiet);
     let watch = |step: RestoreStep| match step {
         RestoreStep::Reading { bytes, documents } => progress.at(bytes, documents),
-        RestoreStep::Comparing => progress.say("comparing with the backup"),
+        RestoreStep::Comparing => progress.say("verifying the restored data"),
         RestoreStep::Replaying { done, of } => {
             progress.say(&format!("{}/{} entries", HumanCount(done), HumanCount(of)));
         }
@@ -68,9 +69,8 @@ fn refuse_dump(path: &Path) -> Result<(), CliError> {
         false => Ok(()),
         true => Err(CliError::File {
             path: path.display().to_string(),
-            reason:
-                "it is no backup; a dump is restored into a running cluster, without --data-dir"
-                    .to_owned(),
+            reason: "not a backup; to restore a dump into a running cluster, omit --data-dir"
+                .to_owned(),
         }),
     }
 }
@@ -79,7 +79,7 @@ fn conclusion(args: &RestoreArgs, data_dir: &Path, restored: &RestoreSummary) ->
     let mut text = String::new();
     if args.new_cluster.archive_dir.is_some() {
         let made = match restored.last_ms {
-            Some(last) => format!(", the last of them made {} or before", time(last)),
+            Some(last) => format!(", the last written at or before {}", time(last)),
             None => String::new(),
         };
         text.push_str(&format!(
@@ -89,12 +89,14 @@ fn conclusion(args: &RestoreArgs, data_dir: &Path, restored: &RestoreSummary) ->
     }
     if restored.ends_before_time {
         text.push_str(
-            "NOTE: the archive ends before the time asked for: what was written after its last entry is not in it\n",
+            "NOTE: the archive ends before the requested time; writes after its last entry \
+             were not restored\n",
         );
     }
     if let Some(users) = users(&restored.summary) {
         text.push_str(&format!(
-            "users in it: {}, with their passwords and roles; cstore serve --auth asks for them\n",
+            "users restored: {}, with their passwords and roles; enable authentication with \
+             cstore serve --auth\n",
             HumanCount(users)
         ));
     }

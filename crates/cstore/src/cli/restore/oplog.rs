@@ -214,11 +214,11 @@ fn nested(object: &RawDocument) -> Result<Vec<RawDocumentBuf>, CliError> {
 }
 
 fn malformed(entry: &RawDocument) -> CliError {
-    failed(format!("an entry has an unknown form: {entry:?}"))
+    failed(format!("unrecognized entry: {entry:?}"))
 }
 
 fn failed(reason: String) -> CliError {
-    CliError::Failed(format!("the dump's oplog: {reason}"))
+    CliError::Failed(format!("cannot replay the oplog: {reason}"))
 }
 
 #[cfg(test)]

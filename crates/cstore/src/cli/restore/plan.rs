@@ -78,7 +78,7 @@ impl Plan {
             let renamed = renaming.of(&name).unwrap_or_else(|| name.clone());
             let Some((database, collection)) = renamed.split_once('.') else {
                 return Err(CliError::Failed(format!(
-                    "{name} would be called {renamed}, which names no database"
+                    "cannot rename {name} to {renamed}: expected DATABASE.COLLECTION"
                 )));
             };
             let mut target = Target {
@@ -106,8 +106,10 @@ impl Plan {
         match problems.is_empty() {
             true => Ok(plan),
             false => Err(CliError::Failed(format!(
-                "the dump has what this server has not; nothing was changed. --skip-unsupported restores the rest, --ns-exclude \
-                 leaves out whole collections:\n  {}",
+                "the dump uses unsupported features; nothing was changed. Use \
+                 --skip-unsupported to restore the rest, or --ns-exclude to skip whole \
+                 collections:\n  \
+                 {}",
                 problems.join("\n  ")
             ))),
         }
@@ -143,14 +145,12 @@ fn access_target(entry: &Entry, place: usize, args: &DumpArgs) -> Option<Option<
 /// Why an entry stays where it is.
 fn not_restored(entry: &Entry) -> Option<&'static str> {
     match (entry.database.as_str(), entry.collection.as_str()) {
-        ("config" | "local", _) => Some("it belongs to the cluster that was dumped"),
-        (_, "system.js") => Some("this server runs no JavaScript"),
+        ("config" | "local", _) => Some("internal to the source cluster"),
+        (_, "system.js") => Some("server-side JavaScript is not supported"),
         (_, name) if name.starts_with("system.buckets.") => {
-            Some("a time series, which this server does not have")
+            Some("time series collections are not supported")
         }
-        (_, name) if name.starts_with("system.") => {
-            Some("it belongs to the server that was dumped")
-        }
+        (_, name) if name.starts_with("system.") => Some("internal to the source server"),
         _ => None,
     }
 }
@@ -167,7 +167,10 @@ fn describe(
     let mut unsupported = Vec::new();
     let raw = |document: &Document| {
         RawDocumentBuf::try_from(document).map_err(|error| {
-            CliError::Failed(format!("the metadata of {}: {error}", target.collection))
+            CliError::Failed(format!(
+                "invalid metadata for {}: {error}",
+                target.collection
+            ))
         })
     };
     if !args.no_options_restore || metadata.is_view() {

@@ -95,7 +95,8 @@ impl Source {
             Content::Backup => {
                 return Err(named(
                     path,
-                    "it is a backup of a whole cluster, which becomes a new one: cstore restore --from FILE --data-dir DIR"
+                    "this is a cluster backup, not a dump; restore it as a new cluster with \
+                     cstore restore --from FILE --data-dir DIR"
                         .to_owned(),
                 ));
             }
@@ -182,8 +183,10 @@ fn read_archive<R: Read>(
             None if archive.current().1.starts_with("system.buckets.") => {}
             None => {
                 let (database, collection) = archive.current();
-                let reason =
-                    format!("it holds {database}.{collection}, which its head does not name");
+                let reason = format!(
+                    "the archive contains {database}.{collection}, which its header does not \
+                     list"
+                );
                 return Err(named(path, reason));
             }
         }
@@ -239,7 +242,7 @@ fn entries_of<R: Read>(archive: &ArchiveReader<R>) -> Result<Vec<Entry>, String>
             text => {
                 let mut metadata = Metadata::parse(text, &listed.collection).map_err(|reason| {
                     let (database, collection) = (&listed.database, &listed.collection);
-                    format!("the metadata of {database}.{collection}: {reason}")
+                    format!("invalid metadata for {database}.{collection}: {reason}")
                 })?;
                 if !listed.kind.is_empty() {
                     metadata.kind.clone_from(&listed.kind);
@@ -269,11 +272,11 @@ fn folder(path: &Path, into: (Option<&str>, Option<&str>)) -> Result<Source, Cli
     let listed = listed(path)?;
     let has = |name: &str| listed.iter().any(|(found, _)| found == name);
     if has("WiredTiger") {
-        let reason = "it is the data directory of a mongod: start mongod on it, and dump that with mongodump";
+        let reason = "this is a mongod data directory; start mongod on it and run mongodump";
         return Err(named(path, reason.to_owned()));
     }
     if has("identity") && has("wal") {
-        let reason = "it is the data directory of a member: start it with cstore serve --data-dir";
+        let reason = "this is a cstore data directory; start it with cstore serve --data-dir";
         return Err(named(path, reason.to_owned()));
     }
     let is_oplog = |name: &str| without_gz(name) == format!("{OPLOG}{DOCUMENTS}");
@@ -307,7 +310,7 @@ fn folder(path: &Path, into: (Option<&str>, Option<&str>)) -> Result<Source, Cli
         false => Ok(source),
         true => Err(named(
             path,
-            "there is no dump in it: a dump has files called DATABASE/COLLECTION.bson".to_owned(),
+            "no dump found: expected files named DATABASE/COLLECTION.bson".to_owned(),
         )),
     }
 }
@@ -376,7 +379,7 @@ fn metadata_of(file: &Path, collection: &str) -> Result<Metadata, CliError> {
     let read = reader(file, &TransferProgress::hidden())?.read_to_string(&mut text);
     read.map_err(|error| named(file, error.to_string()))?;
     Metadata::parse(&text, collection)
-        .map_err(|reason| named(file, format!("it is damaged: {reason}")))
+        .map_err(|reason| named(file, format!("the file is corrupt: {reason}")))
 }
 
 /// One file of documents, with the metadata that lie beside it.
@@ -391,7 +394,7 @@ fn one_file(
     let stem = without_gz(&file_name);
     let stem = stem.strip_suffix(DOCUMENTS).unwrap_or(stem);
     let Some(database) = database else {
-        let reason = "into which database? it holds one collection; name it with --db";
+        let reason = "the file contains a single collection; specify the target database with --db";
         return Err(named(path, reason.to_owned()));
     };
     let own = unescaped(stem).into_owned();
@@ -430,7 +433,7 @@ pub(super) fn kind(path: &Path) -> Result<Content, CliError> {
     let mut start = Vec::new();
     let mut input = reader(path, &TransferProgress::hidden())?.take(LOOK_BYTES as u64);
     if let Err(error) = input.read_to_end(&mut start) {
-        return Err(named(path, format!("it is damaged: {error}")));
+        return Err(named(path, format!("the file is corrupt: {error}")));
     }
     Ok(kind_of(&start))
 }
@@ -452,20 +455,20 @@ fn kind_of(start: &[u8]) -> Content {
             Content::Documents
         }
         None if start.is_empty() => {
-            other("it is empty; a collection without documents is restored from its folder")
+            other("the file is empty; to restore an empty collection, specify its directory")
         }
         _ if start.trim_ascii_start().starts_with(b"{")
             || start.trim_ascii_start().starts_with(b"[") =>
         {
-            other("it is JSON: cstore import takes that")
+            other("this is a JSON file; use cstore import")
         }
-        _ if start.starts_with(b"PK\x03\x04") => other("it is a ZIP file: unpack it first"),
+        _ if start.starts_with(b"PK\x03\x04") => other("this is a ZIP file; extract it first"),
         _ if start.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) => {
-            other("it is packed by zstd: unpack it first")
+            other("the file is compressed with zstd; decompress it first")
         }
-        _ if start.get(257..262) == Some(b"ustar") => other("it is a tar file: unpack it first"),
+        _ if start.get(257..262) == Some(b"ustar") => other("this is a tar file; extract it first"),
         _ => other(
-            "it is no dump: neither an archive nor BSON documents; a dump is what cstore dump or mongodump writes",
+            "not a dump: expected an archive or BSON file written by cstore dump or mongodump",
         ),
     }
 }
@@ -497,7 +500,7 @@ mod tests {
             (b" {\"a\": 1}", "JSON"),
             (b"PK\x03\x04....", "ZIP"),
             (b"", "empty"),
-            (b"a,b,c\n1,2,3", "no dump"),
+            (b"a,b,c\n1,2,3", "not a dump"),
         ] {
             assert!(word(start).contains(expected), "{expected}");
         }

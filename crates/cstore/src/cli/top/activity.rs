@@ -112,6 +112,6 @@ pub(super) struct Event {
 impl Activity {
     pub(super) fn read(document: &Document) -> Result<Self, CliError> {
         bson::deserialize_from_document(document.clone())
-            .map_err(|error| CliError::Failed(format!("what the member answered: {error}")))
+            .map_err(|error| CliError::Failed(format!("malformed activity reply: {error}")))
     }
 }

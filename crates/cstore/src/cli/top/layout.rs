@@ -162,8 +162,9 @@ pub(super) fn fit(line: &Line, width: usize) -> Line {
 }
 
 /// Sections one below the other, with an empty line between two. Where there are too many rows, the
-/// longest section loses its last ones.
-pub(super) fn stack(mut sections: Vec<Vec<Line>>, size: Size) -> Vec<Line> {
+/// longest section loses its last ones. The first `pinned` sections are cut only if they alone
+/// exceed the height.
+pub(super) fn stack(mut sections: Vec<Vec<Line>>, pinned: usize, size: Size) -> Vec<Line> {
     sections.retain(|section| !section.is_empty());
     let rows = |sections: &[Vec<Line>]| {
         sections
@@ -172,10 +173,10 @@ pub(super) fn stack(mut sections: Vec<Vec<Line>>, size: Size) -> Vec<Line> {
             .sum::<usize>()
             .saturating_sub(1)
     };
-    while rows(&sections) > size.height && sections.len() > 1 {
+    while rows(&sections) > size.height && sections.len() > pinned {
         // A head without a row says nothing.
         const LEAST: usize = 3;
-        let longest = sections
+        let longest = sections[pinned..]
             .iter_mut()
             .rev()
             .max_by_key(|section| section.len());
@@ -228,7 +229,7 @@ mod tests {
         );
         assert_eq!(plain(&table(columns(), 6)), "name\na\n数据…\n");
         for width in 0..40 {
-            for line in stack(vec![table(columns(), width)], Size { width, height: 9 }) {
+            for line in stack(vec![table(columns(), width)], 1, Size { width, height: 9 }) {
                 let wide: usize = line.iter().map(|piece| piece.text.width()).sum();
                 assert!(wide <= width, "{wide} of {width}");
             }
@@ -245,7 +246,7 @@ mod tests {
     fn the_longest_section_gives_way() {
         let section = |rows: usize| vec![cells(&["x"]); rows];
         let size = |height| Size { width: 9, height };
-        let count = |height| stack(vec![section(2), section(9), section(4)], size(height)).len();
+        let count = |height| stack(vec![section(2), section(9), section(4)], 1, size(height)).len();
         assert_eq!(count(100), 17);
         assert_eq!(count(12), 12);
         assert_eq!(count(3), 2);

@@ -35,13 +35,13 @@ const PIPE: Size = Size {
 pub(crate) struct TopArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Seconds between two looks
+    /// Refresh interval
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = interval)]
     interval: Duration,
-    /// Write one page and end, as into a pipe
+    /// Print once and exit (the default when output is not a terminal)
     #[arg(long)]
     once: bool,
-    /// Print what is known as one JSON document and end
+    /// Print once as JSON and exit
     #[arg(long)]
     json: bool,
 }
@@ -51,7 +51,7 @@ fn interval(text: &str) -> Result<Duration, String> {
     const MOST: f64 = 3_600.0;
     match text.parse() {
         Ok(seconds) if (LEAST..=MOST).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
-        _ => Err(format!("seconds from {LEAST} to {MOST} are expected")),
+        _ => Err(format!("expected {LEAST} to {MOST} seconds")),
     }
 }
 
@@ -149,7 +149,7 @@ fn ask(connection: &mut Connection, since: i64) -> Result<Document, CliError> {
             code: UNKNOWN_COMMAND,
             ..
         }) => Err(CliError::Failed(format!(
-            "{address} is of a version without this; cstore status shows its members"
+            "{address} runs a version that does not support top; use cstore status"
         ))),
         reply => status::document(connection.address(), &reply?),
     }

@@ -14,6 +14,7 @@ const ROWS_MAX: usize = 10;
 /// All of it, within the size.
 pub(super) fn lines(activity: &Activity, size: Size) -> Vec<Line> {
     let mut sections = vec![vec![state(activity)], members(activity, size.width)];
+    let pinned = sections.len();
     sections.push(course(&activity.course, size.width));
     sections.extend([
         events(activity),
@@ -22,31 +23,31 @@ pub(super) fn lines(activity: &Activity, size: Size) -> Vec<Line> {
         slow(activity, size.width),
         transactions(activity, size.width),
     ]);
-    stack(sections, size)
+    stack(sections, pinned, size)
 }
 
 fn state(activity: &Activity) -> Line {
     let mut line = vec![piece(&activity.replica_set, Style::Strong)];
     line.push(match activity.leader {
         Some(leader) => piece(
-            format!("  member {leader} leads, term {}", activity.term),
+            format!("  leader {leader}, term {}", activity.term),
             Style::Good,
         ),
-        None => piece("  nobody leads: writes wait", Style::Bad),
+        None => piece("  no leader: writes are blocked", Style::Bad),
     });
     let lost = activity.members.iter().filter(|it| !it.status.reachable);
     let lost: Vec<String> = lost.map(|member| member.status.id.to_string()).collect();
     if !lost.is_empty() {
         line.push(piece(
-            format!("  lost: member {}", lost.join(", ")),
+            format!("  unreachable: member {}", lost.join(", ")),
             Style::Bad,
         ));
     }
     if activity.joint {
-        line.push(piece("  the members are being changed", Style::Plain));
+        line.push(piece("  membership change in progress", Style::Plain));
     }
     let seen = format!(
-        "  {} UTC, as member {} sees it",
+        "  {} UTC via member {}",
         time(activity.now_ms),
         activity.member
     );
@@ -72,15 +73,15 @@ fn members(activity: &Activity, width: usize) -> Vec<Line> {
         })
     };
     let role = all.iter().map(|member| match member.status.reachable {
-        true if Some(member.status.id) == activity.leader => piece("leads", Style::Good),
+        true if Some(member.status.id) == activity.leader => piece("leader", Style::Good),
         true => piece(member.status.part(), Style::Plain),
-        false => piece("lost", Style::Bad),
+        false => piece("unreachable", Style::Bad),
     });
     let mut lines = table(
         vec![
             Column::numbers("id", 0, column(&|it| it.status.id.to_string())),
-            Column::new("member", 0, column(&|it| it.status.listen.clone())),
-            Column::new("", 0, role.collect()),
+            Column::new("address", 0, column(&|it| it.status.listen.clone())),
+            Column::new("role", 0, role.collect()),
             Column::numbers(
                 "lag",
                 1,
@@ -88,15 +89,15 @@ fn members(activity: &Activity, width: usize) -> Vec<Line> {
             ),
             Column::numbers("writes/s", 2, known(|it| rate(it.writes))),
             Column::numbers("reads/s", 2, known(|it| rate(it.reads))),
-            Column::numbers("clients", 4, known(|it| count(it.connections))),
-            Column::numbers("watchers", 6, known(|it| count(it.change_streams))),
+            Column::numbers("conns", 4, known(|it| count(it.connections))),
+            Column::numbers("streams", 6, known(|it| count(it.change_streams))),
             Column::numbers("memory", 3, known(|it| bytes(&it.memory, "resident"))),
             Column::numbers(
                 "disk free",
                 3,
                 known(|it| bytes(&it.space, "disk_free_bytes")),
             ),
-            Column::numbers("up for", 5, known(|it| span(it.uptime_s * 1_000))),
+            Column::numbers("uptime", 5, known(|it| span(it.uptime_s * 1_000))),
         ],
         width,
     );
@@ -105,7 +106,7 @@ fn members(activity: &Activity, width: usize) -> Vec<Line> {
         let full = status
             .disk_full
             .as_ref()
-            .map(|what| format!("its disk is full ({what})"));
+            .map(|what| format!("disk is full ({what})"));
         let archive = status
             .archive_error
             .as_ref()
@@ -129,14 +130,14 @@ fn course(course: &Course, width: usize) -> Vec<Line> {
     let columns = || {
         vec![
             Column::new(
-                "a second",
+                "operations",
                 0,
                 vec![piece("writes", Style::Plain), piece("reads", Style::Plain)],
             ),
-            Column::numbers("", 0, now.to_vec()),
-            Column::numbers("median", 2, of_each(&course.write_p50, &course.read_p50)),
-            Column::numbers("95%", 3, of_each(&course.write_p95, &course.read_p95)),
-            Column::numbers("99%", 1, of_each(&course.write_p99, &course.read_p99)),
+            Column::numbers("ops/s", 0, now.to_vec()),
+            Column::numbers("p50", 2, of_each(&course.write_p50, &course.read_p50)),
+            Column::numbers("p95", 3, of_each(&course.write_p95, &course.read_p95)),
+            Column::numbers("p99", 1, of_each(&course.write_p99, &course.read_p99)),
         ]
     };
     let mut lines = table(columns(), width);
@@ -186,7 +187,7 @@ fn events(activity: &Activity) -> Vec<Line> {
         line
     };
     titled(
-        "latest events",
+        "recent events",
         activity.events.iter().take(ROWS_MAX).map(line).collect(),
     )
 }
@@ -222,9 +223,9 @@ fn collections(activity: &Activity, width: usize) -> Vec<Line> {
         vec![
             Column::new("busiest collections", 0, cells(|it| it.namespace.clone())),
             Column::numbers("writes/s", 1, cells(|it| rate(it.writes))),
-            Column::numbers("each", 3, cells(|it| mean(it.write_ms, it.writes))),
+            Column::numbers("avg write", 3, cells(|it| mean(it.write_ms, it.writes))),
             Column::numbers("reads/s", 1, cells(|it| rate(it.reads))),
-            Column::numbers("each", 2, cells(|it| mean(it.read_ms, it.reads))),
+            Column::numbers("avg read", 2, cells(|it| mean(it.read_ms, it.reads))),
         ]
     })
 }
@@ -232,11 +233,11 @@ fn collections(activity: &Activity, width: usize) -> Vec<Line> {
 fn running(activity: &Activity, width: usize) -> Vec<Line> {
     list(&activity.running, width, |cells| {
         vec![
-            Column::new("running now", 0, cells(|it| it.command.clone())),
-            Column::numbers("for", 0, cells(|it| span(it.running_ms))),
+            Column::new("running ops", 0, cells(|it| it.command.clone())),
+            Column::numbers("elapsed", 0, cells(|it| span(it.running_ms))),
             Column::new("collection", 0, cells(|it| it.namespace.clone())),
             Column::new("plan", 2, cells(|it| it.plan.clone().unwrap_or_default())),
-            Column::numbers("killOp", 1, cells(|it| it.id.to_string())),
+            Column::numbers("opid", 1, cells(|it| it.id.to_string())),
             Column::numbers("member", 1, cells(|it| it.member.to_string())),
         ]
     })
@@ -245,17 +246,17 @@ fn running(activity: &Activity, width: usize) -> Vec<Line> {
 fn slow(activity: &Activity, width: usize) -> Vec<Line> {
     list(&activity.slow, width, |cells| {
         vec![
-            Column::new("latest slow", 0, cells(|it| it.command.clone())),
-            Column::numbers("took", 0, cells(|it| span(it.took_ms))),
-            Column::numbers("times", 2, cells(|it| count(it.times))),
+            Column::new("slow ops", 0, cells(|it| it.command.clone())),
+            Column::numbers("duration", 0, cells(|it| span(it.took_ms))),
+            Column::numbers("count", 2, cells(|it| count(it.times))),
             Column::new("collection", 0, cells(|it| it.namespace.clone())),
             Column::new("plan", 1, cells(|it| it.plan.clone().unwrap_or_default())),
             Column::numbers(
-                "documents",
+                "examined",
                 2,
                 cells(|it| it.documents_examined.map_or("-".to_owned(), count)),
             ),
-            Column::new("at", 3, cells(|it| time(it.at_ms))),
+            Column::new("last seen", 3, cells(|it| time(it.at_ms))),
         ]
     })
 }
@@ -269,9 +270,9 @@ fn transactions(activity: &Activity, width: usize) -> Vec<Line> {
         vec![
             Column::numbers("open transactions", 0, cells(|it| span(it.open_ms))),
             Column::new(
-                "",
+                "state",
                 0,
-                cells(|it| if it.active { "works" } else { "waits" }.to_owned()),
+                cells(|it| if it.active { "active" } else { "idle" }.to_owned()),
             ),
             Column::numbers("documents", 1, cells(|it| count(it.documents))),
             Column::new("client", 2, cells(client)),
@@ -354,7 +355,7 @@ mod tests {
                 "read_p50": [null, 0.5, 0.25], "write_p99": [1.0, 2.0, 70.4],
             },
             "slow": [{"command": "find", "namespace": "a.\u{1b}[2J", "took_ms": 1_500_i64, "times": 3_i64, "plan": "COLLSCAN"}],
-            "events": [{"sentence": "member 3 leads in term 5", "severity": "info", "part": "election"}],
+            "events": [{"sentence": "member 3 elected leader", "severity": "info", "part": "election"}],
             "a_newer_field": 1,
         })
         .expect("an answer")
@@ -370,16 +371,37 @@ mod tests {
             },
         ));
         for expected in [
-            "rs  member 3 leads, term 5  lost: member 2",
+            "rs  leader 3, term 5  unreachable: member 2",
             "member 2: h:2: connection refused",
             "1,235",
-            "writes    1",
+            "writes          1",
             "70 ms",
             " █▄",
-            "member 3 leads in term 5\n",
+            "member 3 elected leader\n",
             "find         1.5 s      3  a.·[2J      COLLSCAN",
         ] {
             assert!(wide.contains(expected), "{expected:?} in\n{wide}");
+        }
+    }
+
+    #[test]
+    fn every_member_is_shown_at_80x24_on_a_busy_cluster() {
+        let size = Size {
+            width: 80,
+            height: 24,
+        };
+        for count in [3, 5, 7] {
+            let mut busy = activity();
+            busy.members.resize(count, busy.members[0].clone());
+            busy.events = vec![Default::default(); ROWS_MAX];
+            busy.collections = vec![Default::default(); ROWS_MAX];
+            busy.running = vec![Default::default(); ROWS_MAX];
+            busy.slow = vec![Default::default(); ROWS_MAX];
+            busy.transactions = vec![Default::default(); ROWS_MAX];
+            let text = plain(&lines(&busy, size));
+            assert_eq!(text.matches(":27017").count(), count, "{text}");
+            assert!(text.contains("connection refused"), "{text}");
+            assert!(text.lines().count() <= size.height, "{text}");
         }
     }
 
@@ -401,6 +423,6 @@ mod tests {
                 height: 12,
             },
         ));
-        assert!(narrow.contains(" 2  host2:27017  lost"), "{narrow}");
+        assert!(narrow.contains(" 2  host2:27017  unreachable"), "{narrow}");
     }
 }

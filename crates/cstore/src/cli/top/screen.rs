@@ -79,7 +79,7 @@ fn ends(key: KeyEvent) -> bool {
 /// Becomes true when the process is told to end.
 fn watch_for_signals() -> Result<Arc<AtomicBool>, CliError> {
     use tokio::signal::unix::{SignalKind, signal};
-    let failed = |error| CliError::Failed(format!("cannot wait for signals: {error}"));
+    let failed = |error| CliError::Failed(format!("cannot install signal handlers: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -138,7 +138,7 @@ impl Screen {
         let mut lines = Vec::new();
         if let Some((since, error)) = lost {
             let seconds = since.elapsed().as_secs();
-            let text = format!("no member answers, {seconds} s long: {error}");
+            let text = format!("no member reachable for {seconds} s: {error}");
             lines.push(fit(&vec![piece(text, Style::Bad)], size.width));
         }
         let left = Size {

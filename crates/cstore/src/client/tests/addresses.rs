@@ -158,3 +158,34 @@ fn no_error_holds_a_password() {
     let parsed = parse("mongodb://me:secret@h").expect("sound");
     assert!(!format!("{parsed:?}").contains("secret"), "{parsed:?}");
 }
+
+#[test]
+fn conflicting_options_are_rejected() {
+    let with = |options: &str| parse(&format!("mongodb://u@h/?{options}"));
+    for options in [
+        "tls=true&ssl=false",
+        "ssl=false&tls=true",
+        "tls=true&TLS=false",
+        "tlsCAFile=a&tlsCAFile=b",
+        "tlsCertificateKeyFile=a&tlsCertificateKeyFile=b",
+        "tlsAllowInvalidHostnames=false&tlsAllowInvalidHostnames=true",
+        "tlsInsecure=false&tlsAllowInvalidCertificates=true",
+        "tlsInsecure=false&tlsAllowInvalidHostnames=true",
+        "authSource=a&authSource=b",
+        "authMechanism=SCRAM-SHA-256&authMechanism=SCRAM-SHA-1",
+        "replicaSet=a&replicaSet=b",
+    ] {
+        use ConnectionStringError::{Conflict, Repeated};
+        assert!(
+            matches!(with(options), Err(Conflict(..) | Repeated(_))),
+            "{options}"
+        );
+    }
+    for options in [
+        "tls=true&ssl=true&tls=true",
+        "authSource=a&authSource=%61",
+        "readPreferenceTags=dc:a&readPreferenceTags=dc:b",
+    ] {
+        with(options).expect(options);
+    }
+}

@@ -51,7 +51,7 @@ fn encrypted_connections_trust_whom_the_ca_file_names() {
         format!("tlsCAFile={}", files.path("other.pem")),
     );
     let text = foreign.expect_err("not trusted").to_string();
-    assert!(text.contains("TLS handshake with 127.0.0.1"), "{text}");
+    assert!(text.contains("TLS connection to 127.0.0.1"), "{text}");
     assert!(text.contains("not signed by a trusted CA"), "{text}");
 }
 
@@ -82,7 +82,7 @@ fn a_wrong_password_ends_the_search_at_once_and_is_not_repeated() {
         let (user, _) = login.split_once(':').expect("a password");
         let text = error.to_string();
         assert!(
-            text.contains(&format!("cannot log in as {user}@admin")),
+            text.contains(&format!("authentication failed for {user}@admin")),
             "{text}"
         );
         assert!(
@@ -99,7 +99,7 @@ fn who_has_not_logged_in_is_told_how() {
     let error = client("", &address).run("shop", &rawdoc! { "find": "c" });
     let text = error.expect_err("nobody").to_string();
     assert!(
-        text.contains("requires authentication. To log in, name a user: --uri"),
+        text.contains("requires authentication. To authenticate, use --uri"),
         "{text}"
     );
 }

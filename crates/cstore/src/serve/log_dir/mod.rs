@@ -38,19 +38,22 @@ const LOST_AND_FOUND: &str = "lost+found";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogDirError {
     #[error(
-        "--log-dir {}: it holds {found:?}, which is not this member's log; give each member an empty directory of its own",
+        "--log-dir {}: contains {found:?}, which is not part of this member's WAL; each \
+         member needs its own empty directory",
         path.display()
     )]
     Foreign { path: PathBuf, found: String },
     #[error(
-        "--log-dir {}: it holds a log that {} does not know any more: is the disk of the data mounted? Nothing was changed. If \
-         the data are lost for good, empty the log's directory too",
+        "--log-dir {}: contains a WAL that {} no longer refers to; check that the data disk \
+         is mounted. Nothing was changed. If the data is permanently lost, empty the WAL \
+         directory too",
         log_dir.display(), data_dir.display()
     )]
     Orphaned { log_dir: PathBuf, data_dir: PathBuf },
     #[error(
-        "{0} shares its log, {1}, with {2}, to which that belongs; nothing was changed. A copy needs a log of its own: make \
-         it with `cp -aL`. If {0} takes the place of {2}, rename or delete that one",
+        "{0} shares its WAL, {1}, with {2}, which owns it; nothing was changed. Copy data \
+         directories with `cp -aL` so that the copy has its own WAL. If {0} replaces {2}, \
+         rename or delete the original",
         data_dir.display(), log_dir.display(), owner.display()
     )]
     Shared {
@@ -58,11 +61,11 @@ pub(crate) enum LogDirError {
         log_dir: PathBuf,
         owner: PathBuf,
     },
-    #[error("--log-dir {}: it must not be in the log's own place, or the data directory itself", .0.display())]
+    #[error("--log-dir {}: must not be the data directory or be inside its default WAL directory", .0.display())]
     Inside(PathBuf),
-    #[error("--log-dir {}: the member in {} still runs; stop it first", log_dir.display(), data_dir.display())]
+    #[error("--log-dir {}: the member in {} is still running; stop it first", log_dir.display(), data_dir.display())]
     Running { log_dir: PathBuf, data_dir: PathBuf },
-    #[error("--log-dir: cannot {action} {}: {source}; the log is where it was", path.display())]
+    #[error("--log-dir: cannot {action} {}: {source}; the WAL was not moved", path.display())]
     Io {
         action: &'static str,
         path: PathBuf,
@@ -188,7 +191,7 @@ fn put_damaged_log_aside(data_dir: &Path, wanted: &Path) -> Result<(), LogDirErr
         fs::create_dir_all(&aside).map_err(failed("create", &aside))?;
         for file in &files {
             let from = wanted.join(file);
-            fs::rename(&from, aside.join(file)).map_err(failed("put aside", &from))?;
+            fs::rename(&from, aside.join(file)).map_err(failed("rename", &from))?;
         }
         sync_directory(&aside)?;
         sync_directory(wanted)?;
@@ -215,19 +218,20 @@ fn move_log(data_dir: &Path, wanted: &Path, notices: &Notices) -> Result<(), Log
     let device = |path: &Path| fs::metadata(path).ok().map(|it| it.dev());
     if device(wanted) == device(data_dir) {
         let sentence = format!(
-            "--log-dir {} is on the same file system as the data: is its disk mounted?",
+            "--log-dir {} is on the same file system as the data directory; check that its \
+             disk is mounted",
             wanted.display()
         );
         notices.warn(Part::Storage, sentence);
     }
     if !log.exists() {
         // A new member, or one that has lost its log, which is the node's affair.
-        symlink(wanted, &log).map_err(failed("make the link", &log))?;
+        symlink(wanted, &log).map_err(failed("create the symlink", &log))?;
         return sync_directory(data_dir);
     }
     let (from, files) = (place_of(&log), names(&log)?);
     let sentence = format!(
-        "moving the log from {} to {}",
+        "moving the WAL from {} to {}",
         from.display(),
         wanted.display()
     );
@@ -239,7 +243,7 @@ fn move_log(data_dir: &Path, wanted: &Path, notices: &Notices) -> Result<(), Log
     sync_directory(wanted)?;
     disown(&log)?;
     replace(data_dir, &files)?;
-    notices.say(Part::Storage, format!("the log is in {}", wanted.display()));
+    notices.say(Part::Storage, format!("the WAL is in {}", wanted.display()));
     Ok(())
 }
 
@@ -298,14 +302,14 @@ fn copy_whole(from: &Path, to: &Path) -> Result<(), LogDirError> {
         return sync_directory(to);
     }
     let copied = fs::copy(from, to).and_then(|_| File::open(to)?.sync_all());
-    copied.map_err(failed("copy the log to", to))
+    copied.map_err(failed("copy the WAL to", to))
 }
 
 /// Makes the link that is to take the log's place.
 fn begin(data_dir: &Path, wanted: &Path) -> Result<(), LogDirError> {
     finish(data_dir)?;
     let new = data_dir.join(NEW);
-    symlink(wanted, &new).map_err(failed("make the link", &new))?;
+    symlink(wanted, &new).map_err(failed("create the symlink", &new))?;
     sync_directory(data_dir)
 }
 
@@ -317,7 +321,7 @@ fn replace(data_dir: &Path, files: &[String]) -> Result<(), LogDirError> {
         Some(_) => fs::rename(&new, &log),
         None => exchange(&new, &log),
     };
-    replaced.map_err(failed("put the link in the place of", &log))?;
+    replaced.map_err(failed("swap the symlink with", &log))?;
     sync_directory(data_dir)?;
     if let Some(old) = old_link {
         let old = data_dir.join(old);
@@ -358,7 +362,8 @@ fn exchange(a: &Path, b: &Path) -> io::Result<()> {
 fn exchange(_: &Path, _: &Path) -> io::Result<()> {
     Err(io::Error::new(
         io::ErrorKind::Unsupported,
-        "this system cannot exchange two names in one step; move the log by hand and leave a link to it",
+        "this system does not support atomic rename exchange; move the WAL manually and \
+         create a symlink to it",
     ))
 }
 

@@ -68,9 +68,9 @@ fn a_strangers_directory_is_refused_and_nothing_moved() {
     written(&data.join(LOG), &[("1.wal", "one")]);
     written(&wanted, &[("1.wal", "another's")]);
     let refused = place(&data, &wanted, &Notices::default()).expect_err("not empty");
-    assert!(said(refused).contains("it holds \"1.wal\""));
+    assert!(said(refused).contains("contains \"1.wal\""));
     let inside = place(&data, &data.join("wal/x"), &Notices::default());
-    assert!(said(inside.expect_err("inside")).contains("the data directory itself"));
+    assert!(said(inside.expect_err("inside")).contains("must not be the data directory"));
     assert_eq!(fs::read(data.join("wal/1.wal")).expect("there"), b"one");
     assert_eq!(fs::read(wanted.join("1.wal")).expect("there"), b"another's");
 }
@@ -124,7 +124,7 @@ fn a_log_is_kept_while_its_data_are_missing() {
     let (data, log) = moved(disk.path());
     fs::remove_dir_all(&data).expect("removed");
     let refused = place(&data, &log, &Notices::default()).expect_err("no data");
-    assert!(said(refused).contains("is the disk of the data mounted?"));
+    assert!(said(refused).contains("check that the data disk is mounted"));
     assert_eq!(all_names(&log).expect("readable"), ["1.wal", OWNER]);
 }
 

@@ -19,9 +19,9 @@ let timer = null;
 let turns = 0;
 
 const charts = {
-  operations: chart(at('operations'), 'Operations', { scale: 'linear', write: (value) => (value === null ? '–' : rate(value)), unit: 'a second' }),
-  writes: chart(at('writes'), 'Writes take', { scale: 'logarithmic', write: milliseconds, label: power }),
-  reads: chart(at('reads'), 'Reads take', { scale: 'logarithmic', write: milliseconds, label: power }),
+  operations: chart(at('operations'), 'Operations', { scale: 'linear', write: (value) => (value === null ? '–' : rate(value)), unit: 'per second' }),
+  writes: chart(at('writes'), 'Write latency', { scale: 'logarithmic', write: milliseconds, label: power }),
+  reads: chart(at('reads'), 'Read latency', { scale: 'logarithmic', write: milliseconds, label: power }),
 };
 
 /** Takes in the seconds of an answer. */
@@ -54,9 +54,9 @@ function drawCharts() {
   charts.operations({ from, to, marks, series: [line('writes', 'writes', 'write'), line('reads', 'reads', 'read')] });
   for (const [place, kind] of [['writes', 'write'], ['reads', 'read']]) {
     charts[place]({ from, to, marks, series: [
-      line(`${kind}_p99`, '99%', `${kind} third`, 'greatest'),
-      line(`${kind}_p95`, '95%', `${kind} second`, 'greatest'),
-      line(`${kind}_p50`, 'median', `${kind} first`),
+      line(`${kind}_p99`, 'p99', 'p99', 'greatest'),
+      line(`${kind}_p95`, 'p95', 'p95', 'greatest'),
+      line(`${kind}_p50`, 'p50', kind),
     ] });
   }
   for (const button of document.querySelectorAll('[data-minutes]')) {
@@ -67,10 +67,10 @@ function drawCharts() {
 /** How the cluster is, in one line. */
 function showState({ members, leader, term, joint }) {
   const lost = members.filter((member) => !member.reachable);
-  const texts = [leader === null ? 'nobody leads: writes wait' : `member ${leader} leads, term ${term}`];
-  if (lost.length > 0) texts.push(`lost: member ${lost.map((member) => member.id).join(', ')}`);
+  const texts = [leader === null ? 'no leader: writes are blocked' : `leader ${leader}, term ${term}`];
+  if (lost.length > 0) texts.push(`unreachable: member ${lost.map((member) => member.id).join(', ')}`);
   if (members.some((member) => member.disk_full)) texts.push('a disk is full');
-  if (joint) texts.push('the members are being changed');
+  if (joint) texts.push('membership change in progress');
   const state = at('state');
   state.textContent = texts.join(' · ');
   state.className = `state ${leader === null ? 'bad' : texts.length > 1 ? 'worried' : 'well'}`;
@@ -86,8 +86,8 @@ function show(answer) {
   at('cluster').textContent = answer.replica_set;
   document.title = `${answer.replica_set} · Collection Store`;
   const own = answer.members.find((member) => member.id === answer.member);
-  at('seen').textContent = `as member ${answer.member}${own ? ` (${own.listen}, version ${own.version})` : ''} sees it at ${moment(answer.now_ms, answer.now_ms)}`;
-  at('threshold').textContent = answer.slow_ms < 0 ? 'all are told' : `longer than ${answer.slow_ms} ms`;
+  at('seen').textContent = `reported by member ${answer.member}${own ? ` (${own.listen}, version ${own.version})` : ''} at ${moment(answer.now_ms, answer.now_ms)}`;
+  at('threshold').textContent = answer.slow_ms < 0 ? 'all operations' : `slower than ${answer.slow_ms} ms`;
   showState(answer);
   drawCharts();
   // Who marks a text wants to copy it: it stays until that is done.
@@ -103,25 +103,25 @@ function showLost(reason) {
   const place = at('lost');
   const since = answered ? ` since ${moment(answered, Date.now())}` : '';
   const who = own ? `Member ${own.id} (${own.listen})` : 'This member';
-  place.replaceChildren(element('strong', {}, `${who} has not answered${since}.`), ` ${reason}. Trying again every second.`);
-  if (latest) place.append(' What you see below is from then.');
+  place.replaceChildren(element('strong', {}, `${who} has not responded${since}.`), ` ${reason}. Retrying every second.`);
+  if (latest) place.append(' The data below is stale.');
   const others = (latest?.members ?? []).filter((member) => member.id !== latest.member && member.reachable);
   const links = others.map((member) => [member, sections.link(member)]).filter(([, link]) => link !== null);
   if (links.length > 0) {
-    place.append(element('span', { class: 'others' }, 'Dashboards of the others: ', ...links.flatMap(([member, link]) => [`member ${member.id} at `, link, ' '])));
+    place.append(element('span', { class: 'others' }, 'Other dashboards: ', ...links.flatMap(([member, link]) => [`member ${member.id} at `, link, ' '])));
   }
   place.hidden = false;
   at('main').classList.add('old');
-  at('state').textContent = 'lost contact';
+  at('state').textContent = 'disconnected';
   at('state').className = 'state bad';
 }
 
 function askForToken(refused) {
-  at('refused').textContent = refused ? 'That is not its token.' : '';
+  at('refused').textContent = refused ? 'Invalid token.' : '';
   at('lost').hidden = true;
   at('main').hidden = true;
   at('login').hidden = false;
-  at('state').textContent = 'asks for a token';
+  at('state').textContent = 'token required';
   at('state').className = 'state';
   at('token').focus();
 }
@@ -134,14 +134,14 @@ async function ask() {
   const since = Math.max(0, lastSecond() - 3);
   const asking = fetch(`dashboard/activity?since=${since}`, { headers, signal: AbortSignal.timeout(PATIENCE) });
   const response = await asking.catch((error) => {
-    throw new Error(error.name === 'TimeoutError' ? `It is silent for longer than ${PATIENCE / 1000} s` : 'It cannot be reached');
+    throw new Error(error.name === 'TimeoutError' ? `The request timed out after ${PATIENCE / 1000} s` : 'The connection failed');
   });
   if (response.status === 401) {
     sessionStorage.removeItem(TOKEN);
     askForToken(token !== null);
     return null;
   }
-  if (!response.ok) throw new Error(`It says: ${(await response.text()).trim()}`);
+  if (!response.ok) throw new Error(`Server error: ${(await response.text()).trim()}`);
   return response.json();
 }
 

@@ -28,21 +28,21 @@ function bar(part, kind = '') {
 export function link(member, text = member.admin_listen) {
   const address = member.admin_listen;
   if (!address || /^(0\.0\.0\.0|\[::\]):/.test(address)) return null;
-  return element('a', { href: `${location.protocol}//${address}/`, title: `the dashboard of member ${member.id}` }, text);
+  return element('a', { href: `${location.protocol}//${address}/`, title: `Dashboard of member ${member.id}` }, text);
 }
 
 function role(member, leader) {
-  if (!member.reachable) return 'lost';
-  if (member.id === leader) return 'leads';
-  if (member.snapshot_bytes !== undefined) return `fetches everything, ${bytes(member.snapshot_bytes)} so far`;
-  if (member.leaving) return 'leaves';
-  return member.role === 'learner' ? 'catches up' : member.role;
+  if (!member.reachable) return 'unreachable';
+  if (member.id === leader) return 'leader';
+  if (member.snapshot_bytes !== undefined) return `receiving snapshot (${bytes(member.snapshot_bytes)})`;
+  if (member.leaving) return 'leaving';
+  return member.role;
 }
 
 function troubles(member) {
   const what = [];
   if (member.error) what.push(member.error);
-  if (member.disk_full) what.push(`its disk is full (${member.disk_full})`);
+  if (member.disk_full) what.push(`disk is full (${member.disk_full})`);
   if (member.archive_error) what.push(`archive: ${member.archive_error}`);
   return what.map((text) => element('span', { class: 'trouble' }, text));
 }
@@ -55,38 +55,38 @@ export function members({ members: all, leader, member: answering }) {
   };
   const columns = [
     ['member', name, 'long'],
-    ['', (member) => element('span', { class: 'role' }, role(member, leader)), 'role-cell'],
+    ['role', (member) => element('span', { class: 'role' }, role(member, leader)), 'role-cell'],
     ['lag', known((member) => (member.lag_entries > 0 ? `${count(member.lag_entries)} ${member.lag_entries === 1 ? 'entry' : 'entries'}` : 'none')), 'number'],
     ['writes/s', known((member) => rate(member.writes)), 'number'],
     ['reads/s', known((member) => rate(member.reads)), 'number'],
-    ['clients', known((member) => count(member.connections)), 'number'],
-    ['watchers', known((member) => count(member.change_streams)), 'number'],
+    ['connections', known((member) => count(member.connections)), 'number'],
+    ['streams', known((member) => count(member.change_streams)), 'number'],
     ['memory', known((member) => share(member.memory?.resident ?? 0, member.memory?.budget ?? 0, bytes(member.memory?.resident ?? 0)))],
     ['disk', known((member) => {
       const { disk_bytes: whole, disk_free_bytes: free } = member.space ?? {};
       return whole === undefined ? '–' : share(whole - free, whole, `${bytes(free)} free`);
     })],
-    ['up for', known((member) => duration(member.uptime_s)), 'number'],
+    ['uptime', known((member) => duration(member.uptime_s)), 'number'],
   ];
   return table(columns, all, (member) => (member.reachable ? (member.id === leader ? 'leader' : '') : 'gone'));
 }
 
 export function collections({ collections: busiest }) {
-  if (busiest.length === 0) return nothing('Nobody has read or written in the last seconds.');
+  if (busiest.length === 0) return nothing('No recent reads or writes.');
   const time = (one) => one.read_ms + one.write_ms;
   const most = time(busiest[0]);
   const mean = (total, operations) => (operations > 0 ? milliseconds(total / operations) : '–');
   return table([
-    ['collection', (one) => element('span', { title: `${milliseconds(time(one))} of work in a second` }, one.namespace, bar(time(one) / most)), 'long'],
+    ['collection', (one) => element('span', { title: `${milliseconds(time(one))} of execution time per second` }, one.namespace, bar(time(one) / most)), 'long'],
     ['writes/s', (one) => rate(one.writes), 'number'],
-    ['each', (one) => mean(one.write_ms, one.writes), 'number'],
+    ['avg write', (one) => mean(one.write_ms, one.writes), 'number'],
     ['reads/s', (one) => rate(one.reads), 'number'],
-    ['each', (one) => mean(one.read_ms, one.reads), 'number'],
+    ['avg read', (one) => mean(one.read_ms, one.reads), 'number'],
   ], busiest.slice(0, 10));
 }
 
 export function events({ events: all, members: { length }, now_ms: now }) {
-  if (all.length === 0) return nothing('Nothing has happened since the members started.');
+  if (all.length === 0) return nothing('No events since the members started.');
   return element('ol', { class: 'events' }, ...all.slice(0, 60).map((event) => {
     // What several tell is about the cluster; what one tells may be about itself.
     const by = event.members.length === 1 && length > 1 ? element('small', {}, ` member ${event.members[0]}`) : null;
@@ -102,15 +102,15 @@ export function slow({ slow: all, now_ms: now }) {
   // Whole milliseconds, as the log has them.
   const took = (time) => (time < 1 ? '< 1 ms' : time < 1000 ? `${time} ms` : milliseconds(time));
   return table([
-    ['last at', (one) => moment(one.at_ms, now)],
-    ['took', (one) => element('b', {}, took(one.took_ms)), 'number'],
-    ['times', (one) => count(one.times), 'number'],
-    ['longest', (one) => took(one.longest_ms), 'number'],
+    ['last seen', (one) => moment(one.at_ms, now)],
+    ['duration', (one) => element('b', {}, took(one.took_ms)), 'number'],
+    ['count', (one) => count(one.times), 'number'],
+    ['max', (one) => took(one.longest_ms), 'number'],
     ['command', (one) => (one.error_code ? `${one.command}, error ${one.error_code}` : one.command)],
     ['collection', (one) => one.namespace, 'long'],
     ['plan', (one) => one.plan ?? '', 'long plan'],
-    ['keys', (one) => known(one.keys_examined), 'number'],
-    ['documents', (one) => known(one.documents_examined), 'number'],
+    ['keys examined', (one) => known(one.keys_examined), 'number'],
+    ['docs examined', (one) => known(one.documents_examined), 'number'],
     ['returned', (one) => known(one.returned), 'number'],
     ['member', (one) => String(one.member), 'number'],
   ], all.slice(0, window.innerWidth < 700 ? 8 : 20));
@@ -119,7 +119,7 @@ export function slow({ slow: all, now_ms: now }) {
 export function running({ running: all }) {
   if (all.length === 0) return nothing('No command has been running for longer than 0.1 s.');
   return table([
-    ['for', (one) => milliseconds(one.running_ms), 'number'],
+    ['elapsed', (one) => milliseconds(one.running_ms), 'number'],
     ['command', (one) => one.command],
     ['collection', (one) => one.namespace, 'long'],
     ['plan', (one) => one.plan ?? '', 'long plan'],
@@ -131,8 +131,8 @@ export function running({ running: all }) {
 export function transactions({ transactions: all }) {
   if (all.length === 0) return nothing('None.');
   return table([
-    ['open for', (one) => milliseconds(one.open_ms), 'number'],
-    ['', (one) => (one.active ? 'works' : 'waits for its client')],
+    ['age', (one) => milliseconds(one.open_ms), 'number'],
+    ['state', (one) => (one.active ? 'active' : 'idle')],
     ['documents written', (one) => count(one.documents), 'number'],
     ['client', (one) => [one.app_name, one.client].filter(Boolean).join(', ') || '–', 'long'],
     ['member', (one) => String(one.member), 'number'],

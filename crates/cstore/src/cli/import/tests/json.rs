@@ -41,7 +41,7 @@ fn each_form_of_extended_json_is_its_type() {
             bytes: vec![1, 2, 3],
         })
     };
-    let text = |text: &str| CString::try_from(text).expect("no zero byte");
+    let text = |text: &str| CString::try_from(text).expect("no NUL byte");
     let expression = Bson::RegularExpression(Regex {
         pattern: text("^a"),
         options: text("im"),
@@ -151,7 +151,7 @@ fn each_form_of_extended_json_is_its_type() {
 fn what_is_no_json_is_refused_by_its_place() {
     let refused = |text: &str, words: &[&str]| refused("x.json", text.as_bytes(), &[], words);
     refused("{\"a\":1}\n{\"a\":}", &["line 2, column 6"]);
-    refused("[{\"a\":1},\n 5]", &["line 2", "an object was expected"]);
+    refused("[{\"a\":1},\n 5]", &["line 2", "expected an object"]);
     refused(
         "{\"a\":NaN}",
         &["line 1, column 6", "expected value: an object"],
@@ -160,7 +160,7 @@ fn what_is_no_json_is_refused_by_its_place() {
     refused("[{\"a\":1}] x", &["line 1, column 11", "not valid JSON"]);
     refused("{\"a\":1,\n}", &["line 2, column 1", "trailing comma"]);
     refused("[{\"a\":1},\n]", &["line 2, column 1", "trailing comma"]);
-    refused("{\"a\":1,\n\"a\":2}", &["line 2", "\"a\" stands twice"]);
+    refused("{\"a\":1,\n\"a\":2}", &["line 2", "duplicate field \"a\""]);
     refused(
         "{}\n{\"a\":{\"$date\":\"yesterday\"}}",
         &["line 2", "$date", "yesterday", "zone"],
@@ -169,7 +169,7 @@ fn what_is_no_json_is_refused_by_its_place() {
         "{\"a\":{\"$oid\":\"5\"}}",
         &["line 1", "24 hexadecimal digits"],
     );
-    refused("{\"a\\u0000b\":1}", &["line 1", "zero byte"]);
+    refused("{\"a\\u0000b\":1}", &["line 1", "NUL byte"]);
     refused("{}\n{\"_id\":[1]}", &["line 2", "_id"]);
 }
 

@@ -93,8 +93,8 @@ fn an_empty_file_replaces_nothing() {
     assert!(documents("x.json", b"", &[]).is_empty());
     assert!(documents("x.json", b"[]", &["--drop"]).is_empty());
     for empty in [&b""[..], b"\r\n", b"\xef\xbb\xbf"] {
-        refused("x.json", empty, &["--drop"], &["it is empty"]);
-        refused("x.csv", empty, &["--drop"], &["it is empty"]);
+        refused("x.json", empty, &["--drop"], &["the input is empty"]);
+        refused("x.csv", empty, &["--drop"], &["the input is empty"]);
     }
 }
 
@@ -158,7 +158,7 @@ fn flags_of_mongoimport_are_taken_by_their_names() {
         for given in [refused.to_owned(), format!("{refused}=x")] {
             let reason = parse(&["x.csv", &given]).expect_err("it means nothing here");
             assert!(
-                reason.contains(&format!("{refused} is a flag of MongoDB's tools")),
+                reason.contains(&format!("{refused} (a flag of the MongoDB tools)")),
                 "{reason}"
             );
         }

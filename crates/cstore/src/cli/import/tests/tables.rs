@@ -30,14 +30,14 @@ fn quotes_that_are_not_closed_or_stand_astray_are_refused_by_their_place() {
     let refused = |text: &str, words: &[&str]| refused("x.csv", text.as_bytes(), &[], words);
     refused(
         "a,b\n1,\"x\n2,y\n3,z\n",
-        &["line 2, column 3", "never closed"],
+        &["line 2, column 3", "unterminated"],
     );
     refused(
         "a,b\n1,\"HC 7, \"D\"\"\n",
-        &["line 2, column 11", "opened at line 2, column 3"],
+        &["line 2, column 11", "starts at line 2, column 3"],
     );
     refused("a,b\n1,5\" pipe\n", &["line 2, column 4", "--no-quotes"]);
-    refused("a,b\r1,2\r\"x\r", &["line 3, column 1", "never closed"]);
+    refused("a,b\r1,2\r\"x\r", &["line 3, column 1", "unterminated"]);
     let plain = documents("x.csv", b"a,b\n1,5\" pipe\n", &["--no-quotes"]);
     assert_eq!(plain, [doc! { "a": 1, "b": "5\" pipe" }]);
     // Text with tabs has quotes around values too, as spreadsheets write it, and plain ones within.
@@ -194,15 +194,12 @@ fn blanks_around_names_and_before_values_do_not_count() {
 #[test]
 fn names_that_exclude_one_another_are_refused() {
     let refused = |text: &str, words: &[&str]| refused("x.csv", text.as_bytes(), &[], words);
-    refused(
-        "a,b,a\n1,2,3\n",
-        &["line 1", "two columns have the name \"a\""],
-    );
-    refused("a.b,a\n1,2\n", &["line 1", "\"a\"", "\"a.b\"", "exclude"]);
-    refused("a,a.b.c\n1,2\n", &["exclude"]);
+    refused("a,b,a\n1,2,3\n", &["line 1", "duplicate column name \"a\""]);
+    refused("a.b,a\n1,2\n", &["line 1", "\"a\"", "\"a.b\"", "conflict"]);
+    refused("a,a.b.c\n1,2\n", &["conflict"]);
     refused(
         "a,,c\n1,2,3\n",
-        &["line 2", "column 2 has a value and no name"],
+        &["line 2", "column 2 has a value but no name"],
     );
     refused("a,b..c\n1,2\n", &["line 1", "\"b..c\""]);
     refused("a,b\n1,2,3\n", &["line 2 has 3 values for 2 fields"]);
@@ -299,7 +296,7 @@ fn columns_have_the_types_that_are_given() {
     let [first, second] = ["2024-03-05T00:00:00Z", "2024-03-06T00:00:00Z"].map(time);
     let refusal = typed("stop", text).expect_err("x is no integer");
     assert!(
-        refusal.contains("line 2: column \"a\": \"x\" is no int32"),
+        refusal.contains("line 2: column \"a\": \"x\" is not a valid int32"),
         "{refusal}"
     );
     let first = doc! { "a": 1, "b": first };
@@ -316,13 +313,13 @@ fn columns_have_the_types_that_are_given() {
         "x.csv",
         b"a.strin()\n1\n",
         &["--columnsHaveTypes"],
-        &["strin", "there are auto, string"],
+        &["strin", "expected auto, string"],
     );
     refused(
         "x.csv",
         b"a.date(foo)\n1\n",
         &["--columnsHaveTypes"],
-        &["foo", "no layout"],
+        &["foo", "invalid date layout"],
     );
 }
 
@@ -332,18 +329,8 @@ fn positions_in_names_make_arrays_when_asked() {
     let read = documents_of("a.1,a.0,b.0.c,b.1.c\n1,2,3,4\n", &flags);
     assert_eq!(read, [doc! { "a": [2, 1], "b": [{ "c": 3 }, { "c": 4 }] }]);
     assert_eq!(csv("a.0,a.1\n1,2\n"), [doc! { "a": { "0": 1, "1": 2 } }]);
-    refused(
-        "x.csv",
-        b"a.0,a.2\n1,2\n",
-        &flags,
-        &["\"a\"", "without a gap"],
-    );
-    refused(
-        "x.csv",
-        b"a.0,a.b\n1,2\n",
-        &flags,
-        &["\"a\"", "without a gap"],
-    );
+    refused("x.csv", b"a.0,a.2\n1,2\n", &flags, &["\"a\"", "no gaps"]);
+    refused("x.csv", b"a.0,a.b\n1,2\n", &flags, &["\"a\"", "no gaps"]);
 }
 
 #[test]

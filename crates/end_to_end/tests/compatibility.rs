@@ -1,4 +1,5 @@
-//! `docs/compatibility.md` cannot lie: every row is run against a real node.
+//! Runs every probe of `compatibility.txt` against a real node, and generates the feature lists of
+//! `docs/compatibility.md` from them.
 
 use bson::{Bson, Document, doc};
 use end_to_end::Cluster;
@@ -6,45 +7,90 @@ use futures_util::TryStreamExt;
 use mongodb::Database;
 use mongodb::options::ReturnDocument;
 
-/// One row: the heading it stands under, what it names, whether it is there, an example.
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/compatibility.md");
+/// The page is generated from this line on.
+const MARKER: &str =
+    "<!-- Generated below: CSTORE_ACCEPT=1 cargo test -p end_to_end compatibility -->\n";
+const PAGE_COLUMNS: usize = 130;
+
+/// One probe of `compatibility.txt`.
 struct Row {
-    section: String,
-    name: String,
-    here: bool,
+    section: &'static str,
+    name: &'static str,
+    supported: bool,
     example: Document,
 }
 
 fn rows() -> Vec<Row> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/compatibility.md");
-    let page = std::fs::read_to_string(path).expect("the page is there");
-    let mut section = String::new();
+    let mut section = "";
     let mut rows = Vec::new();
-    for line in page.lines() {
-        if let Some(heading) = line.strip_prefix("## ") {
-            section = heading.to_owned();
-        }
-        let cells: Vec<&str> = line.trim_matches('|').split(" | ").map(str::trim).collect();
-        let [name, here @ ("yes" | "no"), example] = cells[..] else {
+    for line in include_str!("compatibility.txt").lines() {
+        if line.is_empty() || line.starts_with('#') {
             continue;
+        }
+        if let Some(heading) = line.strip_prefix('[') {
+            section = heading.trim_end_matches(']');
+            continue;
+        }
+        let cells: Vec<&str> = line.splitn(3, " | ").collect();
+        let [supported @ ("yes" | "no"), name, example] = cells[..] else {
+            panic!("malformed probe: {line}")
         };
-        let example: serde_json::Value =
-            serde_json::from_str(example.trim_matches('`')).expect("an example is JSON");
+        let example: serde_json::Value = serde_json::from_str(example).expect("an example is JSON");
         let Ok(Bson::Document(example)) = Bson::try_from(example) else {
             panic!("an example is a document: {line}")
         };
         rows.push(Row {
-            section: section.clone(),
-            name: name.trim_matches('`').to_owned(),
-            here: here == "yes",
+            section,
+            name,
+            supported: supported == "yes",
             example,
         });
     }
     rows
 }
 
+/// One wrapped list item per section, naming its supported or its unsupported features.
+fn feature_list(rows: &[Row], supported: bool) -> String {
+    let listed: Vec<&Row> = rows
+        .iter()
+        .filter(|row| row.supported == supported && !row.name.starts_with('('))
+        .collect();
+    let mut lines = Vec::new();
+    for section in listed.chunk_by(|a, b| a.section == b.section) {
+        let mut line = format!("- **{}:**", section[0].section);
+        for row in section {
+            if line.len() + row.name.len() > PAGE_COLUMNS {
+                lines.push(std::mem::replace(&mut line, " ".to_owned()));
+            }
+            line.extend([" ", row.name, ","]);
+        }
+        line.pop();
+        lines.push(line);
+    }
+    lines.join("\n")
+}
+
+#[test]
+fn the_page_lists_exactly_the_probes() {
+    let page = std::fs::read_to_string(PAGE).expect("the page exists");
+    let (introduction, _) = page.split_once(MARKER).expect("the page has the marker");
+    let rows = rows();
+    let expected = format!(
+        "{introduction}{MARKER}\n## Not supported\n\n{}\n\n## Supported\n\n{}\n",
+        feature_list(&rows, false),
+        feature_list(&rows, true),
+    );
+    if std::env::var_os("CSTORE_ACCEPT").is_some() {
+        std::fs::write(PAGE, expected).expect("the page is writable");
+    } else {
+        assert_eq!(page, expected, "regenerate the page with CSTORE_ACCEPT=1");
+    }
+}
+
 /// What finds the document: scores are there for a text search only.
 fn searched(row: &Row) -> Document {
-    match row.name.starts_with("$meta") {
+    match row.name.starts_with("`$meta`") {
         true => doc! { "$text": { "$search": "abc" } },
         false => doc! {},
     }
@@ -66,7 +112,7 @@ async fn in_transaction(database: &Database, command: Document) -> mongodb::erro
 async fn run(database: &Database, row: &Row) -> Result<(), String> {
     let collection = database.collection::<Document>("c");
     let example = row.example.clone();
-    let outcome = match row.section.as_str() {
+    let outcome = match row.section {
         "Filters" => match collection.find(example).await {
             Ok(found) => found.try_collect::<Vec<_>>().await.map(drop),
             Err(error) => Err(error),
@@ -84,8 +130,10 @@ async fn run(database: &Database, row: &Row) -> Result<(), String> {
             let searched = doc! { "$match": searched(row) };
             let pipeline = [searched, example];
             // Some stages have to come first.
-            let skipped = usize::from(row.name != "$meta");
+            let skipped = usize::from(row.name != "`$meta`");
             match collection.aggregate(pipeline[skipped..].to_vec()).await {
+                // A change stream never ends, so opening it is the probe.
+                Ok(_) if row.name == "`$changeStream`" => Ok(()),
                 Ok(found) => found.try_collect::<Vec<_>>().await.map(drop),
                 Err(error) => Err(error),
             }
@@ -102,7 +150,11 @@ async fn run(database: &Database, row: &Row) -> Result<(), String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_row_of_the_compatibility_page_is_true() {
     let rows = rows();
-    assert!(rows.len() > 100, "the page was read: {} rows", rows.len());
+    assert!(
+        rows.len() > 100,
+        "the probes were read: {} rows",
+        rows.len()
+    );
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     let database = client.database("compatibility");
@@ -122,7 +174,7 @@ async fn every_row_of_the_compatibility_page_is_true() {
             .await
             .expect("the document of the examples is put back");
         let outcome = run(&database, row).await;
-        if outcome.is_ok() != row.here {
+        if outcome.is_ok() != row.supported {
             wrong.push(format!("{} {}: {outcome:?}", row.section, row.name));
         }
     }

@@ -1,7 +1,7 @@
 //! Log entries, memberships and hard state as bytes in the write-ahead log.
 //!
 //! Every record opens with a version byte; a reader refuses versions it does not know. Integers are
-//! little-endian. Layout: `docs/file_format.md`, "What the node puts into records".
+//! little-endian. Layout: `docs/file_format.md`, "Record payloads".
 
 use std::collections::{BTreeMap, BTreeSet};
 

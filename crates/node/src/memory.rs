@@ -2,7 +2,7 @@
 //!
 //! Promises: every part is a share of the budget, the shares are no more than the whole, and what a
 //! part holds is bounded by it: when a part is full, work is slowed down or refused as overload, it
-//! does not grow. `docs/operations.md` has the table. The parts above this crate (messages,
+//! does not grow. `docs/resources.md` has the table. The parts above this crate (messages,
 //! queries, cursors) are handed to whoever keeps them.
 
 const MIB: u64 = 1 << 20;

@@ -53,52 +53,52 @@ function reached(classes, start) {
 
 export const queries = [
   {
-    title: 'A city by its number',
+    title: 'Lookup by _id',
     command: { find: 'cities', filter: { _id: 2657896 } },
     expected: ({ cities }) => cities.filter((city) => city._id === 2657896),
   },
   {
-    title: 'One month\'s price of a share, by a unique compound index',
+    title: 'Unique compound index',
     command: { find: 'prices', filter: { symbol: 'AAPL', date: utc(2008, 6) }, projection: { _id: 0, price: 1 } },
     expected: ({ prices }) => prices.filter((row) => row.symbol === 'AAPL' && +row.date === +utc(2008, 6)).map(pick('price')),
   },
   {
-    title: 'Cities of two to two and a half million, the largest first: a range of a partial index',
+    title: 'Sorted range of a partial index',
     command: { find: 'cities', filter: { population: { $gte: 2_000_000, $lt: 2_500_000 } }, sort: { population: -1 }, projection: { name: 1, population: 1 } },
     expected: ({ cities }) => cities.filter((city) => city.population >= 2_000_000 && city.population < 2_500_000)
       .sort(by(down('population'), up('_id'))).map(pick('_id', 'name', 'population')),
   },
   {
-    title: 'The ten largest cities of a country: compound index, order included',
+    title: 'Top ten from a compound index',
     command: { find: 'cities', filter: { country: 'DE', population: { $gte: 100_000 } }, sort: { population: -1 }, limit: 10, projection: { name: 1, population: 1 } },
     expected: ({ cities }) => cities.filter((city) => city.country === 'DE' && city.population >= 100_000)
       .sort(by(down('population'), up('_id'))).slice(0, 10).map(pick('_id', 'name', 'population')),
   },
   {
-    title: 'The ten largest cities of five countries: scans merged in order',
+    title: 'Merged index scans',
     command: { find: 'cities', filter: { country: { $in: ['DK', 'FI', 'IS', 'NO', 'SE'] } }, sort: { population: -1 }, limit: 10, projection: { _id: 0, name: 1, country: 1, population: 1 } },
     expected: ({ cities }) => cities.filter((city) => ['DK', 'FI', 'IS', 'NO', 'SE'].includes(city.country))
       .sort(by(down('population'), up('_id'))).slice(0, 10).map(pick('name', 'country', 'population')),
   },
   {
-    title: 'Either of two things: a union of two indexes',
+    title: 'Index union',
     command: { find: 'cities', filter: { $or: [{ name: 'Springfield' }, { country: 'LI' }] }, projection: { name: 1, country: 1 } },
     expected: ({ cities }) => cities.filter((city) => city.name === 'Springfield' || city.country === 'LI').map(pick('_id', 'name', 'country')),
     unordered: true,
   },
   {
-    title: 'Names that begin with a word, in order: a pattern that becomes a range',
+    title: 'Prefix regular expression',
     command: { find: 'cities', filter: { name: /^Saint-J/ }, sort: { name: 1 }, projection: { _id: 0, name: 1 } },
     expected: ({ cities }) => cities.filter((city) => /^Saint-J/.test(city.name)).sort(by((a, b) => bytes(a.name, b.name))).map(pick('name')),
   },
   {
-    title: 'Words in a title, however they are written: a pattern over everything',
+    title: 'Unindexed regular expression',
     command: { find: 'movies', filter: { title: /\bstar (wars|trek)\b/i, stars: { $gte: 7 } }, sort: { stars: -1, _id: 1 }, projection: { title: 1, stars: 1 } },
     expected: ({ movies }) => movies.filter((movie) => /\bstar (wars|trek)\b/i.test(movie.title) && movie.stars >= 7)
       .sort(by(down('stars'), up('_id'))).map(pick('_id', 'title', 'stars')),
   },
   {
-    title: 'A name without regard to accents and case, through an index with a collation',
+    title: 'Case- and accent-insensitive match',
     command: { find: 'cities', filter: { name: 'SAO PAULO' }, collation: { locale: 'en', strength: 1 }, projection: { name: 1, country: 1 } },
     expected: ({ cities }) => {
       const { compare } = new Intl.Collator('en', { sensitivity: 'base' });
@@ -107,7 +107,7 @@ export const queries = [
     unordered: true,
   },
   {
-    title: 'Names in the order of a language: Ü beside U',
+    title: 'Locale-aware sort',
     command: { find: 'cities', filter: { country: 'CH', name: { $gte: 'U', $lt: 'V' } }, sort: { name: 1 }, collation: { locale: 'de' }, projection: { _id: 0, name: 1 } },
     expected: ({ cities }) => {
       const { compare } = new Intl.Collator('de');
@@ -116,23 +116,23 @@ export const queries = [
     },
   },
   {
-    title: 'Flights to Chicago that were more than three hours late: a partial index of the late ones',
+    title: 'Partial index',
     command: { find: 'flights', filter: { destination: 'ORD', delay: { $gt: 180 } }, sort: { delay: -1 }, projection: { origin: 1, delay: 1 } },
     expected: ({ flights }) => flights.filter((flight) => flight.destination === 'ORD' && flight.delay > 180)
       .sort(by(down('delay'), up('_id'))).map(pick('_id', 'origin', 'delay')),
   },
   {
-    title: 'How many flights left Atlanta in a fortnight: counted on the index alone',
+    title: 'Covered count',
     command: { count: 'flights', query: { origin: 'ATL', date: { $gte: utc(2001, 2, 1), $lt: utc(2001, 2, 15) } } },
     expected: ({ flights }) => flights.filter((flight) => flight.origin === 'ATL' && flight.date >= utc(2001, 2, 1) && flight.date < utc(2001, 2, 15)).length,
   },
   {
-    title: 'All countries there are: read off an index, one key each',
+    title: 'Distinct scan',
     command: { distinct: 'cities', key: 'country' },
     expected: ({ cities }) => [...new Set(cities.map((city) => city.country))].sort(bytes),
   },
   {
-    title: 'Report: people in cities by country',
+    title: 'Totals with $group',
     command: { aggregate: 'cities', pipeline: [
       { $match: { population: { $gte: 100_000 } } },
       { $group: { _id: '$country', cities: { $sum: 1 }, people: { $sum: '$population' }, largest: { $top: { sortBy: { population: -1 }, output: '$name' } } } },
@@ -146,7 +146,7 @@ export const queries = [
       .sort(down('people')).slice(0, 5),
   },
   {
-    title: 'Report: the busiest airports with their names, joined by $lookup',
+    title: 'Join with $lookup',
     command: { aggregate: 'flights', pipeline: [
       { $group: { _id: '$origin', flights: { $sum: 1 }, delay: { $avg: '$delay' } } },
       { $sort: { flights: -1, _id: 1 } },
@@ -160,7 +160,7 @@ export const queries = [
     tolerance: 0.051,
   },
   {
-    title: 'Report: three views of the films at once, by $facet',
+    title: 'Three summaries with $facet',
     command: { aggregate: 'movies', pipeline: [
       { $match: { genre: { $in: ['Comedy', 'Drama', 'Horror'] } } },
       { $facet: {
@@ -184,12 +184,12 @@ export const queries = [
     },
   },
   {
-    title: 'Report: days by temperature in five even buckets, by $bucketAuto',
+    title: 'Histogram with $bucketAuto',
     command: { aggregate: 'weather', pipeline: [{ $bucketAuto: { groupBy: '$hottest', buckets: 5, output: { days: { $sum: 1 }, hottest: { $max: '$hottest' } } } }] },
     expected: ({ weather }) => bucketsOf(weather.map((row) => row.hottest).sort((a, b) => a - b), 5),
   },
   {
-    title: 'Report: the warmest weeks, by a moving average of $setWindowFields',
+    title: 'Moving average with $setWindowFields',
     command: { aggregate: 'weather', pipeline: [
       { $setWindowFields: {
         partitionBy: { $year: '$date' }, sortBy: { date: 1 },
@@ -209,7 +209,7 @@ export const queries = [
       .sort(by((a, b) => (Math.abs(a.week - b.week) < 1e-9 ? 0 : b.week - a.week), up('date'))).slice(0, 3),
   },
   {
-    title: 'Report: everything that a class needs, however far away, by $graphLookup',
+    title: 'Transitive dependencies with $graphLookup',
     command: { aggregate: 'classes', pipeline: [
       { $match: { name: 'NodeSprite' } },
       { $graphLookup: { from: 'classes', startWith: '$imports', connectFromField: 'imports', connectToField: '_id', as: 'needs', depthField: 'steps' } },
@@ -224,7 +224,7 @@ export const queries = [
     }),
   },
   {
-    title: 'Report: the classes that most others import, by $unwind',
+    title: 'Array counts with $unwind',
     command: { aggregate: 'classes', pipeline: [
       { $unwind: '$imports' },
       { $group: { _id: '$imports', importers: { $sum: 1 } } },

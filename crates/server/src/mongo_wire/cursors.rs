@@ -26,7 +26,7 @@ use super::cursor_budget::{Charge, CursorBudget, Footprint, Opener};
 use super::document_writer::DocumentWriter;
 use super::failure::{Code, Failure};
 use super::limits::{CURSOR_TIMEOUT, DOCUMENT_BYTES_MAX, DOCUMENT_OVERHEAD_BYTES};
-use super::security::Ownership;
+use super::security::{Login, Ownership};
 use super::server::Server;
 use super::spool::Spooled;
 
@@ -524,9 +524,16 @@ impl Cursors {
         self.close_idle(Some(session), |cursor| cursor.transaction == Some(number));
     }
 
-    /// Closes the cursors of all sessions.
-    pub(crate) fn close_all_sessions(&self) {
-        self.close_slots(None, |slot| slot.session().is_some());
+    /// Closes the cursors of the sessions that `matches` selects by id and user.
+    pub(crate) fn close_sessions(&self, matches: impl Fn(&[u8], Option<&Login>) -> bool) {
+        self.close_slots(None, |slot| {
+            let ownership = match slot {
+                Slot::Idle(cursor) => &cursor.ownership,
+                Slot::InUse { ownership, .. } => ownership,
+            };
+            slot.session()
+                .is_some_and(|session| matches(session, ownership.owner()))
+        });
     }
 
     /// Closes what lay unused for too long. Called from time to time.

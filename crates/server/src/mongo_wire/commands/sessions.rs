@@ -4,16 +4,18 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use bson::raw::RawBsonRef;
+use bson::raw::{RawBsonRef, RawDocument};
+use sha2::{Digest, Sha256};
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::document_writer::DocumentWriter;
-use crate::mongo_wire::failure::Failure;
+use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::limits::SESSION_TIMEOUT_MINUTES;
+use crate::mongo_wire::request::{Request, unknown_field};
 use crate::mongo_wire::security::actions::Actions;
 use crate::mongo_wire::security::privileges::Target;
-use crate::mongo_wire::security::{may, own_session};
+use crate::mongo_wire::security::{Login, may, own_session, session_of};
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::{transactions, values};
 
@@ -58,22 +60,25 @@ fn close<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Also those of others, by the names that `currentOp` shows, for whoever may.
+/// The caller's sessions, or all of them for an empty list. With `killAnySession` also other users'.
 fn kill<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
-        let killed = close(invocation).await?;
-        if may(
+        let request = &invocation.request;
+        let sessions = values::documents(request.name, request.target)?;
+        let mut patterns = Vec::new();
+        if sessions.is_empty() {
+            patterns.push(Pattern::User(uid_of(invocation.session.login().as_deref())));
+        } else if may(
             invocation,
             Target::Cluster,
             Actions::of(&["killAnySession"]),
         )? {
-            for session in values::documents(invocation.request.name, invocation.request.target)? {
-                if let Some(RawBsonRef::Binary(id)) = session.get("id")? {
-                    end(invocation.server, id.bytes);
-                }
+            for session in sessions {
+                patterns.push(Pattern::of_lsid(request, session)?);
             }
         }
-        Ok(killed)
+        end_matching(invocation.server, &patterns);
+        close(invocation).await
     })
 }
 
@@ -82,31 +87,143 @@ fn end(server: &Server, session: &[u8]) {
     server.cursors.close_session(session);
 }
 
-/// Everybody's: whoever may do this may end any session.
 fn close_all<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    close_listed(invocation, Pattern::of_user)
+}
+
+fn close_by_pattern<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    close_listed(invocation, Pattern::parse)
+}
+
+/// An empty list selects all sessions. Nothing is closed if an element is invalid.
+fn close_listed<'a>(
+    invocation: &'a Invocation<'a>,
+    parse: fn(&Request<'_>, &RawDocument) -> Result<Pattern, Failure>,
+) -> CommandFuture<'a> {
     Box::pin(async move {
-        values::documents(invocation.request.name, invocation.request.target)?;
-        transactions::end_all(invocation.server);
-        invocation.server.cursors.close_all_sessions();
+        let request = &invocation.request;
+        let mut patterns = Vec::new();
+        for element in values::documents(request.name, request.target)? {
+            patterns.push(parse(request, element)?);
+        }
+        if patterns.is_empty() {
+            patterns.push(Pattern::All);
+        }
+        end_matching(invocation.server, &patterns);
         Ok(DocumentWriter::new().into())
     })
 }
 
-fn close_by_pattern<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-    Box::pin(async move {
-        let patterns = values::documents(invocation.request.name, invocation.request.target)?;
-        for pattern in &patterns {
-            let session = pattern.get_document("lsid").and_then(|lsid| lsid.get("id"));
-            match session {
-                Ok(Some(RawBsonRef::Binary(id))) => end(invocation.server, id.bytes),
-                _ => return Err(Failure::not_supported("a pattern other than {lsid: …}")),
+fn end_matching(server: &Server, patterns: &[Pattern]) {
+    if patterns.is_empty() {
+        return;
+    }
+    let matches = |session: &[u8], owner: Option<&Login>| {
+        let owner_uid = uid_of(owner);
+        patterns.iter().any(|pattern| match pattern {
+            Pattern::All => true,
+            Pattern::User(uid) => *uid == owner_uid,
+            Pattern::Session(_, Some(uid)) if *uid != owner_uid => false,
+            Pattern::Session(id, uid) => {
+                let internal = uid.and(owner).and_then(|owner| session_of(owner, id));
+                id == session || internal.is_some_and(|internal| internal == session)
             }
+        })
+    };
+    for transaction in server.transactions.open() {
+        if matches(&transaction.session, transaction.owner.as_deref()) {
+            transactions::abort_quietly(server, &transaction);
         }
-        match patterns.is_empty() {
-            true => close_all(invocation).await,
-            false => Ok(DocumentWriter::new().into()),
+    }
+    server.cursors.close_sessions(matches);
+}
+
+/// How MongoDB identifies the user of a session: the SHA-256 of `user@db`, or of nothing.
+type Uid = [u8; 32];
+
+fn uid_of(login: Option<&Login>) -> Uid {
+    Sha256::digest(
+        login
+            .map(|login| login.name.to_string())
+            .unwrap_or_default(),
+    )
+    .into()
+}
+
+/// A selection of sessions.
+enum Pattern {
+    All,
+    User(Uid),
+    /// By the id that `currentOp` shows or, with a user, by the id that the user's client chose.
+    Session(Vec<u8>, Option<Uid>),
+}
+
+impl Pattern {
+    /// `{user, db}`.
+    fn of_user(request: &Request<'_>, name: &RawDocument) -> Result<Pattern, Failure> {
+        check_fields(request, name, &["user", "db"])?;
+        let text = |field| {
+            values::string(
+                field,
+                name.get(field)?.ok_or_else(|| request.missing(field))?,
+            )
+        };
+        let name = format!("{}@{}", text("user")?, text("db")?);
+        Ok(Pattern::User(Sha256::digest(name).into()))
+    }
+
+    /// `{id}` or `{id, uid}`.
+    fn of_lsid(request: &Request<'_>, lsid: &RawDocument) -> Result<Pattern, Failure> {
+        match lsid.get("id")? {
+            Some(RawBsonRef::Binary(id)) => Ok(Pattern::Session(id.bytes.to_vec(), uid_in(lsid)?)),
+            Some(_) => Err(Failure::new(
+                Code::TypeMismatch,
+                "a session id must be a UUID",
+            )),
+            None => Err(request.missing("id")),
         }
-    })
+    }
+
+    /// `{}`, `{uid}` or `{lsid}`.
+    fn parse(request: &Request<'_>, pattern: &RawDocument) -> Result<Pattern, Failure> {
+        if pattern.get("users")?.or(pattern.get("roles")?).is_some() {
+            return Err(Failure::not_supported(
+                "impersonation ('users' or 'roles' in a session pattern)",
+            ));
+        }
+        check_fields(request, pattern, &["lsid", "uid"])?;
+        match pattern.get("lsid")? {
+            Some(lsid) => Pattern::of_lsid(request, values::document("lsid", lsid)?),
+            None => Ok(uid_in(pattern)?.map_or(Pattern::All, Pattern::User)),
+        }
+    }
+}
+
+fn check_fields(
+    request: &Request<'_>,
+    document: &RawDocument,
+    known: &[&str],
+) -> Result<(), Failure> {
+    for element in document {
+        let name = element?.0.as_str();
+        if !known.contains(&name) {
+            return Err(unknown_field(request.name, name));
+        }
+    }
+    Ok(())
+}
+
+fn uid_in(document: &RawDocument) -> Result<Option<Uid>, Failure> {
+    let Some(value) = document.get("uid")? else {
+        return Ok(None);
+    };
+    match value.as_binary().and_then(|it| it.bytes.try_into().ok()) {
+        Some(uid) => Ok(Some(uid)),
+        None => Err(Failure::new(
+            Code::UnsupportedFormat,
+            "'uid' must be binary data of 32 bytes",
+        )),
+    }
 }
 
 fn refresh<'a>(_: &'a Invocation<'a>) -> CommandFuture<'a> {

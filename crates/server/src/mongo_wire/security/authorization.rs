@@ -127,6 +127,10 @@ impl Ownership {
         })
     }
 
+    pub(crate) fn owner(&self) -> Option<&Login> {
+        self.owner.as_deref()
+    }
+
     pub(crate) fn is_of(&self, invocation: &Invocation<'_>) -> bool {
         is_owner(invocation, self.owner.as_ref())
     }
@@ -259,7 +263,11 @@ pub(crate) fn is_owner(invocation: &Invocation<'_>, owner: Option<&Arc<Login>>) 
 /// The session that a client means: who has logged in shares none with anybody else, whatever both call
 /// theirs. The same on every member, so that a write can be sent again to another.
 pub(crate) fn own_session(session: &Session, given: &[u8]) -> Option<[u8; 16]> {
-    let login = session.login()?;
+    session_of(&*session.login()?, given)
+}
+
+/// The internal id of the session that this user calls `given`.
+pub(crate) fn session_of(login: &Login, given: &[u8]) -> Option<[u8; 16]> {
     let digest = Sha256::new()
         .chain_update(given)
         .chain_update(login.name.database.as_bytes())

@@ -24,7 +24,7 @@ pub(crate) mod users;
 pub(crate) use actions::action_set as actions;
 pub(crate) use authorization::{
     CachedGrants, Clearance, Ownership, Visible, audit_outcome, authorize, authorize_parsed,
-    grants, is_owner, may, own_session, unauthorized,
+    grants, is_owner, may, own_session, session_of, unauthorized,
 };
 pub(crate) use login::{Login, LoginState, Logins};
 pub(crate) use privileges::Need;

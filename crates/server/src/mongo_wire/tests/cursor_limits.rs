@@ -65,7 +65,7 @@ async fn ten_thousand_idle_cursors_and_streams_fit_the_default_budget() {
     assert!(server.server.query_memory.held_bytes() < 4 << 20);
     let reply = client.command(&find).await;
     assert_eq!(drain(&mut client, reply).await, [0, 1, 2, 3]);
-    server.server.cursors.close_all_sessions();
+    server.server.cursors.close_sessions(|_, _| true);
     assert_eq!(server.server.cursors.small_bytes(), 0);
     server.stop().await;
 }

@@ -20,6 +20,7 @@ mod isolation;
 mod logins;
 mod monitoring;
 mod operations;
+mod sessions;
 mod slow_clients;
 mod slow_operations;
 mod upkeep;

@@ -1,9 +1,15 @@
-//! What a transaction takes from its cluster, and what it accounts for before it commits.
+//! What a transaction takes from its cluster, and the memory that its commit needs.
+
+use std::ops::Bound;
 
 use bson::doc;
 
 use super::host::{Host, delete, insert, places, raw, update, updated, write};
-use crate::{Command, Edition, Reply, Transaction};
+use crate::apply::{self, Base, SessionCache};
+use crate::changes::ChangeRecord;
+use crate::{
+    Command, Edition, EntryScan, Reply, SessionStamp, Slice, Snapshot, StorageFault, Transaction,
+};
 
 #[test]
 fn statements_run_under_the_given_edition() {
@@ -47,4 +53,60 @@ fn each_recorded_pre_image_is_counted_once() {
         let expected = usize::from(enabled) * raw(stored).as_bytes().len();
         assert_eq!(transaction.pre_image_bytes(), expected);
     }
+}
+
+/// Allocates every value that it returns, as an engine does that reads from disk.
+struct Uncached(Snapshot);
+
+impl Base for Uncached {
+    fn get(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault> {
+        Ok(self.0.get_key(key)?.map(|value| Slice::from(&value[..])))
+    }
+
+    fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {
+        self.0.range(from, to)
+    }
+}
+
+#[test]
+fn a_commit_does_not_hold_the_deleted_documents_in_memory() {
+    let mut host = Host::new();
+    for id in 0..128 {
+        host.one(insert(doc! { "_id": id, "text": "x".repeat(64 << 10) }));
+    }
+    let mut transaction = Transaction::new(host.snapshot());
+    let deletes = (0..128)
+        .map(|id| delete(doc! { "_id": id }, vec![]))
+        .collect();
+    let executed = transaction.execute(Command::Write(write(deletes)), Edition::default());
+    transaction.keep(executed.expect("the engine is sound"));
+    let session = SessionStamp {
+        lsid: vec![7; 16],
+        txn_number: 1,
+    };
+    let commit = transaction
+        .commit(session, 1, 0)
+        .expect("the engine is sound");
+    let commit = Command::CommitTransaction(commit.expect("it has written"));
+    let base = Uncached(host.snapshot());
+    let allocated = allocation_counter::measure(|| {
+        let effect = apply::run_on(
+            &base,
+            base.0.catalog(),
+            &mut SessionCache::default(),
+            (base.0.as_of() + 1, 1),
+            Edition::default(),
+            commit.clone(),
+            ChangeRecord::default(),
+        );
+        assert_eq!(effect.expect("the engine is sound").reply, Reply::Committed);
+    });
+    assert!(
+        allocated.bytes_max < 2 << 20,
+        "deleting 8 MiB: {allocated:?}"
+    );
+    assert_eq!(host.apply(&commit), Reply::Committed);
+    assert_eq!(host.machine.change_counts().deleted, 128);
+    assert_eq!(host.documents(), []);
+    host.check();
 }

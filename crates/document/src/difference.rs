@@ -3,9 +3,24 @@
 //!
 //! Follows from the two documents alone, so a field that was set to the value it had is not in it.
 //! An array is told whole where that is shorter.
+//!
+//! Time and size are linear in the two documents. A dotted path repeats the names above it, so paths
+//! have a budget; a difference that exceeds it reports the changed top-level fields whole.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use bson::raw::CString;
 use bson::{RawArray, RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
+
+use crate::{raw, steps, work};
+
+/// Bytes of paths for each byte of the two documents.
+const PATH_BYTES_PER_DOCUMENT_BYTE: usize = 4;
+/// Bytes of paths that even the smallest documents may use.
+const PATH_BYTES_MIN: usize = 4 << 10;
+/// The BSON overhead of one part of an ambiguous path, rounded up.
+const PART_BYTES: usize = 10;
 
 /// The difference between a document before and after a change.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -25,90 +40,33 @@ impl Difference {
     /// From `before` to `after`; `None` where only the order of fields differs, so that nothing less
     /// than the whole document tells it.
     pub fn between(before: &RawDocument, after: &RawDocument) -> Option<Difference> {
-        let mut difference = Difference::default();
-        difference.documents(before, after, &mut Vec::new());
+        Difference::with_allowance(before, after, 0)
+    }
+
+    /// The same with a budget for paths that is larger by `extra_bytes`.
+    pub fn with_allowance(
+        before: &RawDocument,
+        after: &RawDocument,
+        extra_bytes: usize,
+    ) -> Option<Difference> {
+        let document_bytes = before.as_bytes().len() + after.as_bytes().len();
+        let budget = PATH_BYTES_MIN + PATH_BYTES_PER_DOCUMENT_BYTE * document_bytes + extra_bytes;
+        let compare = |budget, descends| {
+            let mut walk = Walk {
+                found: Difference::default(),
+                path: Vec::new(),
+                budget,
+                descends,
+            };
+            walk.documents(before, after).map(|()| walk.found)
+        };
+        let difference = compare(budget, true)
+            .or_else(|OverBudget| compare(usize::MAX, false))
+            .ok()?;
         let is_told = !difference.updated.is_empty()
             || !difference.removed.is_empty()
             || !difference.truncated.is_empty();
         (is_told || before.as_bytes() == after.as_bytes()).then_some(difference)
-    }
-
-    fn documents(&mut self, before: &RawDocument, after: &RawDocument, path: &mut Vec<Part>) {
-        let old: Vec<(&str, RawBsonRef<'_>)> = fields(before).collect();
-        let mut is_left = vec![true; old.len()];
-        let mut next = 0;
-        for (name, value) in fields(after) {
-            // Updates keep fields in their places, so the next one is nearly always the same.
-            let found = match old.get(next) {
-                Some((expected, _)) if *expected == name => Some(next),
-                _ => old.iter().position(|(known, _)| *known == name),
-            };
-            path.push(Part::Name(name.to_owned()));
-            match found {
-                Some(place) => {
-                    is_left[place] = false;
-                    next = place + 1;
-                    self.values(old[place].1, value, path);
-                }
-                None => self.set(path, value),
-            }
-            path.pop();
-        }
-        for ((name, _), _) in old.iter().zip(is_left).filter(|(_, is_left)| *is_left) {
-            path.push(Part::Name((*name).to_owned()));
-            let removed = self.name(path);
-            self.removed.push(removed);
-            path.pop();
-        }
-    }
-
-    fn values(&mut self, before: RawBsonRef<'_>, after: RawBsonRef<'_>, path: &mut Vec<Part>) {
-        match (before, after) {
-            _ if before == after => {}
-            (RawBsonRef::Document(before), RawBsonRef::Document(after)) => {
-                self.documents(before, after, path);
-            }
-            (RawBsonRef::Array(old), RawBsonRef::Array(new)) => {
-                if !self.arrays(old, new, path) {
-                    self.set(path, after);
-                }
-            }
-            _ => self.set(path, after),
-        }
-    }
-
-    /// Whether the array was told by its members; it is to be told whole where that is shorter.
-    fn arrays(&mut self, before: &RawArray, after: &RawArray, path: &mut Vec<Part>) -> bool {
-        let old: Vec<RawBsonRef<'_>> = before.into_iter().flatten().collect();
-        let new: Vec<RawBsonRef<'_>> = after.into_iter().flatten().collect();
-        let common = old.len().min(new.len());
-        let changed: Vec<usize> = (0..common).filter(|at| old[*at] != new[*at]).collect();
-        let is_cut = new.len() < old.len();
-        // What was taken out of the middle has moved all that follows.
-        if is_cut && !changed.is_empty() {
-            return false;
-        }
-        let mut members = Difference::default();
-        for place in changed {
-            path.push(Part::Place(place));
-            members.values(old[place], new[place], path);
-            path.pop();
-        }
-        for (place, value) in new.iter().enumerate().skip(common) {
-            path.push(Part::Place(place));
-            members.set(path, *value);
-            path.pop();
-        }
-        if members.updated.as_bytes().len() > after.as_bytes().len() {
-            return false;
-        }
-        if is_cut {
-            let name = members.name(path);
-            let length = i32::try_from(new.len()).unwrap_or(i32::MAX);
-            members.truncated.push((name, length));
-        }
-        self.add(members);
-        true
     }
 
     fn add(&mut self, members: Difference) {
@@ -123,46 +81,171 @@ impl Difference {
         self.removed.extend(members.removed);
         self.truncated.extend(members.truncated);
     }
+}
 
-    fn set(&mut self, path: &[Part], value: RawBsonRef<'_>) {
-        let name = self.name(path);
-        // Names came out of documents: they have no null characters.
-        if let Ok(name) = CString::try_from(name.as_str()) {
-            self.updated.append(name, value);
+struct OverBudget;
+
+/// One comparison of two documents.
+struct Walk<'d> {
+    found: Difference,
+    path: Vec<Part<'d>>,
+    /// Bytes left for paths, including those that are discarded later.
+    budget: usize,
+    /// Whether embedded documents and arrays are compared part by part.
+    descends: bool,
+}
+
+impl<'d> Walk<'d> {
+    fn documents(
+        &mut self,
+        before: &'d RawDocument,
+        after: &'d RawDocument,
+    ) -> Result<(), OverBudget> {
+        let old: Vec<_> = fields(before).collect();
+        let mut is_left = vec![true; old.len()];
+        let mut by_name = None;
+        let mut next = 0;
+        for (name, value) in fields(after) {
+            // Updates keep fields in their places, so the next one is nearly always the same.
+            let found = match old.get(next) {
+                Some((expected, _)) if *expected == name => Some(next),
+                _ => by_name
+                    .get_or_insert_with(|| first_positions(&old))
+                    .get(&name)
+                    .copied(),
+            };
+            self.path.push(Part::Name(name.0));
+            match found {
+                Some(place) => {
+                    // A duplicate name reads the same old value again.
+                    if !is_left[place] && self.descends {
+                        self.spend(work::value_bytes(old[place].1))?;
+                    }
+                    is_left[place] = false;
+                    next = place + 1;
+                    self.values(old[place].1, value)?;
+                }
+                None => self.set(value)?,
+            }
+            self.path.pop();
+        }
+        for ((name, _), _) in old.iter().zip(is_left).filter(|(_, is_left)| *is_left) {
+            self.path.push(Part::Name(name.0));
+            let removed = self.name()?;
+            self.found.removed.push(removed);
+            self.path.pop();
+        }
+        Ok(())
+    }
+
+    fn values(&mut self, before: RawBsonRef<'d>, after: RawBsonRef<'d>) -> Result<(), OverBudget> {
+        match (before, after) {
+            _ if before == after => Ok(()),
+            (RawBsonRef::Document(old), RawBsonRef::Document(new)) if self.descends => {
+                self.documents(old, new)
+            }
+            (RawBsonRef::Array(old), RawBsonRef::Array(new)) if self.descends => {
+                let outer = std::mem::take(&mut self.found);
+                let is_shorter = self.members(old, new)?;
+                let members = std::mem::replace(&mut self.found, outer);
+                if !is_shorter {
+                    return self.set(after);
+                }
+                self.found.add(members);
+                Ok(())
+            }
+            _ => self.set(after),
         }
     }
 
-    /// The dotted path; noted if it does not tell its parts.
-    fn name(&mut self, path: &[Part]) -> String {
-        let parts: Vec<String> = path.iter().map(Part::text).collect();
+    /// Compares two arrays by position. Returns false if the new array is better reported whole.
+    fn members(&mut self, before: &'d RawArray, after: &'d RawArray) -> Result<bool, OverBudget> {
+        let length = raw::members(after).count();
+        let is_cut = raw::members(before).nth(length).is_some();
+        let mut old_members = raw::members(before).fuse();
+        for (place, new) in raw::members(after).enumerate() {
+            let old = old_members.next();
+            if old == Some(new) {
+                continue;
+            }
+            // A removal from the middle has moved all later members.
+            if is_cut {
+                return Ok(false);
+            }
+            self.path.push(Part::Place(place));
+            match old {
+                Some(old) => self.values(old, new)?,
+                None => self.set(new)?,
+            }
+            self.path.pop();
+            if self.found.updated.as_bytes().len() > after.as_bytes().len() {
+                return Ok(false);
+            }
+        }
+        if is_cut {
+            let name = self.name()?;
+            self.found
+                .truncated
+                .push((name, i32::try_from(length).unwrap_or(i32::MAX)));
+        }
+        Ok(true)
+    }
+
+    fn set(&mut self, value: RawBsonRef<'_>) -> Result<(), OverBudget> {
+        // Names came out of documents: they have no null characters.
+        if let Ok(name) = CString::try_from(self.name()?) {
+            self.found.updated.append(name, value);
+        }
+        Ok(())
+    }
+
+    /// The dotted path, which is also recorded with its parts if it is ambiguous.
+    fn name(&mut self) -> Result<String, OverBudget> {
+        let parts: Vec<String> = self.path.iter().map(Part::text).collect();
         let name = parts.join(".");
-        if path.iter().any(Part::is_ambiguous)
+        self.spend(name.len())?;
+        if self.path.iter().any(Part::is_ambiguous)
             && let Ok(key) = CString::try_from(name.as_str())
         {
-            let parts: RawArrayBuf = path.iter().map(Part::value).collect();
-            self.ambiguous.append(key, parts);
+            self.spend(name.len() + PART_BYTES * parts.len())?;
+            let parts: RawArrayBuf = self.path.iter().map(Part::value).collect();
+            self.found.ambiguous.append(key, parts);
         }
-        name
+        Ok(name)
     }
+
+    fn spend(&mut self, bytes: usize) -> Result<(), OverBudget> {
+        self.budget = self.budget.checked_sub(bytes).ok_or(OverBudget)?;
+        Ok(())
+    }
+}
+
+/// The position of the first field of each name.
+fn first_positions<'d>(fields: &[(Name<'d>, RawBsonRef<'d>)]) -> BTreeMap<Name<'d>, usize> {
+    let mut positions = BTreeMap::new();
+    for (position, (name, _)) in fields.iter().enumerate() {
+        positions.entry(*name).or_insert(position);
+    }
+    positions
 }
 
 /// One step of a path.
-enum Part {
-    Name(String),
+enum Part<'d> {
+    Name(&'d str),
     Place(usize),
 }
 
-impl Part {
+impl Part<'_> {
     fn text(&self) -> String {
         match self {
-            Part::Name(name) => name.clone(),
+            Part::Name(name) => (*name).to_owned(),
             Part::Place(place) => place.to_string(),
         }
     }
 
     fn value(&self) -> RawBson {
         match self {
-            Part::Name(name) => RawBson::String(name.clone()),
+            Part::Name(name) => RawBson::String((*name).to_owned()),
             Part::Place(place) => RawBson::Int32(i32::try_from(*place).unwrap_or(i32::MAX)),
         }
     }
@@ -179,11 +262,33 @@ impl Part {
     }
 }
 
-fn fields(document: &RawDocument) -> impl Iterator<Item = (&str, RawBsonRef<'_>)> {
-    document
-        .into_iter()
-        .flatten()
-        .map(|(name, value)| (name.as_str(), value))
+/// A field name. Comparisons count as [`steps`], so that the growth tests see a quadratic search.
+#[derive(Clone, Copy)]
+struct Name<'d>(&'d str);
+
+impl Ord for Name<'_> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        steps::add(1);
+        self.0.cmp(other.0)
+    }
+}
+
+impl PartialOrd for Name<'_> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Name<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Name<'_> {}
+
+fn fields(document: &RawDocument) -> impl Iterator<Item = (Name<'_>, RawBsonRef<'_>)> {
+    raw::elements(document).map(|element| (Name(element.name), element.value()))
 }
 
 #[cfg(test)]
@@ -240,6 +345,24 @@ mod tests {
         let ambiguous = Document::try_from(&difference.ambiguous).unwrap();
         let expected = doc! {"a.0": ["a", "0"], "c.0.1": ["c", 0, "1"]};
         assert_eq!(ambiguous, expected);
+    }
+
+    #[test]
+    fn paths_over_budget_give_way_to_whole_top_level_fields() {
+        let name = "n".repeat(1_000);
+        let map = |value: i32| -> Document {
+            (0..100)
+                .map(|key| (format!("k{key}"), value.into()))
+                .collect()
+        };
+        let before = doc! {"same": 1, "gone": 1, &name: map(0)};
+        let after = doc! {"same": 1, &name: map(1)};
+        let detailed = Difference::with_allowance(&raw(&before), &raw(&after), 1 << 20).unwrap();
+        assert_eq!(detailed.updated.iter().count(), 100);
+        assert_eq!(
+            between(before, after),
+            (doc! {name: map(1)}, vec!["gone".to_owned()], vec![])
+        );
     }
 
     #[test]

@@ -47,6 +47,8 @@ pub enum ErrorKind {
     NotExactValueField,
     /// 115: known to MongoDB, not offered here.
     CommandNotSupported,
+    /// 146: a value that cannot spill to disk exceeds its memory limit.
+    ExceededMemoryLimit,
     /// 168: a pipeline operator is misused.
     InvalidPipelineOperator,
     /// 171: two arrays in one compound key.
@@ -71,7 +73,7 @@ pub enum ErrorKind {
 }
 
 /// The errors that have a name.
-const NAMED: [ErrorKind; 27] = [
+const NAMED: [ErrorKind; 28] = [
     ErrorKind::BadValue,
     ErrorKind::NoSuchKey,
     ErrorKind::FailedToParse,
@@ -91,6 +93,7 @@ const NAMED: [ErrorKind; 27] = [
     ErrorKind::InvalidOptions,
     ErrorKind::InvalidNamespace,
     ErrorKind::CommandNotSupported,
+    ErrorKind::ExceededMemoryLimit,
     ErrorKind::InvalidPipelineOperator,
     ErrorKind::CannotIndexParallelArrays,
     ErrorKind::QueryFeatureNotAllowed,
@@ -132,6 +135,7 @@ impl ErrorKind {
             ErrorKind::InvalidNamespace => 73,
             ErrorKind::NotExactValueField => 111,
             ErrorKind::CommandNotSupported => 115,
+            ErrorKind::ExceededMemoryLimit => 146,
             ErrorKind::InvalidPipelineOperator => 168,
             ErrorKind::CannotIndexParallelArrays => 171,
             ErrorKind::QueryFeatureNotAllowed => 224,
@@ -167,13 +171,20 @@ pub struct DocumentError {
     pub message: String,
 }
 
+/// Messages quote values, and one command can fail once for each of thousands of statements.
+const MESSAGE_BYTES_MAX: usize = 8 << 10;
+
 impl DocumentError {
-    /// An error of `kind` with `message`.
+    /// An error of `kind` with `message`, which is truncated if it is very long.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        DocumentError {
-            kind,
-            message: message.into(),
+        let mut message: String = message.into();
+        if message.len() > MESSAGE_BYTES_MAX {
+            message = format!(
+                "{}...",
+                &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]
+            );
         }
+        DocumentError { kind, message }
     }
 
     /// Code 2.

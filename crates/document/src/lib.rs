@@ -31,6 +31,7 @@ pub mod text;
 pub mod types;
 pub mod validate;
 pub mod value_order;
+pub mod work;
 
 pub use collation::Collation;
 pub use edition::Edition;

@@ -10,7 +10,7 @@ use bson::RawDocumentBuf;
 use bson::raw::{RawArray, RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawElement, RawIter};
 use bson::spec::ElementType;
 
-use crate::steps;
+use crate::{steps, work};
 
 /// One element and the bytes it stands in.
 pub struct Element<'a> {
@@ -77,10 +77,35 @@ impl<'a> Iterator for Elements<'a> {
 /// are stepped over by their lengths: this is what filters, expressions and indexes do most.
 #[inline]
 pub fn field<'d>(document: &'d RawDocument, name: &str) -> Option<RawBsonRef<'d>> {
+    find_field(document, name, |_| {})
+}
+
+/// Like [`field`], and charges the search to the [`work`] meter. Finds nothing once that is exceeded.
+#[inline]
+pub fn metered_field<'d>(document: &'d RawDocument, name: &str) -> Option<RawBsonRef<'d>> {
+    /// The cost of skipping a field, in addition to its name.
+    const FIELD_BYTES: usize = 16;
+    if !work::is_metered() {
+        return field(document, name);
+    }
+    work::charge(name.len()).ok()?;
+    let mut bytes = 0;
+    let found = find_field(document, name, |name| bytes += FIELD_BYTES + name.len());
+    work::charge(bytes).ok()?;
+    found
+}
+
+#[inline]
+fn find_field<'d>(
+    document: &'d RawDocument,
+    name: &str,
+    mut visit_name: impl FnMut(&[u8]),
+) -> Option<RawBsonRef<'d>> {
     let bytes = document.as_bytes();
     let mut at = 4;
     loop {
         let span = Span::at(bytes, at)?;
+        visit_name(span.name);
         if span.name == name.as_bytes() {
             return match plain_value(span.kind, span.rest) {
                 Some(value) => Some(value),

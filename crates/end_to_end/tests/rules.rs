@@ -122,7 +122,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "thiserror",
         ],
     ),
-    ("query_language", &["bson", "jiff", "regex"]),
+    ("query_language", &["bson", "jiff", "libm", "regex"]),
     (
         "write_ahead_log",
         &["crc32c", "lz4_flex", "thiserror", "parking_lot"],
@@ -276,6 +276,35 @@ fn deterministic_crates_touch_no_clock_no_chance_no_machine() {
                     });
                     assert!(!named, "{}:{}: {banned}", path.display(), number + 1);
                 }
+            }
+        }
+    }
+}
+
+/// Methods of `f64` and `f32` whose results differ between platforms or Rust versions.
+const PLATFORM_MATH: &str = "acos acosh asin asinh atan atan2 atanh cbrt cos cosh exp exp2 exp_m1 hypot \
+    ln ln_1p log log10 log2 powf powi sin sin_cos sinh tan tanh to_degrees to_radians";
+
+#[test]
+fn deterministic_crates_do_not_use_the_platform_math_library() {
+    let mut files = Vec::new();
+    // `consensus` has no floating-point numbers, and its `log()` is the Raft log.
+    for name in DETERMINISTIC.iter().filter(|name| **name != "consensus") {
+        sources(&crates_dir().join(name).join("src"), &mut files);
+    }
+    for path in files.iter().filter(|path| !is_test(path)) {
+        let text = std::fs::read_to_string(path).expect("readable");
+        for method in PLATFORM_MATH.split_whitespace() {
+            for call in [
+                format!(".{method}("),
+                format!("f64::{method}"),
+                format!("f32::{method}"),
+            ] {
+                assert!(
+                    !text.contains(&call),
+                    "{}: {call} depends on the platform; use query_language's `Math`",
+                    path.display()
+                );
             }
         }
     }

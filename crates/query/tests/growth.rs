@@ -1,16 +1,23 @@
 //! What one entry costs to apply grows no faster than what it touches: every update operator and
-//! every kind of index, on documents of one size and of ten times that.
+//! every kind of index, on documents of one size and of ten times that. Steps, allocated bytes and
+//! change history are measured from planning to the engine. This is an executable of its own because it
+//! replaces the allocator.
 
+#[path = "growth/limits.rs"]
+mod limits;
 mod support;
 
 use bson::{Bson, Document, doc};
 use query::write::{InsertRequest, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner};
+use state_machine::{Command, Reply};
 use support::{Database, namespace, raw};
 
 /// One update of one document.
 struct Case {
     /// Key pattern and options of an index.
     index: Option<(Document, Document)>,
+    /// Options of the collection.
+    options: Document,
     before: Document,
     filter: Document,
     update: Bson,
@@ -23,6 +30,7 @@ type Make = fn(i32) -> Case;
 fn update(before: Document, update: Document) -> Case {
     Case {
         index: None,
+        options: doc! {},
         before,
         filter: doc! {},
         update: update.into(),
@@ -69,7 +77,60 @@ fn on_fields(operator: &str, argument: impl Into<Bson>, size: i32) -> Case {
     update(fields(size, Bson::Int32), doc! { operator: changes })
 }
 
+/// Replaces the value of a field whose name grows with `size`.
+fn below_long_name(size: i32, before: impl Into<Bson>, after: impl Into<Bson>) -> Case {
+    let name = "n".repeat(size as usize * 5);
+    update(
+        doc! { &name: before.into() },
+        doc! { "$set": { &name: after.into() } },
+    )
+}
+
 const CASES: &[(&str, Make)] = &[
+    ("fields changed below a long name", |size| {
+        below_long_name(size, fields(size, number), fields(size, word))
+    }),
+    ("fields removed below a long name", |size| {
+        below_long_name(size, fields(size, number), doc! {})
+    }),
+    ("members changed below a long name", |size| {
+        below_long_name(size, array(size, number), array(size, word))
+    }),
+    ("fields removed from members below a long name", |size| {
+        below_long_name(size, array(size, embedded), array(size, |_| doc! {}.into()))
+    }),
+    ("arrays truncated below a long name", |size| {
+        below_long_name(
+            size,
+            fields(size, |_| vec![1, 2].into()),
+            fields(size, |_| vec![1].into()),
+        )
+    }),
+    ("$set of a map with different keys", |size| {
+        let other: Document = (0..size)
+            .map(|key| (key.to_string(), number(key)))
+            .collect();
+        update(
+            doc! { "m": fields(size, number) },
+            doc! { "$set": { "m": other } },
+        )
+    }),
+    ("array padding", |size| {
+        update(
+            doc! { "a": [] },
+            doc! { "$set": { format!("a.{size}"): 1 } },
+        )
+    }),
+    ("pre-images", |size| Case {
+        options: doc! { "changeStreamPreAndPostImages": { "enabled": true } },
+        ..on_fields("$inc", 1, size)
+    }),
+    ("validator", |size| Case {
+        options: doc! { "validator": { "$jsonSchema": {
+            "properties": fields(size, |_| doc! { "bsonType": "int" }.into()),
+        } } },
+        ..on_fields("$inc", 1, size)
+    }),
     ("$addToSet", |size| {
         let values: Vec<Bson> = (0..size / 2)
             .map(|index| number(index + size - size / 4))
@@ -315,6 +376,11 @@ const CASES: &[(&str, Make)] = &[
 /// Applies the update under the index, after the document came.
 fn prepare(case: &Case) -> Database {
     let mut database = Database::new();
+    let created = database.apply(Command::CreateCollection {
+        namespace: namespace(),
+        options: raw(&case.options),
+    });
+    assert!(matches!(created, Reply::Catalog(_)), "{created:?}");
     if let Some((key, options)) = &case.index {
         let mut spec = doc! { "key": key, "name": "i" };
         spec.extend(options.clone());
@@ -333,10 +399,10 @@ fn prepare(case: &Case) -> Database {
     database
 }
 
-fn run(case: Case, database: &mut Database) {
+fn execute(case: &Case, database: &mut Database) -> StatementOutcome {
     let statement = UpdateStatement {
         filter: raw(&case.filter),
-        update: bson::RawBson::try_from(case.update).expect("valid names"),
+        update: bson::RawBson::try_from(case.update.clone()).expect("valid names"),
         array_filters: case.array_filters.iter().map(raw).collect(),
         multi: false,
         upsert: case.upsert,
@@ -345,14 +411,17 @@ fn run(case: Case, database: &mut Database) {
         collation: None,
     };
     let planner = WritePlanner::update(WriteOptions::new(namespace()), vec![statement]);
-    let outcome = database.write(planner).expect("a valid update");
-    let [
-        StatementOutcome::Updated {
-            matched,
-            modified,
-            upserted,
-        },
-    ] = &outcome.statements[..]
+    let mut outcome = database.write(planner).expect("a valid update");
+    outcome.statements.remove(0)
+}
+
+fn run(case: &Case, database: &mut Database) {
+    let outcome = execute(case, database);
+    let StatementOutcome::Updated {
+        matched,
+        modified,
+        upserted,
+    } = &outcome
     else {
         panic!("{outcome:?}");
     };
@@ -362,27 +431,37 @@ fn run(case: Case, database: &mut Database) {
     );
 }
 
-/// Counts what was looked at, compared and written; sorting may add its logarithm.
+/// Sorting may add its logarithm, and buffers grow by doubling.
 #[test]
 fn ten_times_the_size_is_about_ten_times_the_work() {
     const RATIO_MAX: u64 = 16;
     let mut steep = Vec::new();
     for (name, make) in CASES {
-        let steps = [500, 5_000].map(|size| {
+        let [small, large] = [500, 5_000].map(|size| {
             let case = make(size);
             let mut database = prepare(&case);
             let before = document::steps::taken().expect("tests count steps");
-            run(case, &mut database);
-            document::steps::taken().expect("tests count steps") - before
+            let allocated = allocation_counter::measure(|| run(&case, &mut database));
+            let steps = document::steps::taken().expect("tests count steps") - before;
+            let history = *database.history_bytes.last().expect("an entry was applied");
+            assert!(history > 0, "{name} recorded no change");
+            [
+                ("steps", steps),
+                ("allocated bytes", allocated.bytes_total),
+                ("peak bytes", allocated.bytes_max),
+                ("history bytes", history as u64),
+            ]
         });
-        if steps[1] > steps[0] * RATIO_MAX {
-            steep.push((name, steps));
+        for ((measure, small), (_, large)) in small.into_iter().zip(large) {
+            if large > small * RATIO_MAX {
+                steep.push((name, measure, small, large));
+            }
         }
     }
     assert!(steep.is_empty(), "{steep:?}");
 }
 
-/// Seconds at both sizes, for people: `cargo test -p state_machine --test growth -- --ignored
+/// Seconds at both sizes, for people: `cargo test -p query --test growth -- --ignored
 /// --nocapture`.
 #[test]
 #[ignore = "prints how long each takes; proves nothing"]
@@ -395,7 +474,7 @@ fn seconds() {
             let case = make(size);
             let mut database = prepare(&case);
             let start = std::time::Instant::now();
-            run(case, &mut database);
+            run(&case, &mut database);
             start.elapsed().as_secs_f64()
         });
         println!("{name:<30} {:>10.3} {:>10.3}", took[0], took[1]);

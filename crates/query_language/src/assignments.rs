@@ -6,12 +6,16 @@
 //! order given.
 
 use bson::raw::{RawBsonRef, RawDocument};
-use document::DocumentError;
 use document::path::split_first;
 use document::raw::{self, DocumentWriter, elements};
+use document::{DocumentError, ErrorKind, work};
 
-use crate::expression::{Evaluation, Expression};
+use crate::expression::{Evaluation, Expression, budget};
 use crate::field_list::FieldList;
+use crate::resources::MEMORY_BYTES_MAX;
+
+/// No stage passes on a larger document, so writing one can stop early.
+pub(crate) const OUTPUT_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
 
 /// Paths as a tree, with what is to be assigned at the leaves.
 #[derive(Debug, Clone)]
@@ -137,6 +141,8 @@ impl<L> Assignment<L> {
         evaluate: &mut dyn FnMut(&'a L) -> Evaluation<'a>,
         out: &mut DocumentWriter,
     ) -> Result<(), DocumentError> {
+        work::charge(name.len())?;
+        check_output(out.len())?;
         let below = match self {
             Assignment::Value(leaf) => {
                 if let Some(value) = evaluate(leaf)? {
@@ -169,4 +175,18 @@ impl<L> Assignment<L> {
         }
         Ok(())
     }
+}
+
+/// An assignment below an array is repeated for each member, which multiplies its size.
+fn check_output(bytes: usize) -> Result<(), DocumentError> {
+    if work::is_metered() {
+        budget::check_bytes(bytes)?;
+    }
+    if bytes > OUTPUT_BYTES_MAX {
+        return Err(DocumentError::new(
+            ErrorKind::BsonObjectTooLarge,
+            format!("A stage produced a document of more than {OUTPUT_BYTES_MAX} bytes"),
+        ));
+    }
+    Ok(())
 }

@@ -27,6 +27,7 @@ mod field_path;
 pub mod filter;
 pub mod interruption;
 mod intervals;
+mod math;
 mod pattern;
 pub mod projection;
 pub mod resources;
@@ -35,6 +36,8 @@ pub mod spill;
 #[cfg(test)]
 #[path = "../../document/src/testing.rs"]
 mod testing;
+#[cfg(test)]
+mod tests;
 pub mod update;
 mod vocabulary;
 

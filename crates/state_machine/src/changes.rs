@@ -9,12 +9,16 @@
 //! ```
 
 use bson::{RawBson, RawDocument, RawDocumentBuf};
+use document::Edition;
 use document::difference::Difference;
 
 use crate::catalog::{CollectionEntry, Namespace};
 use crate::command::{DecodeError, Input, Output, SessionStamp};
 
 const VERSION: u8 = 1;
+/// Before the third edition, paths in an update's difference had no budget. Such entries keep their
+/// results until the record has this size, which is twice what an event can deliver.
+const UNBUDGETED_RECORD_BYTES: usize = 32 << 20;
 
 /// What one entry of the log has changed.
 #[derive(Debug, Clone, PartialEq)]
@@ -148,6 +152,7 @@ impl ChangeCounts {
 #[derive(Default)]
 pub(crate) struct ChangeRecord {
     output: Output,
+    edition: Edition,
     /// Of what is in it.
     pub counts: ChangeCounts,
     /// The collection that the last change was in.
@@ -161,6 +166,19 @@ pub(crate) struct ChangeRecord {
 }
 
 impl ChangeRecord {
+    /// An empty record for an entry of `edition`.
+    pub(crate) fn new(edition: Edition) -> ChangeRecord {
+        ChangeRecord {
+            edition,
+            ..ChangeRecord::default()
+        }
+    }
+
+    /// The size of the record so far.
+    pub(crate) fn bytes(&self) -> usize {
+        self.output.bytes.len()
+    }
+
     /// Notes only in which order documents are written.
     pub(crate) fn of_keys() -> ChangeRecord {
         ChangeRecord {
@@ -218,9 +236,13 @@ impl ChangeRecord {
         is_whole: bool,
     ) {
         let keeps_images = collection.rules.keeps_images;
-        let difference = match is_whole {
-            true => None,
-            false => Difference::between(before, after),
+        let difference = if is_whole {
+            None
+        } else if self.edition >= Edition::Third {
+            Difference::between(before, after)
+        } else {
+            let allowance = UNBUDGETED_RECORD_BYTES.saturating_sub(self.bytes());
+            Difference::with_allowance(before, after, allowance)
         };
         let Some(difference) = difference else {
             let output = self.begin(collection, kind::REPLACE);
@@ -294,15 +316,17 @@ impl ChangeRecord {
         if self.output.bytes.is_empty() {
             return Vec::new();
         }
-        let mut record = Output::with_capacity(self.output.bytes.len() + 48);
+        let mut record = Output::with_capacity(48);
         record.u8(VERSION);
         record.i64(time_ms);
         record.optional(self.transaction.as_ref(), |record, session| {
             record.bytes(&session.lsid);
             record.i64(session.txn_number);
         });
-        record.bytes.extend_from_slice(&self.output.bytes);
-        record.bytes
+        // In place: a second copy of a large record would double the peak memory.
+        let mut bytes = self.output.bytes;
+        bytes.splice(..0, record.bytes);
+        bytes
     }
 }
 

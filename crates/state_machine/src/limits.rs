@@ -15,8 +15,17 @@ pub const INDEX_FIELDS_MAX: usize = 32;
 /// Bytes of one document.
 pub const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of documents that one write command changes before it leaves the rest of its statements to
-/// the next: nothing else is applied meanwhile.
+/// the next, in the second edition.
 pub const COMMAND_DOCUMENT_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Bytes of documents and index entries after which a log entry leaves its remaining documents to the
+/// next one, from the third edition on.
+pub const ENTRY_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Bytes of one document's entries in all indexes together, from the third edition on.
+pub const INDEX_BYTES_PER_DOCUMENT_MAX: usize = 64 * 1024 * 1024;
+/// Bytes of index entries and change history at which a log entry that cannot be split fails.
+pub const ENTRY_OUTPUT_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Bytes of the longest word that a text index stems, from the third edition on.
+pub const STEMMED_WORD_BYTES_MAX: usize = 64 * 1024;
 /// Bytes of documents that one transaction writes, at most: they go into one entry of the log.
 pub const TRANSACTION_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bytes of pre-images that one transaction records, at most: they go into one history record.

@@ -252,7 +252,7 @@ impl StateMachine {
         assert!(term >= self.applied.term, "terms never go back in the log");
         self.applied.index = index;
         self.applied.term = term;
-        self.changes.clear();
+        self.changes = Vec::new();
         self.change_counts = ChangeCounts::default();
     }
 

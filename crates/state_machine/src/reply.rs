@@ -1,6 +1,6 @@
 //! What applying a command gives back. Deterministic: every member computes the same reply.
 
-use bson::{Bson, RawDocumentBuf};
+use bson::{Bson, RawBson, RawDocumentBuf};
 
 use crate::CommandError;
 
@@ -74,6 +74,13 @@ pub enum StatementResult {
     Failed(CommandError),
     /// The candidates no longer match: plan again.
     Stale,
+    /// A `multi` statement spent the entry's budget before its last document. Always the last result.
+    Suspended {
+        /// The counts so far: `Updated` or `Deleted`.
+        done: Box<StatementResult>,
+        /// The `_id`s of the candidates to propose again; not empty.
+        remaining: Vec<RawBson>,
+    },
 }
 
 /// How far an index is.

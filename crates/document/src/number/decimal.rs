@@ -317,7 +317,7 @@ pub fn square_root(decimal: Decimal) -> Decimal {
         coefficient,
         exponent: odd,
     };
-    let estimate = (coefficient as f64 * 10f64.powi(odd)).sqrt();
+    let estimate = (coefficient as f64 * if odd == 1 { 10.0 } else { 1.0 }).sqrt();
     let half = Decimal::Finite {
         negative: false,
         coefficient: 5,

@@ -4,7 +4,7 @@
 //! an array must meet the same one; its members are then taken one by one, with every path going on
 //! inside the member. Two different arrays would need their cross product and are refused.
 
-use super::{Path, array_position, field, member, split_first};
+use super::{KeySet, Path, array_position, field, member, split_first};
 use crate::collation::{Collation, collated};
 use crate::error::{DocumentError, ErrorKind};
 use crate::key_encoding::{self, Direction};
@@ -32,14 +32,21 @@ pub fn index_tuples<'d>(
     document: &'d RawDocument,
     paths: &[&Path],
 ) -> Result<IndexTuples<'d>, DocumentError> {
+    let mut tuples = Vec::new();
+    let multikey = each_index_tuple(document, paths, |tuple| tuples.push(tuple))?;
+    Ok((tuples, multikey))
+}
+
+/// Visits the tuples of [`index_tuples`] without keeping them; returns whether an array was expanded.
+pub fn each_index_tuple<'d>(
+    document: &'d RawDocument,
+    paths: &[&Path],
+    mut visit: impl FnMut(Vec<RawBsonRef<'d>>),
+) -> Result<bool, DocumentError> {
     let paths = paths.iter().map(|path| path.as_str()).collect();
-    let expansion = expand(document, paths, Edition::default())?;
-    let tuples = expansion
-        .tuples
-        .into_iter()
-        .map(|tuple| tuple.into_iter().map(Slot::or_null).collect())
-        .collect();
-    Ok((tuples, expansion.multikey))
+    expand(document, paths, Edition::default(), &mut |tuple| {
+        visit(tuple.into_iter().map(Slot::or_null).collect());
+    })
 }
 
 /// The encoded keys of `document` in an index over `fields`, sorted and without duplicates, and
@@ -82,6 +89,8 @@ pub struct KeyRules<'c> {
     pub key_bytes_max: usize,
     /// Soon after there are more keys, the work ends.
     pub keys_max: usize,
+    /// The same for the bytes of all distinct keys.
+    pub total_bytes_max: usize,
 }
 
 impl Default for KeyRules<'_> {
@@ -92,6 +101,7 @@ impl Default for KeyRules<'_> {
             edition: Edition::default(),
             key_bytes_max: usize::MAX,
             keys_max: usize::MAX,
+            total_bytes_max: usize::MAX,
         }
     }
 }
@@ -103,36 +113,36 @@ pub fn index_keys_by(
     rules: &KeyRules<'_>,
 ) -> Result<(Vec<Vec<u8>>, bool), DocumentError> {
     let paths = fields.iter().map(|(path, _)| path.as_str()).collect();
-    let Expansion {
-        tuples, multikey, ..
-    } = expand(document, paths, rules.edition)?;
-    let mut keys: Vec<Vec<u8>> = Vec::new();
-    let mut keys_to_look_at = rules.keys_max.saturating_mul(2);
-    for tuple in tuples {
-        if rules.sparse && tuple.iter().all(|slot| matches!(slot, Slot::Missing)) {
-            continue;
+    let mut keys = KeySet::new(rules.total_bytes_max);
+    let mut keys_until_count = rules.keys_max.saturating_mul(2);
+    let mut too_many = false;
+    let mut too_long = None;
+    // The walk continues past a limit, because its errors take precedence.
+    let multikey = expand(document, paths, rules.edition, &mut |tuple| {
+        let is_omitted = rules.sparse && tuple.iter().all(|slot| matches!(slot, Slot::Missing));
+        if is_omitted || too_many || too_long.is_some() || keys.is_full() {
+            return;
         }
         let mut key = Vec::new();
         for (slot, (_, direction)) in tuple.into_iter().zip(fields) {
             let value = collated(rules.collation, slot.or_null());
             key_encoding::encode(value.as_ref(), *direction, &mut key);
             if key.len() > rules.key_bytes_max {
-                return Ok((vec![key], multikey));
+                too_long = Some(key);
+                return;
             }
         }
-        keys.push(key);
-        if keys.len() >= keys_to_look_at {
-            keys.sort_unstable();
-            keys.dedup();
-            if keys.len() > rules.keys_max {
-                return Ok((keys, multikey));
-            }
-            keys_to_look_at = keys.len() + rules.keys_max;
+        keys.insert(key);
+        keys_until_count = keys_until_count.saturating_sub(1);
+        if keys_until_count == 0 {
+            too_many = keys.compact() > rules.keys_max;
+            keys_until_count = rules.keys_max;
         }
-    }
-    keys.sort_unstable();
-    keys.dedup();
-    Ok((keys, multikey))
+    })?;
+    Ok((
+        too_long.map_or_else(|| keys.into_sorted(), |key| vec![key]),
+        multikey,
+    ))
 }
 
 /// What is known of one field of a tuple.
@@ -156,8 +166,8 @@ impl<'d> Slot<'d, '_> {
     }
 }
 
-struct Expansion<'d, 'p> {
-    tuples: Vec<Vec<Slot<'d, 'p>>>,
+struct Expansion<'v, 'd, 'p> {
+    visit: &'v mut dyn FnMut(Vec<Slot<'d, 'p>>),
     multikey: bool,
     edition: Edition,
 }
@@ -166,9 +176,10 @@ fn expand<'d, 'p>(
     document: &'d RawDocument,
     paths: Vec<&'p str>,
     edition: Edition,
-) -> Result<Expansion<'d, 'p>, DocumentError> {
+    visit: &mut dyn FnMut(Vec<Slot<'d, 'p>>),
+) -> Result<bool, DocumentError> {
     let mut expansion = Expansion {
-        tuples: Vec::new(),
+        visit,
         multikey: false,
         edition,
     };
@@ -177,10 +188,10 @@ fn expand<'d, 'p>(
         .map(|path| Slot::Open(document, path))
         .collect();
     expansion.fill(slots)?;
-    Ok(expansion)
+    Ok(expansion.multikey)
 }
 
-impl<'d, 'p> Expansion<'d, 'p> {
+impl<'d, 'p> Expansion<'_, 'd, 'p> {
     /// Recursion is bounded by the nesting of the document.
     fn fill(&mut self, mut slots: Vec<Slot<'d, 'p>>) -> Result<(), DocumentError> {
         for slot in &mut slots {
@@ -189,7 +200,7 @@ impl<'d, 'p> Expansion<'d, 'p> {
             }
         }
         let Some(array) = shared_array(&slots)? else {
-            self.tuples.push(slots);
+            (self.visit)(slots);
             return Ok(());
         };
         self.multikey = true;

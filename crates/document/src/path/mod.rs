@@ -6,14 +6,19 @@
 //! an index sees it.
 
 mod index;
+mod key_set;
 #[cfg(test)]
 mod tests;
 
-pub use index::{KeyRules, index_keys, index_keys_by, index_keys_in, index_tuples, index_values};
+pub use index::{
+    KeyRules, each_index_tuple, index_keys, index_keys_by, index_keys_in, index_tuples,
+    index_values,
+};
+pub use key_set::KeySet;
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 
-use crate::raw;
+use crate::{raw, work};
 
 /// A dotted path such as `a.b.0`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -92,6 +97,21 @@ pub fn field<'d>(document: &'d RawDocument, name: &str) -> Option<RawBsonRef<'d>
     raw::field(document, name)
 }
 
+/// Like [`field`] for one component of a filter's path. Charges the [`work`] meter for the search and
+/// for the value, unless the path only passes through an embedded document.
+#[inline]
+pub fn field_to_match<'d>(
+    document: &'d RawDocument,
+    name: &str,
+    is_last: bool,
+) -> Option<RawBsonRef<'d>> {
+    let value = raw::metered_field(document, name)?;
+    if is_last || !matches!(value, RawBsonRef::Document(_)) {
+        work::charge_value(value).ok()?;
+    }
+    Some(value)
+}
+
 /// The member at `position`.
 #[inline]
 pub fn member(array: &RawArray, position: usize) -> Option<RawBsonRef<'_>> {
@@ -132,7 +152,7 @@ impl<'d> Traversal<'_, 'd> {
         let (mut document, mut path) = (document, path);
         loop {
             let (name, rest) = split_first(path);
-            match (field(document, name), rest) {
+            match (field_to_match(document, name, rest.is_none()), rest) {
                 (Some(RawBsonRef::Array(array)), None) => return self.leaf(array),
                 (Some(RawBsonRef::Array(array)), Some(rest)) => return self.members(array, rest),
                 (Some(RawBsonRef::Document(inner)), Some(rest)) => (document, path) = (inner, rest),

@@ -89,10 +89,15 @@ impl Language {
         words.contains(word)
     }
 
+    /// Whether the word goes through a stemmer.
+    pub(super) fn stems(self, word: &str) -> bool {
+        self.0.stemmer.is_some() && word.chars().all(|c| c.is_alphabetic() || c == '\'')
+    }
+
     /// The stem of a word.
     pub(super) fn stem(self, word: &str) -> String {
         match self.0.stemmer {
-            Some(algorithm) if word.chars().all(|c| c.is_alphabetic() || c == '\'') => {
+            Some(algorithm) if self.stems(word) => {
                 Stemmer::create(algorithm).stem(word).into_owned()
             }
             _ => word.to_owned(),

@@ -59,6 +59,30 @@ impl TextRules {
         Ok(scores)
     }
 
+    /// Rejects a document whose words together cost more to stem than one word of `word_bytes_max`.
+    /// The stemmers copy the word for each letter that they replace, which is quadratic.
+    pub fn check_word_lengths(
+        &self,
+        document: &RawDocument,
+        word_bytes_max: usize,
+    ) -> Result<(), DocumentError> {
+        if document.as_bytes().len() <= word_bytes_max {
+            return Ok(());
+        }
+        let squared = |bytes: usize| (bytes as u64).pow(2);
+        let mut cost = 0;
+        self.each_text(document, &mut |Text { text, language, .. }| {
+            let stemmed = tokens::words(text, language).filter(|word| language.stems(word));
+            cost += stemmed.map(|word| squared(word.len())).sum::<u64>();
+        })?;
+        if cost > squared(word_bytes_max) {
+            return Err(DocumentError::bad_value(
+                "the document has words that are too long to stem for a text index; set its language to \"none\"",
+            ));
+        }
+        Ok(())
+    }
+
     /// Visits every string that is indexed.
     pub(super) fn each_text<'d>(
         &self,

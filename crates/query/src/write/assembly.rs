@@ -188,6 +188,9 @@ impl WritePlanner {
         draft: &mut Draft,
         environment: &mut Environment<'_>,
     ) -> Result<bool, QueryError> {
+        if self.suspended.contains_key(&place) {
+            return Ok(false);
+        }
         match &mut self.work[place] {
             Work::Refused(error) => {
                 let error = error.clone();

@@ -54,6 +54,12 @@ impl WritePlanner {
             unreachable!("only changes are searched for");
         };
         let search = self.search.as_mut().expect("begun before");
+        if !search.remaining.is_empty() {
+            return Ok(Some(std::mem::take(&mut search.remaining)));
+        }
+        if search.is_complete {
+            return Ok(None);
+        }
         let rows = match &mut search.rows {
             Some(rows) => rows,
             none => {
@@ -96,18 +102,17 @@ impl WritePlanner {
                 modified: 0,
                 upserted: Some(id),
             }),
-            StatementResult::Updated {
-                matched, modified, ..
-            } => {
-                search.matched += matched;
-                search.modified += modified;
+            StatementResult::Updated { .. } => {
+                search.add(result);
                 // The documents to be changed went meanwhile: others may match, and only then is
                 // one put in.
                 if search.matched == 0 && self.is_upsert_of_many(self.first_open) {
                     self.search = None;
                 }
             }
-            StatementResult::Deleted { n, .. } => search.deleted += n,
+            StatementResult::Deleted { .. } | StatementResult::Suspended { .. } => {
+                search.add(result)
+            }
             StatementResult::Stale => {}
             StatementResult::Inserted => unreachable!("inserts are not searched for"),
             StatementResult::Failed(error) => self.chunk_failed(error),

@@ -1,10 +1,11 @@
 //! The planning state machine of one write command. See the module's head for how it is driven.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use bson::{RawDocumentBuf, Timestamp, oid::ObjectId};
-use document::{DocumentError, ErrorKind};
+use bson::{RawBson, RawDocumentBuf, Timestamp, oid::ObjectId};
+use document::{DocumentError, ErrorKind, work};
 use query_language::{filter::Filter, projection::Projection};
 use state_machine::{CommandError, Namespace, ReadableState, Reply, StatementResult, WriteCommand};
 
@@ -63,6 +64,9 @@ pub struct WritePlanner {
     pub(super) snapshot: Option<Arc<dyn ReadableState>>,
     pub(super) in_flight: InFlight,
     pub(super) search: Option<Search>,
+    /// Statements that apply suspended, by position. Each continues as `search` once it is the first
+    /// open one.
+    pub(super) suspended: BTreeMap<usize, Search>,
     /// Index entries and documents that searches have looked at.
     pub(super) examined: Arc<AtomicU64>,
     /// Fewer than [`COMMAND_STATEMENTS_MAX`] after a command whose statements found others' work in
@@ -94,9 +98,33 @@ pub(super) enum InFlight {
 #[derive(Debug, Default)]
 pub(super) struct Search {
     pub rows: Option<FindCursor>,
+    /// Candidates that the last command did not reach; they come before `rows`.
+    pub remaining: Vec<RawBson>,
+    /// There are no candidates besides `remaining`.
+    pub is_complete: bool,
     pub matched: u64,
     pub modified: u64,
     pub deleted: u64,
+}
+
+impl Search {
+    /// Adds the counts of one command, and keeps the candidates that it did not reach.
+    pub(super) fn add(&mut self, result: StatementResult) {
+        match result {
+            StatementResult::Updated {
+                matched, modified, ..
+            } => {
+                self.matched += matched;
+                self.modified += modified;
+            }
+            StatementResult::Deleted { n, .. } => self.deleted += n,
+            StatementResult::Suspended { done, remaining } => {
+                self.remaining = remaining;
+                self.add(*done);
+            }
+            StatementResult::Inserted | StatementResult::Failed(_) | StatementResult::Stale => {}
+        }
+    }
 }
 
 impl WritePlanner {
@@ -109,14 +137,14 @@ impl WritePlanner {
     /// Plans an `update`.
     pub fn update(options: WriteOptions, statements: Vec<UpdateStatement>) -> WritePlanner {
         let terms = options.terms.clone();
-        let change = |statement| Change::from_update(statement, &terms);
+        let change = |statement| within_limits(|| Change::from_update(statement, &terms));
         Self::of_changes(options, statements.into_iter().map(change))
     }
 
     /// Plans a `delete`.
     pub fn delete(options: WriteOptions, statements: Vec<DeleteStatement>) -> WritePlanner {
         let terms = options.terms.clone();
-        let change = |statement| Change::from_delete(statement, &terms);
+        let change = |statement| within_limits(|| Change::from_delete(statement, &terms));
         Self::of_changes(options, statements.into_iter().map(change))
     }
 
@@ -128,9 +156,11 @@ impl WritePlanner {
             let change = match statement {
                 BulkStatement::Insert(document) => return Work::Insert(document),
                 BulkStatement::Update(update, constants) => {
-                    Change::from_update_with(update, &terms, constants)
+                    within_limits(|| Change::from_update_with(update, &terms, constants))
                 }
-                BulkStatement::Delete(delete) => Change::from_delete(delete, &terms),
+                BulkStatement::Delete(delete) => {
+                    within_limits(|| Change::from_delete(delete, &terms))
+                }
             };
             work_of(change, retryable)
         });
@@ -146,7 +176,7 @@ impl WritePlanner {
             .map(Projection::parse)
             .transpose();
         let change = match &projection {
-            Ok(_) => Change::from_find_and_modify(request, &options.terms),
+            Ok(_) => within_limits(|| Change::from_find_and_modify(request, &options.terms)),
             Err(error) => Err(error.clone().into()),
         };
         let mut planner = Self::of_changes(options, std::iter::once(change));
@@ -174,6 +204,7 @@ impl WritePlanner {
             snapshot: None,
             in_flight: InFlight::Nothing,
             search: None,
+            suspended: BTreeMap::new(),
             examined: Arc::default(),
             statements_max: COMMAND_STATEMENTS_MAX,
             stopped: false,
@@ -195,6 +226,9 @@ impl WritePlanner {
         loop {
             if self.stopped || self.first_open == self.work.len() {
                 return Ok(Step::Finished);
+            }
+            if let Some(search) = self.suspended.remove(&self.first_open) {
+                self.search = Some(search);
             }
             if self.search.is_none() && self.snapshot.is_none() && self.needs_snapshot() {
                 return Ok(Step::NeedSnapshot);
@@ -353,6 +387,12 @@ impl WritePlanner {
             StatementResult::Failed(error) if self.is_lost_race(index, &error) => return false,
             StatementResult::Failed(error) => StatementOutcome::Failed(error),
             StatementResult::Stale => return false,
+            StatementResult::Suspended { .. } => {
+                let search = self.suspended.entry(index).or_default();
+                search.is_complete = true;
+                search.add(result);
+                return false;
+            }
         };
         self.finish(index, outcome);
         true
@@ -396,6 +436,13 @@ impl WritePlanner {
             Err(error) => Some(error.into()),
         }
     }
+}
+
+/// Parses a statement within the limits of apply, so that one that exceeds them is never proposed.
+fn within_limits(
+    parse: impl FnOnce() -> Result<Change, CommandError>,
+) -> Result<Change, CommandError> {
+    work::metered(work::Limits::for_input(0), parse).0?
 }
 
 fn work_of(change: Result<Change, CommandError>, retryable: bool) -> Work {

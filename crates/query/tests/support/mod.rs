@@ -20,6 +20,8 @@ pub struct Database {
     next_increment: u32,
     /// What was proposed, in order.
     pub commands: Vec<WriteCommand>,
+    /// The size of the change record of each applied entry.
+    pub history_bytes: Vec<usize>,
 }
 
 pub fn namespace() -> Namespace {
@@ -33,6 +35,7 @@ impl Database {
             next_object_id: 1,
             next_increment: 1,
             commands: Vec::new(),
+            history_bytes: Vec::new(),
         }
     }
 
@@ -42,7 +45,9 @@ impl Database {
 
     pub fn apply(&mut self, command: Command) -> Reply {
         let index = self.machine.applied().index + 1;
-        self.machine.apply(index, 1, &command.encode()).unwrap()
+        let reply = self.machine.apply(index, 1, &command.encode()).unwrap();
+        self.history_bytes.push(self.machine.changes().len());
+        reply
     }
 
     /// Runs a write to its end; `interfere` may apply other commands before each of its own.

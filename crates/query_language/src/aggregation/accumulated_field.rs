@@ -27,6 +27,8 @@ pub(crate) struct AccumulatedField {
     percentiles: Vec<f64>,
     /// How values are compared.
     order: ValueOrder,
+    /// The memory limit of one accumulator.
+    bytes_max: usize,
 }
 
 impl AccumulatedField {
@@ -100,7 +102,8 @@ impl AccumulatedField {
         accumulator: &mut dyn Accumulator,
     ) -> Result<(), DocumentError> {
         let value = self.argument.evaluate(document)?;
-        self.add(value.as_ref().map(Value::as_ref), document, accumulator)
+        self.add(value.as_ref().map(Value::as_ref), document, accumulator)?;
+        check_memory(self.name, accumulator.bytes(), self.bytes_max)
     }
 
     /// The same, with the argument's value for the document.
@@ -156,6 +159,23 @@ impl AccumulatedField {
     }
 }
 
+/// Fails if accumulated values, which have to be in memory together, exceed their limit.
+pub(crate) fn check_memory(
+    holder: &str,
+    bytes: usize,
+    bytes_max: usize,
+) -> Result<(), DocumentError> {
+    if bytes > bytes_max {
+        return Err(DocumentError::new(
+            ErrorKind::ExceededMemoryLimit,
+            format!(
+                "{holder} exceeds the memory limit of {bytes_max} bytes; the values of one group cannot spill to disk"
+            ),
+        ));
+    }
+    Ok(())
+}
+
 /// Parses the argument of the accumulator `name`.
 fn parse_accumulator(
     name: &str,
@@ -174,6 +194,7 @@ fn parse_accumulator(
         sort: None,
         percentiles: Vec::new(),
         order: scope.context().value_order(),
+        bytes_max: scope.context().resources().bytes_max(),
     };
     match kind {
         Kind::Unary(_) => specification.argument = unary(name, argument, scope)?,

@@ -241,15 +241,17 @@ fn an_error_ends_the_stream() {
 
 #[test]
 fn groups_stop_at_the_memory_limit() {
-    let text = "x".repeat(1 << 20);
-    let stream = (0..200).map(move |_| Ok(rawdoc! { "t": text.as_str() }));
-    let pipeline = parse(&[doc! { "$group": { "_id": 1, "all": { "$push": "$t" } } }]);
-    let output: Vec<_> = pipeline.run(Box::new(stream)).collect();
-    let error = output[0].as_ref().expect_err("200 MiB do not fit");
-    assert_eq!(
-        error.kind,
-        ErrorKind::QueryExceededMemoryLimitNoDiskUseAllowed
-    );
+    for (groups, kind) in [
+        (1, ErrorKind::ExceededMemoryLimit),
+        (4, ErrorKind::QueryExceededMemoryLimitNoDiskUseAllowed),
+    ] {
+        let text = "x".repeat(1 << 20);
+        let stream = (0..200).map(move |n| Ok(rawdoc! { "g": n % groups, "t": text.as_str() }));
+        let pipeline = parse(&[doc! { "$group": { "_id": "$g", "all": { "$push": "$t" } } }]);
+        let output: Vec<_> = pipeline.run(Box::new(stream)).collect();
+        let error = output[0].as_ref().expect_err("200 MiB do not fit");
+        assert_eq!(error.kind, kind);
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bson::DateTime;
 use bson::raw::{RawBson, RawBsonRef};
-use document::{DocumentError, random};
+use document::{DocumentError, random, work};
 
 /// The constants of an evaluation.
 #[derive(Debug, Clone, Default)]
@@ -39,6 +39,9 @@ impl Constants {
 
     /// Adds variables; later ones hide earlier ones of the same name.
     pub fn add(&mut self, more: Vec<(String, RawBson)>) {
+        for (name, value) in self.variables.iter() {
+            work::charge(name.len() + work::value_bytes(value.as_raw_bson_ref())).ok();
+        }
         let mut variables = self.variables.as_ref().clone();
         variables.extend(more);
         self.variables = Arc::new(variables);
@@ -51,6 +54,7 @@ impl Constants {
 
     /// The value of a variable.
     pub fn variable(&self, name: &str) -> Option<RawBsonRef<'_>> {
+        work::charge_steps(self.variables.len() / 8).ok()?;
         let found = self.variables.iter().rev().find(|(known, _)| known == name);
         found.map(|(_, value)| value.as_raw_bson_ref())
     }

@@ -5,7 +5,7 @@
 use std::cell::Cell;
 
 use bson::raw::RawBsonRef;
-use document::{DocumentError, raw};
+use document::{DocumentError, raw, work};
 
 use crate::interruption;
 
@@ -46,6 +46,20 @@ pub(crate) fn check_bytes(bytes: usize) -> Result<(), DocumentError> {
                 VALUE_BYTES_MAX >> 20
             ),
         ));
+    }
+    Ok(())
+}
+
+/// Like [`check_bytes`] for a result that can be many times larger than its operands. Log entries of
+/// the first two editions had no such check, so they fail only near the largest BSON length.
+pub(crate) fn check_growth(bytes: usize) -> Result<(), DocumentError> {
+    const UNMETERED_BYTES_MAX: usize = i32::MAX as usize - 2 * VALUE_BYTES_MAX;
+    if bytes <= VALUE_BYTES_MAX {
+        return Ok(());
+    }
+    if work::is_metered() || interruption::is_for_client() || bytes > UNMETERED_BYTES_MAX {
+        work::charge(bytes)?;
+        return check_bytes(bytes);
     }
     Ok(())
 }

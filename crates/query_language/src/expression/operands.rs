@@ -12,6 +12,7 @@ use document::{DocumentError, display};
 use super::comparer::Comparer;
 use super::tree::Expression;
 use super::value::{Computation, Value, is_nullish};
+use crate::math::Math;
 
 /// The evaluated operands of one operator; `None` is "missing".
 pub(crate) struct Operands<'a> {
@@ -20,6 +21,7 @@ pub(crate) struct Operands<'a> {
     values: &'a [Option<Value<'a>>],
     expressions: &'a [Expression],
     comparer: &'a Comparer,
+    math: Math,
 }
 
 impl<'a> Deref for Operands<'a> {
@@ -36,13 +38,20 @@ impl<'a> Operands<'a> {
         values: &'a [Option<Value<'a>>],
         expressions: &'a [Expression],
         comparer: &'a Comparer,
+        math: Math,
     ) -> Operands<'a> {
         Operands {
             name,
             values,
             expressions,
             comparer,
+            math,
         }
+    }
+
+    /// The floating-point functions to use.
+    pub fn math(&self) -> Math {
+        self.math
     }
 
     /// How the operator compares values.

@@ -3,7 +3,7 @@
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::raw::{self, elements, members};
-use document::{DocumentError, Edition, display};
+use document::{DocumentError, Edition, display, work};
 
 use super::scope::Scope;
 use super::tree::{Expression, Node, follow};
@@ -137,7 +137,16 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
             Err(unavailable(name))
         }
         _ => match context.variable(name) {
-            Some(value) => Ok(constant(follow(value, &names))),
+            Some(value) => {
+                // Each reference copies the value.
+                let value = follow(value, &names);
+                work::hold(
+                    value
+                        .as_ref()
+                        .map_or(0, |value| work::value_bytes(value.as_ref())),
+                )?;
+                Ok(constant(value))
+            }
             None => Err(DocumentError::location(
                 17276,
                 format!("Use of undefined variable: {name}"),

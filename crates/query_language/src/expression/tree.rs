@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use bson::raw::{RawArray, RawBson, RawBsonRef, RawDocument};
-use document::DocumentError;
 use document::raw::{self, DocumentWriter, members};
+use document::{DocumentError, work};
 
 use super::budget;
 use super::comparer::Comparer;
@@ -14,6 +14,7 @@ use super::environment::Environment;
 use super::operands::Operands;
 use super::value::{Computation, Evaluation, Value};
 use crate::interruption;
+use crate::math::Math;
 
 /// What an operator looks at of its operands in one step, in [`interruption`]'s sense.
 const BYTES_PER_STEP: usize = 64;
@@ -49,6 +50,7 @@ pub(super) enum Node {
         operands: Vec<Expression>,
         evaluate: Evaluate,
         comparer: Comparer,
+        math: Math,
     },
     /// An operator with something prepared.
     Prepared(Arc<dyn Compute>),
@@ -118,7 +120,10 @@ impl Expression {
     /// The value for `document`; `None` is "missing".
     pub fn evaluate<'a>(&'a self, document: &'a RawDocument) -> Evaluation<'a> {
         budget::begin();
-        self.evaluate_in(Environment::of(document))
+        let held = work::held();
+        let value = self.evaluate_in(Environment::of(document));
+        work::release_to(held)?;
+        value
     }
 
     /// Whether the value for `document` counts as true.
@@ -127,7 +132,23 @@ impl Expression {
         Ok(value.is_some_and(|value| value.is_true()))
     }
 
+    /// The [`work`] meter counts the result as held until the enclosing expression has its own.
     pub(crate) fn evaluate_in<'a>(&'a self, environment: Environment<'a>) -> Evaluation<'a> {
+        if !work::is_metered() {
+            return self.evaluate_node(environment);
+        }
+        let held = work::held();
+        let value = self.evaluate_node(environment)?;
+        work::release_to(held)?;
+        work::hold(
+            value
+                .as_ref()
+                .map_or(0, |value| work::value_bytes(value.as_ref())),
+        )?;
+        Ok(value)
+    }
+
+    fn evaluate_node<'a>(&'a self, environment: Environment<'a>) -> Evaluation<'a> {
         match &self.node {
             Node::Constant(value) | Node::Folded(value) => {
                 Ok(Some(Value::Borrowed(value.as_raw_bson_ref())))
@@ -146,12 +167,22 @@ impl Expression {
                 operands,
                 evaluate,
                 comparer,
+                math,
             } => match evaluate {
                 Evaluate::Values(function) => {
                     let mut values = Vec::with_capacity(operands.len());
                     let mut bytes = 0;
-                    for operand in operands {
-                        let value = operand.evaluate_in(environment)?;
+                    for (position, operand) in operands.iter().enumerate() {
+                        // A lookup in a constant array does not cost the array's size.
+                        let is_lookup = matches!(
+                            (*name, position, operands.len()),
+                            ("$in", 1, _) | ("$indexOfArray", 0, 2)
+                        );
+                        let value = if comparer.set(position).is_some() && is_lookup {
+                            operand.evaluate_node(environment)?
+                        } else {
+                            operand.evaluate_in(environment)?
+                        };
                         bytes += value
                             .as_ref()
                             .map_or(0, |value| budget::bytes_of(value.as_ref()));
@@ -159,8 +190,8 @@ impl Expression {
                         values.push(value);
                     }
                     interruption::count(1 + bytes / BYTES_PER_STEP)?;
-                    let operands = Operands::new(name, &values, operands, comparer);
-                    function(&operands).map(|value| value.map(Value::Owned))
+                    let operands = Operands::new(name, &values, operands, comparer, *math);
+                    Ok(function(&operands)?.map(|value| Value::Owned(math.canonical(value))))
                 }
                 Evaluate::Lazily(function) => function(operands, environment),
             },
@@ -170,13 +201,15 @@ impl Expression {
 }
 
 impl Node {
-    /// An operator that compares nothing.
+    /// An operator that compares nothing and does no floating-point arithmetic.
     pub fn operator(name: &'static str, operands: Vec<Expression>, evaluate: Evaluate) -> Node {
         Node::Operator {
             name,
             operands,
             evaluate,
             comparer: Comparer::default(),
+            // Leaves the bits of a NaN that is passed through unchanged.
+            math: Math::System,
         }
     }
 }
@@ -215,13 +248,18 @@ pub(crate) fn follow<'a>(value: RawBsonRef<'a>, names: &[String]) -> Option<Valu
     };
     match value {
         RawBsonRef::Document(document) => {
-            let found = raw::field(document, name)?;
+            let found = raw::metered_field(document, name)?;
             follow(found, below)
         }
         RawBsonRef::Array(array) => {
+            work::charge_value(value).ok()?;
             Some(Value::Owned(RawBson::Array(follow_members(array, names))))
         }
-        _ => None,
+        _ => {
+            // Reading a string has validated all of it.
+            work::charge_value(value).ok();
+            None
+        }
     }
 }
 

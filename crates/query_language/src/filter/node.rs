@@ -4,7 +4,7 @@
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::spec::ElementType;
 use document::path::{LeafArrays, Path};
-use document::{Collation, DocumentError, order};
+use document::{Collation, DocumentError, order, work};
 
 use super::branches::Branches;
 use super::equality_set::EqualitySet;
@@ -125,6 +125,7 @@ pub(super) fn as_document(value: RawBsonRef<'_>) -> Option<&RawDocument> {
 
 impl Node {
     pub fn matches(&self, document: &RawDocument) -> Result<bool, DocumentError> {
+        work::charge_steps(1)?;
         Ok(match self {
             Node::And(nodes) => {
                 for node in nodes {
@@ -153,6 +154,9 @@ impl Node {
 
     /// Puts every test to `value` itself.
     pub fn matches_value(&self, value: RawBsonRef<'_>) -> bool {
+        if work::charge_value(value).is_err() {
+            return false;
+        }
         match self {
             Node::And(nodes) => nodes.iter().all(|node| node.matches_value(value)),
             Node::EqualitySet(every) => every.tests.iter().all(|node| node.matches_value(value)),

@@ -7,7 +7,8 @@
 //! branches, save where all of them ask for values at one path.
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
-use document::path::{LeafArrays, Path, array_position, field};
+use document::path::{LeafArrays, Path, array_position, field_to_match};
+use document::work;
 
 use super::Filter;
 use super::node::{Node, Predicate};
@@ -80,6 +81,7 @@ impl Search<'_> {
     }
 
     fn value(&self, value: Option<RawBsonRef<'_>>, through: Option<usize>) -> SearchResult {
+        work::charge_steps(self.predicates.len()).ok()?;
         let holds = |predicate: &&&dyn Predicate| predicate.matches(value);
         let predicate = self.predicates.iter().find(holds)?;
         Some(through.or_else(|| predicate.member(value?)))
@@ -92,7 +94,7 @@ impl Search<'_> {
                 Some((name, rest)) => (name, Some(rest)),
                 None => (path, None),
             };
-            match (field(document, name), rest) {
+            match (field_to_match(document, name, rest.is_none()), rest) {
                 (Some(RawBsonRef::Array(array)), None) => return self.leaf(array, through),
                 (Some(RawBsonRef::Array(array)), Some(rest)) => {
                     return self.members(array, rest, through);

@@ -5,7 +5,7 @@
 use bson::raw::{CString, RawBson, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf};
 use document::path::{LeafArrays, Path};
-use document::{display, raw};
+use document::{display, raw, work};
 
 use super::Filter;
 use super::place::is_operator_document;
@@ -13,11 +13,30 @@ use crate::context::Context;
 
 /// How deep the explanation goes; schemas and filters nest no deeper.
 const DEPTH_MAX: usize = 100;
+/// Steps and quoted bytes allowed for each byte of the query and the document.
+const INPUT_MULTIPLE: usize = 16;
+/// Added to their size, so that small inputs are always explained.
+const INPUT_BYTES_MIN: usize = 1 << 10;
+/// Keeps an explanation well below the size limit of a reply.
+const QUOTED_BYTES_MAX: usize = 8 << 20;
+/// The BSON overhead of one quoted array member, rounded up.
+const MEMBER_BYTES: usize = 16;
 
 /// The reason why `document` does not match `query`, which parses.
+///
+/// Each failed condition quotes the value that it saw. An explanation whose size or cost is out of
+/// proportion to the query and the document is replaced by a note.
 pub fn why_not(query: &RawDocument, document: &RawDocument, context: &Context) -> RawDocumentBuf {
     let seen = Explainer { document, context };
-    seen.query(query, 0).unwrap_or_default()
+    let input_bytes = query.as_bytes().len() + document.as_bytes().len() + INPUT_BYTES_MIN;
+    let limits = work::Limits {
+        steps: (INPUT_MULTIPLE * input_bytes) as u64,
+        bytes: (INPUT_MULTIPLE * input_bytes).min(QUOTED_BYTES_MAX),
+    };
+    match work::metered(limits, || seen.query(query, 0)).0 {
+        Ok(details) => details.unwrap_or_default(),
+        Err(_) => single("note", "the details are too large to report"),
+    }
 }
 
 struct Explainer<'a> {
@@ -45,7 +64,10 @@ fn single<'a>(name: &str, value: impl Into<RawBsonRef<'a>>) -> RawDocumentBuf {
 
 impl Explainer<'_> {
     fn matches(&self, query: &RawDocument) -> bool {
-        Filter::parse_in(query, self.context).is_ok_and(|filter| filter.matches(self.document))
+        // Once the meter is exceeded, a match ends the explanation soonest.
+        work::charge(query.as_bytes().len()).is_err()
+            || Filter::parse_in(query, self.context)
+                .is_ok_and(|filter| filter.matches(self.document))
     }
 
     /// `None` when it matches.
@@ -151,7 +173,7 @@ impl Explainer<'_> {
         let mut found = Vec::new();
         Path::parse(path).any(self.document, LeafArrays::Whole, &mut |value| {
             found.extend(value.map(RawBson::from));
-            false
+            work::hold(MEMBER_BYTES + value.map_or(0, work::value_bytes)).is_err()
         });
         let reason = match (operator, &found[..]) {
             ("$exists", []) => "path does not exist",
@@ -204,7 +226,10 @@ fn split(clause: &raw::Element<'_>) -> Vec<RawDocumentBuf> {
             let single_operator = |operator: raw::Element<'_>| {
                 single(clause.name, &*single(operator.name, operator.value()))
             };
-            raw::elements(operators).map(single_operator).collect()
+            raw::elements(operators)
+                .take_while(|_| work::hold(clause.name.len()).is_ok())
+                .map(single_operator)
+                .collect()
         }
         value => vec![single(clause.name, value)],
     }
@@ -212,6 +237,9 @@ fn split(clause: &raw::Element<'_>) -> Vec<RawDocumentBuf> {
 
 /// Whether `value` satisfies one keyword of a schema, with the siblings it depends on.
 fn satisfies(value: RawBsonRef<'_>, schema: &RawDocument, keyword: &str) -> bool {
+    if work::charge(schema.as_bytes().len() + work::value_bytes(value)).is_err() {
+        return true;
+    }
     let mut alone = RawDocumentBuf::new();
     for field in raw::elements(schema) {
         let belongs = match keyword {
@@ -302,7 +330,9 @@ fn keyword(
         _ => "the value did not match the schema",
     };
     details.append(cstr!("reason"), reason);
-    details.append(cstr!("consideredValue"), value);
+    if work::hold(work::value_bytes(value)).is_ok() {
+        details.append(cstr!("consideredValue"), value);
+    }
     if matches!(field.name, "bsonType" | "type") {
         details.append(
             cstr!("consideredType"),
@@ -319,9 +349,10 @@ fn failed_properties(
 ) -> RawArrayBuf {
     let mut failed = RawArrayBuf::new();
     for property in raw::elements(properties) {
-        let (RawBsonRef::Document(schema), Ok(Some(value))) =
-            (property.value(), document.get(property.name))
-        else {
+        let (RawBsonRef::Document(schema), Some(value)) = (
+            property.value(),
+            raw::metered_field(document, property.name),
+        ) else {
             continue;
         };
         let rules = unsatisfied(schema, value, depth + 1);
@@ -346,7 +377,7 @@ fn missing(required: RawBsonRef<'_>, document: &RawDocument) -> RawArrayBuf {
     if let RawBsonRef::Array(required) = required {
         for name in raw::members(required) {
             if let RawBsonRef::String(text) = name
-                && matches!(document.get(text), Ok(None))
+                && raw::metered_field(document, text).is_none()
             {
                 names.push(text);
             }
@@ -362,8 +393,8 @@ fn additional(schema: &RawDocument, document: &RawDocument) -> RawArrayBuf {
     };
     let mut names = RawArrayBuf::new();
     for field in raw::elements(document) {
-        let is_known = known.is_some_and(|known| matches!(known.get(field.name), Ok(Some(_))));
-        if !is_known {
+        let is_known = known.is_some_and(|known| raw::metered_field(known, field.name).is_some());
+        if !is_known && work::hold(field.name.len()).is_ok() {
             names.push(field.name);
         }
     }

@@ -12,6 +12,7 @@ mod tests;
 use bson::Regex;
 use bson::raw::{RawBson, RawBsonRef};
 use document::error::DocumentError;
+use document::work;
 
 use crate::interruption;
 use crate::intervals::{self, IndexBounds, Interval};
@@ -22,6 +23,8 @@ const BYTES_PER_STEP: usize = 64;
 /// Bytes that a compiled pattern may take. A search takes up to a step for each character and each
 /// state of the program.
 const PROGRAM_BYTES_MAX: usize = 10 << 20;
+/// The charge to the [`work`] meter for compiling a pattern, in addition to its length.
+const COMPILE_STEPS: usize = 256;
 /// Groups that capture without a further limit.
 const GROUPS_FREE: usize = 64;
 /// The same bytes times the groups that capture: a search may keep the place of every group for
@@ -60,6 +63,7 @@ impl Pattern {
     }
 
     fn compile_as(pattern: &str, options: &str, captures: bool) -> Result<Pattern, DocumentError> {
+        work::charge_steps(COMPILE_STEPS + pattern.len())?;
         let with_nul = |part: &str| {
             DocumentError::location(
                 51109,
@@ -115,7 +119,7 @@ impl Pattern {
         match value {
             RawBsonRef::String(text) | RawBsonRef::Symbol(text) => {
                 interruption::note(text.len() / BYTES_PER_STEP);
-                self.compiled.is_match(text.as_bytes())
+                work::charge(text.len()).is_ok() && self.compiled.is_match(text.as_bytes())
             }
             RawBsonRef::RegularExpression(regex) => {
                 regex.pattern.as_str() == self.source.pattern.as_str()

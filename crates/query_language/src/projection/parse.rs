@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::number::Numeric;
-use document::{DocumentError, raw};
+use document::{DocumentError, raw, work};
 
 use super::array_operators::{self, ArrayOperator};
 use super::{Fields, Mode, Node, Projection};
@@ -60,6 +60,7 @@ fn flatten(
             "" => field.name.to_owned(),
             prefix => format!("{prefix}.{}", field.name),
         };
+        work::hold(path.len())?;
         if let (Some(array), Dialect::Find) = (path.strip_suffix(".$"), dialect) {
             check_path(array)?;
             let operator = ArrayOperatorSpecification(ArrayOperator::Positional);

@@ -18,7 +18,7 @@ use document::key_encoding::{self, Direction};
 use document::number::Numeric;
 use document::path::{self, Path};
 use document::text::TextSearch;
-use document::{DocumentError, ErrorKind, display, raw};
+use document::{DocumentError, ErrorKind, display, raw, work};
 
 use crate::context::{Context, TextScores};
 use crate::field_path::check_path;
@@ -203,14 +203,27 @@ impl SortSpec {
         key: &mut Vec<u8>,
     ) -> Result<(), DocumentError> {
         let collation = self.collation.as_ref();
-        let (keys, _) =
-            path::index_keys_in(document, &self.paths, false, collation).map_err(|_| {
-                DocumentError::bad_value("cannot sort with keys that are parallel arrays")
-            })?;
-        let first = keys
-            .first()
-            .expect("a dense index has a key for every document");
-        key.extend_from_slice(first);
+        let paths: Vec<_> = self.paths.iter().map(|(path, _)| path).collect();
+        let mut least: Option<Vec<u8>> = None;
+        // Each tuple repeats the values beside the array, so only the least key is kept.
+        path::each_index_tuple(document, &paths, |tuple| {
+            let mut candidate = Vec::new();
+            for (value, (_, direction)) in tuple.into_iter().zip(&self.paths) {
+                if work::charge_value(value).is_err() {
+                    return;
+                }
+                key_encoding::encode(
+                    collated(collation, value).as_ref(),
+                    *direction,
+                    &mut candidate,
+                );
+            }
+            if least.as_ref().is_none_or(|least| candidate < *least) {
+                least = Some(candidate);
+            }
+        })
+        .map_err(|_| DocumentError::bad_value("cannot sort with keys that are parallel arrays"))?;
+        key.extend(least.unwrap_or_default());
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use bson::RawDocumentBuf;
 use document::DocumentError;
 
 use super::merge::{KeyedDocument, KeyedStream, merged, stored};
+use crate::interruption;
 use crate::resources::{MemoryShare, Need, QueryResources, SpillSpace, holding};
 use crate::sort::Sorter;
 
@@ -16,6 +17,8 @@ use crate::sort::Sorter;
 const RUNS_MAX: usize = 64;
 /// What a run that is read takes besides its next document.
 const RUN_BUFFER_BYTES: usize = 64 << 10;
+/// Bytes written in one step, in [`interruption`]'s sense.
+const BYTES_PER_STEP: usize = 64;
 
 /// Documents in the order of their keys.
 pub type SortedDocuments = Box<dyn Iterator<Item = Result<RawDocumentBuf, DocumentError>> + Send>;
@@ -150,6 +153,7 @@ fn write(
     let mut record = Vec::new();
     for keyed in documents {
         keyed?.write(&mut record);
+        interruption::count(1 + record.len() / BYTES_PER_STEP)?;
         run.append(&record)?;
     }
     Ok(stored(run.read()?))

@@ -307,16 +307,67 @@ fn small_work_finds_memory_beside_open_cursors() {
 }
 
 #[test]
-fn one_group_larger_than_the_limit_is_refused() {
-    let stages = [doc! { "$group": { "_id": null, "all": { "$push": "$$ROOT" } } }];
-    let lent = SpaceInMemory::new(100_000);
-    let error = run(
-        &stages,
-        &context(false).with_spill(lent.clone()),
-        &large(400, 1),
+fn one_group_larger_than_the_limit_fails_without_spilling() {
+    let some = doc! { "n": 1_000, "input": "$$ROOT" };
+    let sorted = doc! { "n": 1_000, "output": "$$ROOT", "sortBy": { "_id": 1 } };
+    let field = doc! { "$arrayToObject": [[[{ "$toString": "$_id" }, "$text"]]] };
+    for accumulator in [
+        doc! { "$push": "$text" },
+        doc! { "$push": "$$ROOT" },
+        doc! { "$addToSet": "$$ROOT" },
+        doc! { "$firstN": &some },
+        doc! { "$lastN": &some },
+        doc! { "$minN": &some },
+        doc! { "$maxN": &some },
+        doc! { "$topN": &sorted },
+        doc! { "$bottomN": &sorted },
+        doc! { "$mergeObjects": field },
+    ] {
+        let lent = SpaceInMemory::new(100_000);
+        let context = context(false).with_spill(lent.clone());
+        let code =
+            |stage| run(&[stage], &context, &large(400, 1)).map_err(|error| error.kind.code());
+        let group = doc! { "$group": { "_id": null, "all": &accumulator } };
+        assert_eq!((code(group), lent.runs()), (Err(146), 0), "{accumulator}");
+        let buckets = doc! { "groupBy": "$n", "buckets": 1, "output": { "all": &accumulator } };
+        assert_eq!(
+            code(doc! { "$bucketAuto": buckets }),
+            Err(146),
+            "{accumulator}"
+        );
+    }
+}
+
+#[test]
+fn a_dominant_group_is_not_spilled_when_memory_is_short() {
+    let stages = [doc! { "$group": { "_id": "$n", "all": { "$push": "$text" } } }];
+    let (pool, lent) = (MemoryPool::new(2 << 20), SpaceInMemory::new(4 << 20));
+    let short = context(false)
+        .with_memory(pool.clone())
+        .with_spill(lent.clone());
+    let error = run(&stages, &short, &large(6_000, 1)).expect_err("over the limit");
+    assert_eq!((error.kind.code(), lent.runs()), (146, 0));
+    let fitting = [large(30, 3), large(3_000, 1), large(50, 5)].concat();
+    assert!(run(&stages, &short, &fitting) == run(&stages, &context(false), &fitting));
+    assert_eq!(pool.held_bytes(), 0);
+}
+
+#[test]
+fn spilling_stops_when_the_operation_is_interrupted() {
+    struct Disconnected;
+    impl crate::interruption::Requester for Disconnected {
+        fn has_given_up(&self) -> bool {
+            true
+        }
+    }
+    let resources = QueryResources::default().with_disk(SpaceInMemory::new(1 << 20));
+    let mut sorter = DocumentSorter::new(None, &resources);
+    let push = || sorter.push(vec![1], rawdoc! { "text": "x".repeat(2 << 20) });
+    let pushed = crate::interruption::during(Arc::new(Disconnected), push);
+    assert_eq!(
+        pushed.map_err(|error| error.kind),
+        Err(ErrorKind::Interrupted)
     );
-    assert_eq!(error.map_err(|error| error.kind.code()), Err(292));
-    assert_eq!(lent.records(), 0);
 }
 
 #[test]

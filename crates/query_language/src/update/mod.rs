@@ -26,7 +26,7 @@ mod values;
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use bson::{Bson, RawDocumentBuf};
 use document::raw::{DocumentWriter, elements, identical};
-use document::{DocumentError, Edition, ErrorKind, display, order, validate};
+use document::{DocumentError, Edition, ErrorKind, display, order, validate, work};
 
 use crate::aggregation::Pipeline;
 use crate::context::{Comparison, Context};
@@ -225,6 +225,9 @@ impl Modifiers {
                     "The positional operator did not find the match needed from the query.",
                 )
             })?;
+            for change in &self.changes {
+                work::charge(change.path.len())?;
+            }
             resolved = tree::build(&self.changes, Some(&index.to_string()), edition)?;
             &resolved
         } else {

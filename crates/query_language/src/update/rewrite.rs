@@ -7,7 +7,7 @@ use bson::RawDocumentBuf;
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter, Element, elements, identical};
 use document::validate::{DOCUMENT_BYTES_MAX, NESTING_MAX};
-use document::{DocumentError, Edition, ErrorKind, display};
+use document::{DocumentError, Edition, ErrorKind, display, work};
 
 use super::array_filters::ArrayFilters;
 use super::operator::{Change, NonViable, Operator, Target, UpdateContext};
@@ -68,7 +68,11 @@ pub(super) fn rewrite(
 }
 
 pub(super) fn check_size(document: &RawDocument) -> Result<(), DocumentError> {
-    if document.as_bytes().len() > DOCUMENT_BYTES_MAX {
+    check_length(document.as_bytes().len())
+}
+
+fn check_length(bytes: usize) -> Result<(), DocumentError> {
+    if bytes > DOCUMENT_BYTES_MAX {
         return Err(DocumentError::location(
             17419,
             format!("Resulting document after update is larger than {DOCUMENT_BYTES_MAX}"),
@@ -125,6 +129,7 @@ impl<'a> Rewrite<'a> {
         element: &Element<'a>,
         place: &Place<'_>,
     ) -> Result<(), DocumentError> {
+        work::charge(place.name.len())?;
         self.path.push(place.name.to_owned());
         match (node, element.kind()) {
             (Node::Change(operator), _) => self.change(operator.as_ref(), element, place)?,
@@ -215,6 +220,7 @@ impl<'a> Rewrite<'a> {
     /// nothing.
     fn missing(&mut self, node: &Node, name: &str) -> Result<(), DocumentError> {
         let start = self.out.len();
+        work::charge(name.len())?;
         self.path.push(name.to_owned());
         match node {
             Node::Change(operator) => {
@@ -312,6 +318,7 @@ impl<'a> Rewrite<'a> {
                     "can't backfill more than {ARRAY_PADDING_MAX} elements"
                 )));
             }
+            work::charge_steps(index - *length)?;
             self.out.truncate(start);
             for padding in *length..index {
                 self.out.append(&padding.to_string(), RawBsonRef::Null);
@@ -332,6 +339,7 @@ impl<'a> Rewrite<'a> {
             let mut merged: Option<Node> = None;
             let mut single: Option<&Node> = None;
             for (identifier, node) in selections {
+                work::charge(element.bytes.len() + identifier.as_ref().map_or(0, String::len))?;
                 let selected = match identifier {
                     None => true,
                     Some(identifier) => self.of.filters.selects(identifier, element.value()),
@@ -343,6 +351,8 @@ impl<'a> Rewrite<'a> {
                     None => single = Some(node),
                     Some(before) => {
                         let path = format!("{}.{}", self.path.join("."), element.name);
+                        charge_copy(before, path.len())?;
+                        charge_copy(node, path.len())?;
                         merged = Some(tree::merge(before, node, &path)?);
                     }
                 }
@@ -367,6 +377,7 @@ impl<'a> Rewrite<'a> {
         rest: &mut Vec<String>,
         parent: &Parent<'_>,
     ) -> Result<(), DocumentError> {
+        work::charge(rest.last().map_or(0, String::len))?;
         match node {
             Node::Change(operator) => match operator.non_viable(&self.of.target(first, &self.path))
             {
@@ -408,6 +419,21 @@ impl<'a> Rewrite<'a> {
     }
 }
 
+/// Charges for merging `node`, which copies it and formats the paths in it.
+fn charge_copy(node: &Node, path_bytes: usize) -> Result<(), work::Exceeded> {
+    work::charge(path_bytes)?;
+    match node {
+        Node::Change(_) => Ok(()),
+        Node::Fields(fields) => fields
+            .iter()
+            .try_for_each(|(name, node)| charge_copy(node, path_bytes + name.len())),
+        Node::Members(selections) => selections.iter().try_for_each(|(name, node)| {
+            work::charge_steps(selections.len())?;
+            charge_copy(node, path_bytes + name.as_ref().map_or(0, String::len))
+        }),
+    }
+}
+
 fn write(
     out: &mut DocumentWriter,
     path: &[String],
@@ -416,7 +442,9 @@ fn write(
 ) -> Result<(), DocumentError> {
     check_nesting(path.len() - 1, value, &DottedPath(path))?;
     out.append(name, value);
-    Ok(())
+    work::charge_value(value)?;
+    // `$[]` and array padding can make the result arbitrarily larger than the update.
+    check_length(out.len())
 }
 
 /// Whether `value` may stand at `path`, so many levels deep.

@@ -115,9 +115,9 @@ async fn pass(server: &Arc<Server>) -> Result<(), Failure> {
     let mut batches = 0;
     while !places.is_empty() && batches < BATCHES_PER_PASS_MAX {
         batches += 1;
-        for (index_id, mut after) in std::mem::take(&mut places) {
+        for (index_id, after) in std::mem::take(&mut places) {
             let start = Instant::now();
-            let Some(batch) = find(server, index_id, after.take()).await? else {
+            let Some(batch) = find(server, index_id, after.clone()).await? else {
                 continue;
             };
             let deleted = match propose(server, &batch.command).await? {
@@ -127,7 +127,10 @@ async fn pass(server: &Arc<Server>) -> Result<(), Failure> {
             monitor
                 .deleted
                 .fetch_add(u64::from(deleted), Ordering::Relaxed);
-            if batch.entries == BATCH_ENTRIES {
+            if (1..batch.entries).contains(&(deleted as usize)) {
+                // A batch of large documents is applied only in part.
+                places.insert(index_id, after);
+            } else if batch.entries == BATCH_ENTRIES {
                 places.insert(index_id, Some(batch.last));
             }
             sleep((start.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN)).await;

@@ -135,7 +135,9 @@ impl<'c> Claim<'c> {
             return Ok(None);
         };
         let slots = end.sequence.saturating_sub(since.sequence);
-        overlay.note_work(slots.min(CLAIM_WRITES_MAX) as usize * LOOKUP_BYTES);
+        overlay
+            .budget
+            .charge_input(slots.min(CLAIM_WRITES_MAX) as usize * LOOKUP_BYTES);
         journal.written_since(&|key| overlay.get(key), since, CLAIM_WRITES_MAX)
     }
 }
@@ -192,11 +194,16 @@ impl Ranking<'_> {
             return Ok(());
         };
         self.examined_bytes += stored.len();
-        overlay.note_work(stored.len());
         let document = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
-        if self.filter.try_matches(document)? {
+        let sort_key = overlay.budget.evaluate(stored.len(), || {
+            let matches = self.filter.try_matches(document)?;
+            matches
+                .then(|| claim_sort_key(&self.sort, document))
+                .transpose()
+        })?;
+        if let Some(sort_key) = sort_key {
             let rank = Rank {
-                sort_key: claim_sort_key(&self.sort, document)?,
+                sort_key,
                 place,
                 key: key.to_vec(),
             };

@@ -164,6 +164,10 @@ fn tell(overlay: &mut Overlay<'_>, documents: &[Written], order: &[u32]) -> Resu
         let Some(written) = documents.get(*place as usize) else {
             continue;
         };
+        not_hindered(
+            &written.collection,
+            documents::check_output(overlay).map_err(Stop::from),
+        )?;
         let old = written.old.read(overlay, &written.key)?;
         let (changes, collection) = (&mut overlay.changes, &written.collection);
         let old = old.as_deref().map(raw).transpose()?;

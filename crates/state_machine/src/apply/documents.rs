@@ -3,15 +3,16 @@
 
 use bson::{RawBsonRef, RawDocument};
 use document::collation::collated;
-use document::path::{Path, index_tuples};
+use document::path::{Path, each_index_tuple};
 use document::{DocumentError, Edition, key_encoding};
 
+use super::index_keys::{self, NewKeys};
 use super::overlay::Overlay;
 use super::{OrFault, Stop};
-use crate::catalog::{CollectionEntry, IndexEntry, IndexKind, duplicate_key};
+use crate::catalog::{CollectionEntry, IndexEntry, duplicate_key};
 use crate::error::CommandError;
 use crate::keyspace;
-use crate::limits::{DOCUMENT_BYTES_MAX, INDEX_ENTRIES_PER_DOCUMENT_MAX, KEY_BYTES_MAX};
+use crate::limits::{DOCUMENT_BYTES_MAX, ENTRY_OUTPUT_BYTES_MAX, KEY_BYTES_MAX};
 
 type Edit = (Vec<u8>, Option<Vec<u8>>);
 
@@ -51,7 +52,7 @@ pub(super) fn insert(
     }
     check_size(raw)?;
     change_entries(overlay, collection, &key, None, Some(raw))?;
-    overlay.note_work(document.len());
+    overlay.budget.charge_documents(document.len());
     overlay.count(collection.id, 1, document.len() as i64);
     if overlay.changes.wants(&key) {
         overlay.changes.insert(collection, raw);
@@ -80,7 +81,9 @@ pub(super) fn replace(
     }
     check_size(raw)?;
     change_entries(overlay, collection, key, Some(old), Some(raw))?;
-    overlay.note_work(old.as_bytes().len() + new.len());
+    overlay
+        .budget
+        .charge_documents(old.as_bytes().len() + new.len());
     let grown = new.len() as i64 - old.as_bytes().len() as i64;
     overlay.count(collection.id, 0, grown);
     if overlay.changes.wants(key) {
@@ -98,7 +101,7 @@ pub(super) fn remove(
     old: &RawDocument,
 ) -> Result<(), Stop> {
     change_entries(overlay, collection, key, Some(old), None)?;
-    overlay.note_work(old.as_bytes().len());
+    overlay.budget.charge_documents(old.as_bytes().len());
     overlay.count(collection.id, -1, -(old.as_bytes().len() as i64));
     if overlay.changes.wants(key) {
         overlay.changes.delete(collection, old);
@@ -118,6 +121,21 @@ fn check_size(document: &RawDocument) -> Result<(), DocumentError> {
     Ok(())
 }
 
+/// Bounds a transaction's commit, which cannot be split. Its size was checked before it was proposed,
+/// but an index or pre-images may have been added since.
+pub(super) fn check_output(overlay: &Overlay<'_>) -> Result<(), DocumentError> {
+    let bytes = overlay.budget.index_bytes() + overlay.changes.bytes();
+    if overlay.edition >= Edition::Third && bytes > ENTRY_OUTPUT_BYTES_MAX {
+        return Err(DocumentError::new(
+            document::ErrorKind::ExceededMemoryLimit,
+            format!(
+                "the write produces more than {ENTRY_OUTPUT_BYTES_MAX} bytes of index entries and change events"
+            ),
+        ));
+    }
+    Ok(())
+}
+
 fn change_entries(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -125,22 +143,23 @@ fn change_entries(
     old: Option<&RawDocument>,
     new: Option<&RawDocument>,
 ) -> Result<(), Stop> {
+    check_output(overlay)?;
+    let id = keyspace::id_part(key);
+    let mut new_keys = new.map(|new| NewKeys::of(new, key));
     let mut edits: Vec<Edit> = Vec::new();
     let mut newly_multikey = Vec::new();
     for index in collection.indexes.iter().filter(|index| !index.is_id()) {
-        let (added, multikey) = match new {
-            Some(new) => index.keys_in(new, overlay.edition)?,
+        let (added, multikey) = match &mut new_keys {
+            Some(keys) => keys.for_write(overlay, index)?,
             None => (Vec::new(), false),
         };
-        // A document that came before a building index may have no keys in it at all.
-        let removed = old
-            .and_then(|old| index.keys(old).ok())
-            .map(|(keys, _)| keys)
-            .unwrap_or_default();
+        let removed = match old {
+            Some(old) => index_keys::stored(overlay, index, old, id)?,
+            None => Vec::new(),
+        };
         if multikey && !index.multikey {
             newly_multikey.push(index.id);
         }
-        let id = keyspace::id_part(key);
         // One that is too long was never written.
         let gone = difference(&removed, &added).filter(|key| key.len() <= KEY_BYTES_MAX);
         for fields in gone {
@@ -148,15 +167,6 @@ fn change_entries(
             if owns_entry(overlay, index, &entry, id)? {
                 edits.push((entry, None));
             }
-        }
-        let is_bounded =
-            overlay.edition == Edition::First || !matches!(index.kind, IndexKind::Text(_));
-        if is_bounded && added.len() > INDEX_ENTRIES_PER_DOCUMENT_MAX {
-            return Err(DocumentError::bad_value(format!(
-                "one document may have at most {INDEX_ENTRIES_PER_DOCUMENT_MAX} keys in index {}",
-                index.name
-            ))
-            .into());
         }
         for fields in difference(&added, &removed) {
             edits.push(entry_for(overlay, collection, index, fields, key, new)?);
@@ -173,6 +183,9 @@ fn write_edits(
     newly_multikey: &[u32],
 ) {
     for (entry, value) in edits {
+        overlay
+            .budget
+            .charge_index_entry(entry.len() + value.as_ref().map_or(0, Vec::len));
         match value {
             Some(value) => overlay.put(entry, value),
             None => overlay.delete(entry),
@@ -254,22 +267,22 @@ fn collision(
     document: Option<&RawDocument>,
 ) -> CommandError {
     let paths: Vec<&Path> = index.fields.iter().map(|(path, _)| path).collect();
-    let tuples = document
-        .and_then(|document| index_tuples(document, &paths).ok())
-        .map(|(tuples, _)| tuples)
-        .unwrap_or_default();
-    let values = tuples
-        .into_iter()
-        .find(|values| {
+    let mut colliding = Vec::new();
+    if let Some(document) = document {
+        // Cannot fail: `fields` is one of this document's keys.
+        each_index_tuple(document, &paths, |values| {
             let mut key = Vec::new();
             for (value, (_, direction)) in values.iter().zip(&index.fields) {
                 let value = collated(index.collation.as_ref(), *value);
                 key_encoding::encode(value.as_ref(), *direction, &mut key);
             }
-            key == fields
+            if colliding.is_empty() && key == fields {
+                colliding = values;
+            }
         })
-        .unwrap_or_default();
-    duplicate_key(&collection.namespace, index, &values)
+        .ok();
+    }
+    duplicate_key(&collection.namespace, index, &colliding)
 }
 
 fn too_long(collection: &CollectionEntry, index: &IndexEntry, bytes: usize) -> Stop {

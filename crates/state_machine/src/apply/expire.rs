@@ -31,6 +31,10 @@ pub(super) fn run(
         return Ok(Reply::DocumentsExpired { deleted });
     };
     for entry in entries {
+        // The leader finds the remaining entries again.
+        if overlay.budget.stops_documents() {
+            break;
+        }
         let mut key = keyspace::index_prefix(index_id).to_vec();
         key.extend_from_slice(entry);
         if !expired.contain(&key) {

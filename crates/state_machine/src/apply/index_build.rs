@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bson::RawDocument;
 use document::DocumentError;
 
+use super::index_keys::NewKeys;
 use super::overlay::Overlay;
 use super::{OrFault, Stop, ddl, documents};
 use crate::catalog::{CollectionEntry, IndexEntry, IndexState};
@@ -134,7 +135,7 @@ fn scan(
     let entries = overlay.range_before(from, end.as_ref().map(Vec::as_slice));
     let (mut last, mut count, mut bytes) = (scanned, 0, 0);
     for entry in entries {
-        if count == limit || bytes > CHUNK_BYTES_MAX {
+        if count == limit || bytes > CHUNK_BYTES_MAX || overlay.budget.stops_documents() {
             return Ok(BuiltChunk {
                 last,
                 complete: false,
@@ -142,11 +143,12 @@ fn scan(
         }
         let (key, stored) = entry.or_fault()?;
         let document = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
-        let (keys, multikey) = index.keys_in(document, overlay.edition)?;
+        let (keys, multikey) = NewKeys::of(document, &key).for_build(overlay, collection, index)?;
         for fields in &keys {
             let (entry, value) =
                 documents::entry_for(overlay, collection, index, fields, &key, Some(document))?;
             if let Some(value) = value {
+                overlay.budget.charge_index_entry(entry.len() + value.len());
                 overlay.put(entry, value);
             }
         }

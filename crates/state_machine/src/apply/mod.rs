@@ -4,12 +4,14 @@
 //!
 //! Total: whatever a command holds, the outcome is a reply; only this machine's storage can fail.
 
+mod budget;
 mod claim;
 mod commit;
 mod ddl;
 mod documents;
 mod expire;
 mod index_build;
+mod index_keys;
 mod overlay;
 mod reclaim;
 mod rules;
@@ -86,7 +88,7 @@ pub(crate) fn run(
         engine,
         as_of: position.0 - 1,
     };
-    let changes = ChangeRecord::default();
+    let changes = ChangeRecord::new(edition);
     run_on(
         &base, catalog, sessions, position, edition, command, changes,
     )

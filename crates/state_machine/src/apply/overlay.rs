@@ -10,12 +10,12 @@ use query_language::filter::Filter;
 use storage_engine::{Engine, Slice, StorageFault};
 
 use super::Effect;
+use super::budget::Budget;
 use crate::catalog::{
     Catalog, CollectionEntry, CountsChange, Namespace, encode_collection, encode_next_ids,
 };
 use crate::changes::ChangeRecord;
 use crate::keyspace::{self, DroppedSpace};
-use crate::limits::COMMAND_DOCUMENT_BYTES_MAX;
 use crate::reader::EntryScan;
 use crate::reply::Reply;
 
@@ -64,8 +64,7 @@ pub(super) struct Overlay<'a> {
     writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     counts: BTreeMap<u32, CountsChange>,
     reclaim_pending: Option<bool>,
-    /// Bytes of the documents that went in, out, or into the place of another.
-    document_bytes: usize,
+    pub(super) budget: Budget,
     /// What those will be told who watch.
     pub(super) changes: ChangeRecord,
     /// The validator of a collection, parsed for this command.
@@ -88,7 +87,7 @@ impl<'a> Overlay<'a> {
             writes: BTreeMap::new(),
             counts: BTreeMap::new(),
             reclaim_pending: None,
-            document_bytes: 0,
+            budget: Budget::new(edition),
             changes: ChangeRecord::default(),
             validator: None,
         }
@@ -134,14 +133,10 @@ impl<'a> Overlay<'a> {
         change.bytes += bytes;
     }
 
-    pub(super) fn note_work(&mut self, document_bytes: usize) {
-        self.document_bytes += document_bytes;
-    }
-
     /// Whether the command has done as much as one may, and the rest of its statements waits for
     /// another.
     pub(super) fn has_done_enough(&self) -> bool {
-        self.edition > Edition::First && self.document_bytes >= COMMAND_DOCUMENT_BYTES_MAX
+        self.budget.stops_statements()
     }
 
     pub(super) fn catalog(&self) -> &Catalog {

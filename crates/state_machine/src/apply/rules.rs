@@ -261,9 +261,17 @@ fn check(
             filter
         }
     };
-    if filter.matches(document) || is_excused(validator, &filter, before) || !validator.refuses {
+    let is_accepted = || Ok(filter.matches(document) || is_excused(validator, &filter, before));
+    if !validator.refuses
+        || overlay
+            .budget
+            .evaluate(document.as_bytes().len(), is_accepted)?
+    {
         return Ok(());
     }
+    overlay
+        .budget
+        .charge_input(validator.filter.as_bytes().len());
     let details = why_not(&validator.filter, document, &context);
     Err(refusal(document, details).into())
 }

@@ -220,7 +220,9 @@ fn is_plain(result: &StatementResult) -> bool {
             upserted, image, ..
         } => upserted.is_none() && image.is_none(),
         StatementResult::Deleted { image, .. } => image.is_none(),
-        StatementResult::Failed(_) | StatementResult::Stale => false,
+        StatementResult::Failed(_) | StatementResult::Stale | StatementResult::Suspended { .. } => {
+            false
+        }
     }
 }
 
@@ -356,7 +358,9 @@ fn encode_runs(output: &mut Output, runs: &[Run]) {
                 output.u64(*n);
                 output.optional(image.as_deref(), Output::document);
             }
-            StatementResult::Failed(_) | StatementResult::Stale => {
+            StatementResult::Failed(_)
+            | StatementResult::Stale
+            | StatementResult::Suspended { .. } => {
                 unreachable!("failed and stale statements are not recorded")
             }
         }

@@ -73,7 +73,10 @@ pub(super) fn run(
             Err(Stop::Refused(error)) => StatementResult::Failed(error),
             Err(fault) => return Err(fault),
         };
-        let failed = matches!(result, StatementResult::Failed(_) | StatementResult::Stale);
+        let failed = matches!(
+            result,
+            StatementResult::Failed(_) | StatementResult::Stale | StatementResult::Suspended { .. }
+        );
         if let Some(session) = &mut session
             && !failed
         {
@@ -165,13 +168,19 @@ impl Execution<'_> {
                 upsert,
                 image,
             } => {
-                let of_update = match constants {
-                    Some(constants) => &context.clone().with_constants(constants),
-                    None => context,
-                };
+                let (selection, update) = overlay.budget.evaluate(0, || {
+                    let of_update = match constants {
+                        Some(constants) => &context.clone().with_constants(constants),
+                        None => context,
+                    };
+                    Ok((
+                        Selection::new(filter, candidates, claim, context)?,
+                        Update::parse_in(update.as_raw_bson_ref(), &array_filters, of_update)?,
+                    ))
+                })?;
                 let statement = UpdateStatement {
-                    selection: Selection::new(filter, candidates, claim, context)?,
-                    update: Update::parse_in(update.as_raw_bson_ref(), &array_filters, of_update)?,
+                    selection,
+                    update,
                     multi,
                     upsert,
                     image,
@@ -186,13 +195,11 @@ impl Execution<'_> {
                 candidates,
                 multi,
                 image,
-            } => delete(
-                overlay,
-                namespace,
-                &Selection::new(filter, candidates, claim, context)?,
-                multi,
-                image,
-            ),
+            } => {
+                let parse = || Selection::new(filter, candidates, claim, context);
+                let selection = overlay.budget.evaluate(0, parse)?;
+                delete(overlay, namespace, &selection, multi, image)
+            }
         }
     }
 }
@@ -219,7 +226,7 @@ impl<'c> Selection<'c> {
         named: Vec<RawBson>,
         claim: Option<Claim<'c>>,
         context: &'c Context,
-    ) -> Result<Self, Stop> {
+    ) -> Result<Self, DocumentError> {
         Ok(Selection {
             filter: Filter::parse_in(&filter_document, &context.clone().without_random())?,
             filter_document,
@@ -246,6 +253,7 @@ impl<'c> Selection<'c> {
         };
         Ok(Some(Candidates {
             keys,
+            filter_ids: Vec::new(),
             exhaustive: true,
         }))
     }
@@ -254,6 +262,8 @@ impl<'c> Selection<'c> {
 /// The documents a statement may touch.
 struct Candidates {
     keys: Vec<Vec<u8>>,
+    /// The `_id`s of `keys`, if there are several and they come from the filter.
+    filter_ids: Vec<RawBson>,
     /// The filter cannot match any other document: that none matches is final.
     exhaustive: bool,
 }
@@ -283,9 +293,17 @@ impl Candidates {
         let Some(ids) = ids else {
             return Ok(Candidates {
                 exhaustive: false,
+                filter_ids: Vec::new(),
                 keys,
             });
         };
+        let mut filter_ids = Vec::new();
+        if named.is_empty() && ids.len() > 1 {
+            let possible = ids
+                .iter()
+                .filter(|id| documents::key_if_any(collection, **id).is_some());
+            filter_ids.extend(possible.copied().map(RawBson::from));
+        }
         let ids = ids.into_iter();
         let exact: Vec<Vec<u8>> = match edition {
             Edition::First => {
@@ -302,16 +320,36 @@ impl Candidates {
             keys = exact;
             return Ok(Candidates {
                 exhaustive: true,
+                filter_ids,
                 keys,
             });
         }
         Ok(Candidates {
+            filter_ids: Vec::new(),
             exhaustive: {
                 let keys: BTreeSet<&Vec<u8>> = keys.iter().collect();
                 exact.iter().all(|key| keys.contains(key))
             },
             keys,
         })
+    }
+
+    /// The result of a statement that stops before the candidate at `position`.
+    fn suspend(
+        &self,
+        named: &[RawBson],
+        position: usize,
+        done: StatementResult,
+    ) -> StatementResult {
+        let ids = if named.is_empty() {
+            &self.filter_ids
+        } else {
+            named
+        };
+        StatementResult::Suspended {
+            done: Box::new(done),
+            remaining: ids[position..].to_vec(),
+        }
     }
 
     /// Whether the planner has to look again when none of these matches.
@@ -325,7 +363,9 @@ fn matching(overlay: &Overlay<'_>, filter: &Filter, key: &[u8]) -> Result<Option
     let Some(stored) = overlay.get(key).or_fault()? else {
         return Ok(None);
     };
-    let matches = filter.try_matches(raw(&stored)?)?;
+    let matches = overlay
+        .budget
+        .evaluate(stored.len(), || filter.try_matches(raw(&stored)?))?;
     Ok(matches.then_some(stored))
 }
 
@@ -358,13 +398,25 @@ impl UpdateStatement<'_> {
                 return Ok(StatementResult::Stale);
             };
             stale = candidates.are_stale();
-            for key in &candidates.keys {
+            for (position, key) in candidates.keys.iter().enumerate() {
+                // Whether an upsert inserts is decided within one entry.
+                let may_stop = self.multi && position > 0 && (matched > 0 || self.upsert.is_none());
+                if may_stop && overlay.budget.stops_documents() {
+                    let done = StatementResult::Updated {
+                        matched,
+                        modified,
+                        upserted: None,
+                        image,
+                    };
+                    return Ok(candidates.suspend(&self.selection.named, position, done));
+                }
                 let Some(stored) = matching(overlay, &self.selection.filter, key)? else {
                     continue;
                 };
                 matched += 1;
                 let before = raw(&stored)?;
-                let after = match self.update.apply(before, &self.context(Some(before)))? {
+                let update = || self.update.apply(before, &self.context(Some(before)));
+                let after = match overlay.budget.evaluate(stored.len(), update)? {
                     Some(after) => Some(rules::replaced(
                         overlay,
                         &collection,
@@ -417,11 +469,13 @@ impl UpdateStatement<'_> {
                 document::validate::document(supplied)?;
                 supplied.clone()
             }
-            None => self.update.upsert(
-                &self.selection.filter,
-                upsert.generated_id.clone(),
-                &self.context(None),
-            )?,
+            None => overlay.budget.evaluate(0, || {
+                self.update.upsert(
+                    &self.selection.filter,
+                    upsert.generated_id.clone(),
+                    &self.context(None),
+                )
+            })?,
         };
         let upserted = Bson::try_from(documents::id_of(&document)?).map_err(DocumentError::from)?;
         let collection = ddl::ensure_collection(overlay, namespace)?;
@@ -472,7 +526,11 @@ fn delete(
             return Ok(StatementResult::Stale);
         };
         stale = candidates.are_stale();
-        for key in &candidates.keys {
+        for (position, key) in candidates.keys.iter().enumerate() {
+            if multi && position > 0 && overlay.budget.stops_documents() {
+                let done = StatementResult::Deleted { n, image: removed };
+                return Ok(candidates.suspend(&selection.named, position, done));
+            }
             let Some(stored) = matching(overlay, &selection.filter, key)? else {
                 continue;
             };

@@ -25,17 +25,33 @@ impl IndexEntry {
     /// The same by the rules of `edition`, which may refuse more documents, but give none other
     /// keys.
     pub fn keys_in(&self, document: &RawDocument, edition: Edition) -> Keys {
+        self.keys_within(document, edition, usize::MAX)
+    }
+
+    /// The same in bounded memory: if the keys exceed `bytes_max`, the result may be any subset of them
+    /// that does so too.
+    pub(crate) fn keys_within(
+        &self,
+        document: &RawDocument,
+        edition: Edition,
+        bytes_max: usize,
+    ) -> Keys {
         let left_out = |partial: &super::PartialFilter| !partial.holds(document);
         if self.partial.as_ref().is_some_and(left_out) {
             return Ok((Vec::new(), false));
         }
         match &self.kind {
-            IndexKind::Ordered => index_keys_by(document, &self.fields, &self.rules(edition)),
-            IndexKind::Hashed { field } => self.keys_with_hash(document, *field, edition),
-            IndexKind::Wildcard(wildcard) => {
-                Ok(wildcard.keys(document, self.fields[0].1, self.collation.as_ref()))
+            IndexKind::Ordered => {
+                index_keys_by(document, &self.fields, &self.rules(edition, bytes_max))
             }
-            IndexKind::Text(text) => text.keys(self, document),
+            IndexKind::Hashed { field } => self.keys_with_hash(document, *field, edition),
+            IndexKind::Wildcard(wildcard) => Ok(wildcard.keys(
+                document,
+                self.fields[0].1,
+                self.collation.as_ref(),
+                bytes_max,
+            )),
+            IndexKind::Text(text) => text.keys(self, document, bytes_max),
             IndexKind::WildcardPath { .. } => {
                 unreachable!("a view of an index for a plan; documents are indexed by the whole")
             }
@@ -43,13 +59,14 @@ impl IndexEntry {
     }
 
     /// What no index takes is not worked out to its end.
-    fn rules(&self, edition: Edition) -> KeyRules<'_> {
+    fn rules(&self, edition: Edition, total_bytes_max: usize) -> KeyRules<'_> {
         KeyRules {
             sparse: self.sparse,
             collation: self.collation.as_ref(),
             edition,
             key_bytes_max: KEY_BYTES_MAX,
             keys_max: INDEX_ENTRIES_PER_DOCUMENT_MAX,
+            total_bytes_max,
         }
     }
 
@@ -57,7 +74,8 @@ impl IndexEntry {
     /// it out.
     fn keys_with_hash(&self, document: &RawDocument, hashed: usize, edition: Edition) -> Keys {
         let collation = self.collation.as_ref();
-        let (plain, multikey) = index_keys_by(document, &self.fields, &self.rules(edition))?;
+        // The first key is enough: a document with several is rejected.
+        let (plain, multikey) = index_keys_by(document, &self.fields, &self.rules(edition, 0))?;
         if multikey {
             return Err(DocumentError::location(
                 16766,

@@ -12,7 +12,7 @@ use bson::raw::{CString, cstr};
 use bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
 use document::key_encoding;
-use document::path::{Path, index_tuples};
+use document::path::{KeySet, Path, each_index_tuple};
 use document::text::{Language, TextRules, key_of};
 use document::{DocumentError, key_encoding::Direction};
 
@@ -166,6 +166,7 @@ impl TextIndex {
         &self,
         index: &IndexEntry,
         document: &RawDocument,
+        bytes_max: usize,
     ) -> Result<(Vec<Vec<u8>>, bool), DocumentError> {
         let terms = self.rules.terms(document)?;
         if terms.is_empty() {
@@ -179,21 +180,21 @@ impl TextIndex {
         if before.len() + behind.len() > KEY_BYTES_MAX {
             return Ok((vec![[before, behind].concat()], true));
         }
-        let mut keys: Vec<Vec<u8>> = terms
-            .iter()
-            .map(|(term, score)| {
-                let mut key = before.clone();
-                let term = key_of(term);
-                key_encoding::encode(RawBsonRef::String(&term), Direction::Ascending, &mut key);
-                if index.unique {
-                    key_encoding::encode((*score).into(), Direction::Ascending, &mut key);
-                }
-                key.extend_from_slice(&behind);
-                key
-            })
-            .collect();
-        keys.sort_unstable();
-        keys.dedup();
+        let mut keys = KeySet::new(bytes_max);
+        for (term, score) in &terms {
+            let mut key = before.clone();
+            let term = key_of(term);
+            key_encoding::encode(RawBsonRef::String(&term), Direction::Ascending, &mut key);
+            if index.unique {
+                key_encoding::encode((*score).into(), Direction::Ascending, &mut key);
+            }
+            key.extend_from_slice(&behind);
+            keys.insert(key);
+            if keys.is_full() {
+                break;
+            }
+        }
+        let keys = keys.into_sorted();
         let several = keys.len() > 1;
         Ok((keys, several))
     }
@@ -206,14 +207,15 @@ fn encoded(document: &RawDocument, fields: &[(Path, Direction)]) -> Result<Vec<u
         return Ok(key);
     }
     let paths: Vec<&Path> = fields.iter().map(|(path, _)| path).collect();
-    let (tuples, multikey) = index_tuples(document, &paths)?;
+    let mut values = Vec::new();
+    let multikey = each_index_tuple(document, &paths, |tuple| values = tuple)?;
     if multikey {
         return Err(DocumentError::location(
             16675,
             "cannot have a multi-key as a prefix to a text index",
         ));
     }
-    for (value, (_, direction)) in tuples.into_iter().flatten().zip(fields) {
+    for (value, (_, direction)) in values.into_iter().zip(fields) {
         let value = collated(None, value);
         key_encoding::encode(value.as_ref(), *direction, &mut key);
     }

@@ -11,7 +11,7 @@ use bson::raw::{CString, cstr};
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
 use document::key_encoding::{self, Direction};
-use document::path::Path;
+use document::path::{KeySet, Path};
 use document::{Collation, DocumentError};
 
 use super::spec::describe;
@@ -143,12 +143,14 @@ impl Wildcard {
         document: &RawDocument,
         direction: Direction,
         collation: Option<&Collation>,
+        bytes_max: usize,
     ) -> (Vec<Vec<u8>>, bool) {
         let mut found = KeyCollector {
             wildcard: self,
             direction,
             collation,
-            keys: Vec::new(),
+            keys: KeySet::new(bytes_max),
+            values: 0,
             multikey: false,
             path: String::new(),
             too_long: None,
@@ -157,9 +159,7 @@ impl Wildcard {
         if let Some(key) = found.too_long {
             return (vec![key], found.multikey);
         }
-        found.keys.sort_unstable();
-        found.keys.dedup();
-        (found.keys, found.multikey)
+        (found.keys.into_sorted(), found.multikey)
     }
 }
 
@@ -220,7 +220,9 @@ struct KeyCollector<'w> {
     wildcard: &'w Wildcard,
     direction: Direction,
     collation: Option<&'w Collation>,
-    keys: Vec<Vec<u8>>,
+    keys: KeySet,
+    /// Values indexed so far, including duplicates.
+    values: usize,
     multikey: bool,
     /// Of the value that is looked at.
     path: String,
@@ -233,7 +235,7 @@ impl KeyCollector<'_> {
     /// Recursion is bounded by the nesting of the document.
     fn fields(&mut self, document: &RawDocument) {
         for (name, value) in document.iter().flatten() {
-            if self.too_long.is_some() {
+            if self.too_long.is_some() || self.keys.is_full() {
                 return;
             }
             let above = self.path.len();
@@ -250,7 +252,7 @@ impl KeyCollector<'_> {
         match value {
             RawBsonRef::Document(embedded) if !embedded.is_empty() => self.fields(embedded),
             RawBsonRef::Array(array) => {
-                let before = self.keys.len();
+                let before = self.values;
                 let mut members = array.into_iter().flatten().peekable();
                 if members.peek().is_none() {
                     self.add(RawBsonRef::Undefined);
@@ -263,14 +265,14 @@ impl KeyCollector<'_> {
                         member => self.add(member),
                     }
                 }
-                self.multikey |= self.keys.len() > before;
+                self.multikey |= self.values > before;
             }
             value => self.add(value),
         }
     }
 
     fn add(&mut self, value: RawBsonRef<'_>) {
-        if self.too_long.is_some() || !self.wildcard.has(&self.path) {
+        if self.too_long.is_some() || self.keys.is_full() || !self.wildcard.has(&self.path) {
             return;
         }
         let mut key = key_encoding::id_key(RawBsonRef::String(&self.path));
@@ -279,7 +281,8 @@ impl KeyCollector<'_> {
         if key.len() > KEY_BYTES_MAX {
             self.too_long = Some(key);
         } else {
-            self.keys.push(key);
+            self.keys.insert(key);
+            self.values += 1;
         }
     }
 }

@@ -148,7 +148,8 @@ fn a_command_that_has_rewritten_much_leaves_the_rest_to_the_next() {
         // Each reads the document and writes it.
         let expected = match edition {
             Edition::First => count,
-            Edition::Second | Edition::Third => count / 2,
+            Edition::Second => count / 2,
+            Edition::Third => crate::limits::ENTRY_BYTES_MAX / DOCUMENT_BYTES / 2,
         };
         assert_eq!(results, vec![updated(1, 1); expected]);
     }
@@ -233,4 +234,42 @@ fn users_are_kept_since_the_second_edition() {
     let index = host.machine.applied().index;
     host.one(insert(doc! { "_id": 1 }));
     assert_eq!(host.machine.reader().access_since(), index, "of no concern");
+}
+
+#[test]
+fn only_the_third_edition_limits_work() {
+    let value = bson::Binary {
+        subtype: bson::spec::BinarySubtype::Generic,
+        bytes: vec![0; 1 << 20],
+    };
+    for edition in [Edition::Second, Edition::Third] {
+        let mut host = Host::new();
+        host.one(insert(doc! { "_id": 1, "v": value.clone() }));
+        let filter = doc! { "_id": 1, "$and": vec![doc! { "v": { "$ne": 1 } }; 2_000] };
+        let results = run(
+            &mut host,
+            edition,
+            vec![update(filter, doc! { "$set": { "x": 1 } }, vec![])],
+        );
+        assert_eq!(results == [updated(1, 1)], edition == Edition::Second);
+    }
+}
+
+/// The result would exceed 2 GiB. Such an entry may be in the log of an earlier release.
+#[test]
+fn a_huge_result_is_an_error_in_every_edition() {
+    for edition in [Edition::First, Edition::Second, Edition::Third] {
+        let mut host = Host::new();
+        host.one(insert(doc! { "_id": 1, "a": vec![0; 2_100] }));
+        let set = doc! { "$set": { "a.$[]": "x".repeat(1 << 20) } };
+        let results = run(
+            &mut host,
+            edition,
+            vec![update(doc! { "_id": 1 }, set, vec![])],
+        );
+        let [StatementResult::Failed(CommandError::Document(error))] = &results[..] else {
+            panic!("{results:?}");
+        };
+        assert_eq!(error.kind.code(), 17419);
+    }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter};
-use document::{DocumentError, display};
+use document::{DocumentError, display, work};
 
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
@@ -65,6 +65,7 @@ fn insert_all(
             "" => field.name.to_owned(),
             prefix => format!("{prefix}.{}", field.name),
         };
+        work::charge(path.len())?;
         check_path(&path)?;
         if let RawBsonRef::Document(nested) = field.value()
             && raw::elements(nested)

@@ -132,13 +132,13 @@ impl Granularity {
         };
         let members: Vec<Numeric> = match self {
             Granularity::PowersOfTwo => {
-                let power = number.as_double().log2().floor() as i32;
+                let power = libm::log2(number.as_double()).floor() as i32;
                 (power - 2..=power + 2)
                     .map(|power| power_of_two(power, number))
                     .collect()
             }
             Granularity::Series(series, step) => {
-                let decade = number.as_double().log10().floor() as i32;
+                let decade = libm::log10(number.as_double()).floor() as i32;
                 let scales = (decade - 3..=decade + 1).map(|exponent| scale(10, exponent, number));
                 let series = series.iter().step_by(step);
                 scales

@@ -31,12 +31,11 @@ use std::sync::Arc;
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::validate::DOCUMENT_BYTES_MAX;
-use document::{DocumentError, Edition, ErrorKind, raw};
+use document::{DocumentError, Edition, ErrorKind, raw, work};
 
 use super::borrowed::BorrowedDocuments;
 use super::stage::Stage;
 use crate::context::{Context, DocumentStream};
-use crate::resources::MEMORY_BYTES_MAX;
 
 type ParseStage = fn(RawBsonRef<'_>, &Context) -> Result<Stage, DocumentError>;
 
@@ -98,7 +97,7 @@ pub(super) fn parse(stage: &RawDocument, context: &Context) -> Result<Stage, Doc
 
 /// What a document between two stages may take: memory for one that is taken apart again by the
 /// next stage.
-const BETWEEN_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
+const BETWEEN_BYTES_MAX: usize = crate::assignments::OUTPUT_BYTES_MAX;
 
 /// Runs one stage; the stages behind it pull `rows_wanted` rows at most.
 pub(super) fn run(
@@ -144,6 +143,7 @@ fn bounded(output: DocumentStream, context: &Context) -> DocumentStream {
     Box::new(output.map(move |document| {
         let document = document?;
         let bytes = document.as_bytes().len();
+        work::charge(bytes)?;
         if bytes > bytes_max {
             return Err(DocumentError::new(
                 ErrorKind::BsonObjectTooLarge,

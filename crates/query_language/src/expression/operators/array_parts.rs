@@ -11,6 +11,7 @@ use document::value_order::ValueOrder;
 use document::{DocumentError, display};
 
 use super::named::{NamedParameters, Wording};
+use crate::expression::budget;
 use crate::expression::comparer::order_of_operator;
 use crate::expression::environment::Environment;
 use crate::expression::operands::{Operands, fail, null};
@@ -159,6 +160,7 @@ pub(super) fn object_to_array(operands: &Operands<'_>) -> Computation {
         out.append("k", RawBsonRef::String(element.name));
         out.append("v", element.value());
         array.push(out.finish());
+        budget::check_growth(array.as_bytes().len())?;
     }
     array_of(array)
 }
@@ -277,6 +279,7 @@ fn zip(defaults: &[Option<Value<'_>>], inputs: &[Option<Value<'_>>]) -> Computat
             array.get(row).copied().unwrap_or_else(default)
         });
         zipped.push(raw::array_of(cells));
+        budget::check_growth(zipped.as_bytes().len())?;
     }
     array_of(zipped)
 }

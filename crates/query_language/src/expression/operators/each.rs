@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bson::RawArrayBuf;
 use bson::raw::{RawArray, RawBson, RawBsonRef};
 use document::number::Numeric;
-use document::{DocumentError, display, raw};
+use document::{DocumentError, display, raw, work};
 
 use super::named::{NamedParameters, Wording};
 use crate::context::check_variable_name;
@@ -171,10 +171,12 @@ impl Compute for Filter {
         let limit = self.limit(environment)?;
         let mut kept = RawArrayBuf::new();
         let mut count = 0;
+        let held = work::held();
         for member in raw::members(array) {
             if count == limit {
                 break;
             }
+            work::release_to(held + kept.as_bytes().len())?;
             budget::round()?;
             let frame = environment.bind(Some(Value::Borrowed(member)));
             let holds = self.condition.evaluate_in(environment.inside(&frame))?;

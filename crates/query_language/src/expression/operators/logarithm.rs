@@ -8,6 +8,7 @@ use document::order::Decimal;
 
 use crate::expression::operands::{Operands, fail, null, number};
 use crate::expression::value::Computation;
+use crate::math::Math;
 
 /// Digits of a double that a decimal result keeps.
 const DOUBLE_DIGITS: usize = 15;
@@ -54,19 +55,22 @@ fn is_positive(value: Numeric) -> bool {
 pub(super) fn exp(operands: &Operands<'_>) -> Computation {
     match single(operands)? {
         None => null(),
-        Some(value) => number(in_type_of(&[value], value.as_double().exp())),
+        Some(value) => number(in_type_of(
+            &[value],
+            Math::exp(operands.math(), value.as_double()),
+        )),
     }
 }
 
 pub(super) fn ln(operands: &Operands<'_>) -> Computation {
-    positive(operands, 28766, f64::ln)
+    positive(operands, 28766, Math::ln)
 }
 
 pub(super) fn log10(operands: &Operands<'_>) -> Computation {
-    positive(operands, 28761, f64::log10)
+    positive(operands, 28761, Math::log10)
 }
 
-fn positive(operands: &Operands<'_>, code: i32, function: fn(f64) -> f64) -> Computation {
+fn positive(operands: &Operands<'_>, code: i32, function: fn(Math, f64) -> f64) -> Computation {
     let Some(value) = single(operands)? else {
         return null();
     };
@@ -80,7 +84,10 @@ fn positive(operands: &Operands<'_>, code: i32, function: fn(f64) -> f64) -> Com
             ),
         );
     }
-    number(in_type_of(&[value], function(value.as_double())))
+    number(in_type_of(
+        &[value],
+        function(operands.math(), value.as_double()),
+    ))
 }
 
 pub(super) fn log(operands: &Operands<'_>) -> Computation {
@@ -120,7 +127,8 @@ pub(super) fn log(operands: &Operands<'_>) -> Computation {
             ),
         );
     }
-    let result = value.as_double().ln() / base.as_double().ln();
+    let math = operands.math();
+    let result = Math::ln(math, value.as_double()) / Math::ln(math, base.as_double());
     number(in_type_of(&[value, base], result))
 }
 
@@ -162,7 +170,7 @@ pub(super) fn power(operands: &Operands<'_>) -> Computation {
             "$pow cannot take a base of 0 and a negative exponent",
         );
     }
-    let doubles = || base.as_double().powf(exponent.as_double());
+    let doubles = || Math::powf(operands.math(), base.as_double(), exponent.as_double());
     number(match (base, exponent) {
         (Numeric::Decimal(_), _) | (_, Numeric::Decimal(_)) => match exponent.as_whole() {
             Some(whole @ 0..=1000) => {

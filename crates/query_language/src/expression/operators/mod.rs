@@ -39,6 +39,7 @@ use super::operands::fail;
 use super::parse::list;
 use super::scope::Scope;
 use super::tree::{Expression, Node};
+use crate::math::Math;
 pub(crate) use array_parts::positive_n;
 pub(crate) use date::arithmetic::{TimeUnit, later_in_utc};
 use registry::Entry;
@@ -102,6 +103,7 @@ pub(super) fn parse(
         comparer: Comparer::new(name, &operands, scope.context().comparison()),
         operands,
         evaluate: *evaluate,
+        math: Math::of(scope.context().edition()),
     }
     .into())
 }

@@ -184,14 +184,14 @@ impl Compute for Search {
         Ok(Some(match self.mode {
             SearchMode::Whether => RawBson::Boolean(matches.next().is_some()),
             SearchMode::First => match matches.next() {
-                Some(found) => RawBson::Document(shown(text, &found, &mut position)),
+                Some(found) => RawBson::Document(shown(text, &found, &mut position)?),
                 None => RawBson::Null,
             },
             SearchMode::All => {
                 let mut all = RawArrayBuf::new();
                 for found in matches {
                     interruption::count(pattern.groups())?;
-                    all.push(shown(text, &found, &mut position));
+                    all.push(shown(text, &found, &mut position)?);
                     budget::check_bytes(all.as_bytes().len())?;
                 }
                 RawBson::Array(all)
@@ -223,7 +223,7 @@ fn shown(
     text: &str,
     found: &regex::bytes::Captures<'_>,
     position: &mut Position,
-) -> RawDocumentBuf {
+) -> Result<RawDocumentBuf, DocumentError> {
     let part = |index: usize| found.get(index).and_then(|part| text.get(part.range()));
     let begin = found.get(0).map_or(0, |whole| whole.start());
     let position = position.advance(text, begin);
@@ -234,7 +234,8 @@ fn shown(
     for index in 1..found.len() {
         let value = part(index).map_or(RawBsonRef::Null, RawBsonRef::String);
         out.append(&(index - 1).to_string(), value);
+        budget::check_growth(out.len())?;
     }
     out.end(begun);
-    out.finish()
+    Ok(out.finish())
 }

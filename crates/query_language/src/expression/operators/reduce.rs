@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bson::RawArrayBuf;
 use bson::raw::{RawBson, RawBsonRef};
 use document::value_order::ValueOrder;
-use document::{DocumentError, raw};
+use document::{DocumentError, raw, work};
 
 use super::growing_set::GrowingSet;
 use super::named::{NamedParameters, Wording};
@@ -67,10 +67,12 @@ impl Compute for Reduce {
         let Some(array) = each::members_of(&input, refusal)? else {
             return null();
         };
+        let held = work::held();
         let initial = self.initial.evaluate_in(environment)?;
         let mut reduced = ReducedValue::new(initial.map(Value::into_owned));
         for member in raw::members(array) {
             budget::round()?;
+            work::release_to(held + reduced.bytes())?;
             let this = environment.bind(Some(Value::Borrowed(member)));
             reduced = reduced.next(&self.body, environment.inside(&this))?;
             // Each round may wrap the last one in another level.
@@ -129,6 +131,9 @@ impl ReducedValue {
 
     /// With the value made, so that it can be looked at.
     fn settled(self) -> ReducedValue {
+        if self.collector.is_some() {
+            work::charge(self.bytes()).ok();
+        }
         match self.collector {
             None => self,
             Some(collector) => ReducedValue {
@@ -193,6 +198,14 @@ impl ReducedValue {
         }
     }
 
+    fn bytes(&self) -> usize {
+        let value = self.value.as_ref().map(RawBson::as_raw_bson_ref);
+        match &self.collector {
+            Some(collector) => collector.bytes(),
+            None => value.map_or(0, budget::bytes_of),
+        }
+    }
+
     fn is_array(&self) -> bool {
         matches!(self.collector, Some(Collector::Set(_)))
             || matches!(self.value, Some(RawBson::Array(_)))
@@ -231,11 +244,7 @@ impl ReducedValue {
         more: &[Expression],
         environment: Environment<'_>,
     ) -> Result<Vec<Option<Value<'static>>>, DocumentError> {
-        let value = self.value.as_ref().map(RawBson::as_raw_bson_ref);
-        let mut bytes = match &self.collector {
-            Some(collector) => collector.bytes(),
-            None => value.map_or(0, budget::bytes_of),
-        };
+        let mut bytes = self.bytes();
         budget::check_bytes(bytes)?;
         let mut added = Vec::with_capacity(more.len());
         for expression in more {

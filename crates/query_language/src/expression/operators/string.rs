@@ -102,6 +102,7 @@ pub(super) fn split(operands: &Operands<'_>) -> Computation {
     let mut parts = RawArrayBuf::new();
     for part in whole.split(separator) {
         parts.push(RawBsonRef::String(part));
+        budget::check_growth(parts.as_bytes().len())?;
     }
     Ok(Some(RawBson::Array(parts)))
 }
@@ -125,9 +126,9 @@ pub(super) fn trim_right(operands: &Operands<'_>) -> Computation {
     trimmed(operands, false, true)
 }
 
-/// What counts as white space when no characters are given.
+/// What counts as white space when no characters are given; ascending.
 const WHITE_SPACE: &[char] = &[
-    '\0', ' ', '\t', '\n', '\u{b}', '\u{c}', '\r', '\u{a0}', '\u{1680}', '\u{2000}', '\u{2001}',
+    '\0', '\t', '\n', '\u{b}', '\u{c}', '\r', ' ', '\u{a0}', '\u{1680}', '\u{2000}', '\u{2001}',
     '\u{2002}', '\u{2003}', '\u{2004}', '\u{2005}', '\u{2006}', '\u{2007}', '\u{2008}', '\u{2009}',
     '\u{200a}',
 ];
@@ -150,23 +151,25 @@ fn trimmed(operands: &Operands<'_>, left: bool, right: bool) -> Computation {
     let Some(mut rest) = operands.text(0) else {
         return wrong(0, 50699, "its input").map(|()| None);
     };
-    let given: Vec<char>;
+    let mut given: Vec<char>;
     let characters = match operands.given(1) {
         false => WHITE_SPACE,
         true if operands.nullish(1) => return null(),
         true => match operands.text(1) {
             Some(characters) => {
                 given = characters.chars().collect();
+                given.sort_unstable();
                 &given
             }
             None => return wrong(1, 50700, "'chars'").map(|()| None),
         },
     };
+    let is_trimmed = |character: char| characters.binary_search(&character).is_ok();
     if left {
-        rest = rest.trim_start_matches(characters);
+        rest = rest.trim_start_matches(is_trimmed);
     }
     if right {
-        rest = rest.trim_end_matches(characters);
+        rest = rest.trim_end_matches(is_trimmed);
     }
     text(rest)
 }

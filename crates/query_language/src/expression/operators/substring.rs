@@ -191,21 +191,18 @@ fn index_of(
         .unwrap_or(whole.len());
     let found = to_offset(whole, start)
         .filter(|start| *start <= end)
-        .and_then(|start| {
-            let within = whole.as_bytes().get(start..end)?;
-            let offset = find(within, sought.as_bytes())?;
-            Some(to_position(whole, start + offset))
-        });
+        .and_then(|start| Some(to_position(whole, find(whole, start, end, sought)?)));
     Ok(Some(RawBson::Int32(
         found.map_or(-1, |position| position as i32),
     )))
 }
 
-fn find(within: &[u8], sought: &[u8]) -> Option<usize> {
+/// The offset of the first `sought` between two byte offsets, which may lie inside characters.
+fn find(whole: &str, start: usize, end: usize, sought: &str) -> Option<usize> {
     if sought.is_empty() {
-        return Some(0);
+        return Some(start);
     }
-    within
-        .windows(sought.len())
-        .position(|window| window == sought)
+    let start = whole.ceil_char_boundary(start);
+    let within = whole.get(start..whole.floor_char_boundary(end))?;
+    Some(start + within.find(sought)?)
 }

@@ -1,8 +1,11 @@
 //! Sines and their kin, in radians. A decimal operand gives a decimal with a double's precision.
 
+use std::f64::consts::PI;
+
 use super::logarithm::{in_type_of, single};
 use crate::expression::operands::{Operands, fail, null, number};
 use crate::expression::value::Computation;
+use crate::math::Math;
 
 /// Where a function is defined, ends included.
 struct Domain {
@@ -32,7 +35,7 @@ const FROM_ONE: Domain = Domain {
     shown: "[1,inf]",
 };
 
-fn apply(operands: &Operands<'_>, domain: &Domain, function: fn(f64) -> f64) -> Computation {
+fn apply(operands: &Operands<'_>, domain: &Domain, function: fn(Math, f64) -> f64) -> Computation {
     let Some(value) = single(operands)? else {
         return null();
     };
@@ -48,63 +51,63 @@ fn apply(operands: &Operands<'_>, domain: &Domain, function: fn(f64) -> f64) -> 
             ),
         );
     }
-    number(in_type_of(&[value], function(double)))
+    number(in_type_of(&[value], function(operands.math(), double)))
 }
 
 pub(super) fn sin(operands: &Operands<'_>) -> Computation {
-    apply(operands, &FINITE, f64::sin)
+    apply(operands, &FINITE, Math::sin)
 }
 
 pub(super) fn cos(operands: &Operands<'_>) -> Computation {
-    apply(operands, &FINITE, f64::cos)
+    apply(operands, &FINITE, Math::cos)
 }
 
 pub(super) fn tan(operands: &Operands<'_>) -> Computation {
-    apply(operands, &FINITE, f64::tan)
+    apply(operands, &FINITE, Math::tan)
 }
 
 pub(super) fn asin(operands: &Operands<'_>) -> Computation {
-    apply(operands, &UNIT, f64::asin)
+    apply(operands, &UNIT, Math::asin)
 }
 
 pub(super) fn acos(operands: &Operands<'_>) -> Computation {
-    apply(operands, &UNIT, f64::acos)
+    apply(operands, &UNIT, Math::acos)
 }
 
 pub(super) fn atan(operands: &Operands<'_>) -> Computation {
-    apply(operands, &EVERYWHERE, f64::atan)
+    apply(operands, &EVERYWHERE, Math::atan)
 }
 
 pub(super) fn sinh(operands: &Operands<'_>) -> Computation {
-    apply(operands, &EVERYWHERE, f64::sinh)
+    apply(operands, &EVERYWHERE, Math::sinh)
 }
 
 pub(super) fn cosh(operands: &Operands<'_>) -> Computation {
-    apply(operands, &EVERYWHERE, f64::cosh)
+    apply(operands, &EVERYWHERE, Math::cosh)
 }
 
 pub(super) fn tanh(operands: &Operands<'_>) -> Computation {
-    apply(operands, &EVERYWHERE, f64::tanh)
+    apply(operands, &EVERYWHERE, Math::tanh)
 }
 
 pub(super) fn asinh(operands: &Operands<'_>) -> Computation {
-    apply(operands, &EVERYWHERE, f64::asinh)
+    apply(operands, &EVERYWHERE, Math::asinh)
 }
 
 pub(super) fn acosh(operands: &Operands<'_>) -> Computation {
-    apply(operands, &FROM_ONE, f64::acosh)
+    apply(operands, &FROM_ONE, Math::acosh)
 }
 
 pub(super) fn atanh(operands: &Operands<'_>) -> Computation {
-    apply(operands, &UNIT, f64::atanh)
+    apply(operands, &UNIT, Math::atanh)
 }
 
 pub(super) fn degrees_to_radians(operands: &Operands<'_>) -> Computation {
-    apply(operands, &EVERYWHERE, f64::to_radians)
+    apply(operands, &EVERYWHERE, |_, degrees| degrees * (PI / 180.0))
 }
 
 pub(super) fn radians_to_degrees(operands: &Operands<'_>) -> Computation {
-    apply(operands, &EVERYWHERE, f64::to_degrees)
+    apply(operands, &EVERYWHERE, |_, radians| radians * (180.0 / PI))
 }
 
 pub(super) fn atan2(operands: &Operands<'_>) -> Computation {
@@ -121,5 +124,8 @@ pub(super) fn atan2(operands: &Operands<'_>) -> Computation {
             ),
         );
     };
-    number(in_type_of(&[y, x], y.as_double().atan2(x.as_double())))
+    number(in_type_of(
+        &[y, x],
+        Math::atan2(operands.math(), y.as_double(), x.as_double()),
+    ))
 }

@@ -5,6 +5,7 @@ use document::number::{IntegerOverflow, Numeric};
 use document::{DocumentError, display};
 
 use crate::context::Comparison;
+use crate::math::Math;
 use crate::update::operator::{
     Change, Operator, ParseResult, PathChange, Target, shown_id, type_of,
 };
@@ -92,7 +93,7 @@ impl Operator for Arithmetic {
             Operation::Multiply => current.multiply(self.operand),
         };
         result
-            .map(|number| Change::Owned(number.into()))
+            .map(|number| Change::Owned(Math::of(target.edition).canonical(number.into())))
             .map_err(|IntegerOverflow| {
                 DocumentError::bad_value(format!(
                     "Failed to apply {} operations to current value ({}) for document {}",

@@ -1,7 +1,7 @@
 //! `$bit`: bitwise and, or, xor on integers; a missing field counts as zero.
 
 use bson::raw::{RawBson, RawBsonRef};
-use document::{DocumentError, display, raw};
+use document::{DocumentError, display, raw, work};
 
 use crate::context::Comparison;
 use crate::update::operator::{
@@ -120,10 +120,12 @@ impl Operator for Bit {
                 type_of(existing)
             ))
         })?;
+        work::charge_steps(self.operations.len())?;
         Ok(Change::Owned(self.apply(field)))
     }
 
     fn create<'a>(&'a self, _target: &Target<'a>) -> Result<Change<'a>, DocumentError> {
+        work::charge_steps(self.operations.len())?;
         Ok(Change::Owned(self.apply(Operand::Int32(0))))
     }
 }

@@ -5,7 +5,7 @@ use document::key_encoding::Direction;
 use document::number::Numeric;
 use document::path::{self, KeyRules, Path};
 use document::value_order::ValueOrder;
-use document::{DocumentError, Edition, raw};
+use document::{DocumentError, Edition, raw, work};
 
 use crate::context::Comparison;
 use crate::sort::SortSpec;
@@ -135,6 +135,9 @@ impl MemberOrder {
             if *direction == Direction::Descending {
                 key[start..].iter_mut().for_each(|byte| *byte = !*byte);
             }
+            if work::hold(key.len() - start).is_err() {
+                break;
+            }
         }
         key
     }
@@ -144,7 +147,7 @@ impl MemberOrder {
 fn at<'a>(document: &'a RawDocument, path: &Path) -> Option<RawBsonRef<'a>> {
     let mut value = RawBsonRef::Document(document);
     for name in path.components() {
-        value = raw::field(raw::as_container(value)?, name)?;
+        value = raw::metered_field(raw::as_container(value)?, name)?;
     }
     Some(value)
 }
@@ -204,7 +207,10 @@ impl By {
 }
 
 impl Push {
-    fn apply<'a>(&'a self, mut members: Vec<RawBsonRef<'a>>) -> Change<'a> {
+    fn apply<'a>(&'a self, mut members: Vec<RawBsonRef<'a>>) -> Result<Change<'a>, DocumentError> {
+        for value in &self.values {
+            work::charge_value(value.as_raw_bson_ref())?;
+        }
         let length = members.len();
         let at = match self.position {
             None => length,
@@ -223,7 +229,7 @@ impl Push {
                 members.drain(..surplus);
             }
         }
-        Change::Owned(RawBson::Array(raw::array_of(members)))
+        Ok(Change::Owned(RawBson::Array(raw::array_of(members))))
     }
 }
 
@@ -241,10 +247,10 @@ impl Operator for Push {
                 shown_id(target.document)
             ))
         })?;
-        Ok(self.apply(raw::members(array).collect()))
+        self.apply(raw::members(array).collect())
     }
 
     fn create<'a>(&'a self, _target: &Target<'a>) -> Result<Change<'a>, DocumentError> {
-        Ok(self.apply(Vec::new()))
+        self.apply(Vec::new())
     }
 }

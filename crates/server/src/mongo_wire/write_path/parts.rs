@@ -6,7 +6,8 @@
 
 use std::sync::atomic::Ordering;
 
-use state_machine::{Command, Reply, Split, StatementResult, WriteCommand, WriteReply};
+use bson::RawBson;
+use state_machine::{Command, Operation, Reply, Split, StatementResult, WriteCommand, WriteReply};
 
 use super::{propose_blocked, try_propose_for, unexpected};
 use crate::mongo_wire::dispatch::Invocation;
@@ -39,6 +40,9 @@ impl Parts {
             if let (Some(earlier), Some((_, result))) = (earlier.take(), results.first_mut()) {
                 add_counts(result, &earlier);
             }
+            if let Some((_, StatementResult::Suspended { remaining, .. })) = results.last_mut() {
+                self.return_candidates(remaining);
+            }
             let failed = matches!(
                 results.last(),
                 Some((_, StatementResult::Failed(_) | StatementResult::Stale))
@@ -63,6 +67,18 @@ impl Parts {
             now_ms += 1;
             part = WriteCommand { now_ms, ..next };
         }
+    }
+
+    /// Gives up the later parts. The planner continues a suspended statement, with their candidates too.
+    fn return_candidates(&mut self, unreached: &mut Vec<RawBson>) {
+        while let Some(Split::Documents(mut part)) = self.remaining.pop() {
+            if let Operation::Update { candidates, .. } | Operation::Delete { candidates, .. } =
+                &mut part.statements[0].operation
+            {
+                unreached.append(candidates);
+            }
+        }
+        self.remaining.clear();
     }
 
     /// The results so far; `None` if nothing was applied.
@@ -104,7 +120,7 @@ impl Parts {
 }
 
 fn add_counts(result: &mut StatementResult, earlier: &StatementResult) {
-    use StatementResult::{Deleted, Updated};
+    use StatementResult::{Deleted, Suspended, Updated};
     match (result, earlier) {
         (
             Updated {
@@ -119,6 +135,7 @@ fn add_counts(result: &mut StatementResult, earlier: &StatementResult) {
             *matched += matched_before;
             *modified += modified_before;
         }
+        (Suspended { done, .. }, _) => add_counts(done, earlier),
         (Deleted { n, .. }, Deleted { n: before, .. }) => *n += before,
         _ => {}
     }

@@ -5,7 +5,8 @@
 //!
 //! What does not fit in memory waits on disk, where there is space: groups that are begun go on
 //! growing for a while, the documents of others are put away by their key. Both are then given
-//! together, in the order of the keys.
+//! together, in the order of the keys. A single group has to fit in memory in the end, so one that holds
+//! most of the memory is never spilled, and fails as soon as it exceeds the limit.
 
 mod fields;
 mod memo;
@@ -21,7 +22,7 @@ use document::value_order::ValueOrder;
 use document::{DocumentError, ErrorKind};
 
 use crate::accumulators::Accumulator;
-use crate::aggregation::accumulated_field::AccumulatedField;
+use crate::aggregation::accumulated_field::{AccumulatedField, check_memory};
 use crate::aggregation::borrowed::BorrowedDocuments;
 use crate::aggregation::stage::{CountShape, RunStage, Stage, blocking, stoppable};
 use crate::context::{Context, DocumentStream};
@@ -159,8 +160,9 @@ impl Inner {
         if resources.disk().is_some() {
             share = share.with_need(Need::MaySpill);
         }
-        // Nothing that is held grows any more.
+        // No group grows any more, except the dominant one.
         let mut is_full = false;
+        let mut dominant_key = None;
         let mut away: Option<DocumentSorter> = None;
         let mut held = OpenGroups::new();
         let mut bytes = 0usize;
@@ -172,25 +174,40 @@ impl Inner {
             let id = id.as_ref().map_or(RawBsonRef::Null, Value::as_ref);
             let entry = if is_full {
                 held.encode(id, &inner.order);
-                None
+                if dominant_key.as_ref() == Some(&held.key) {
+                    held.find(id, &inner.order)
+                } else {
+                    None
+                }
             } else {
                 held.find(id, &inner.order)
             };
-            if let Some(entry) = entry {
-                bytes = inner.feed(entry, document, &found, bytes)?;
+            let entry = if let Some(entry) = entry {
+                entry
             } else if let Some(away) = &mut away {
                 // From its first document here on, all of a group come here.
                 away.push(held.key.clone(), keeping.copy(document))?;
                 continue;
             } else {
-                let mut entry = inner.begin(id)?;
+                let entry = inner.begin(id)?;
                 bytes += 2 * held.key.len() + entry_bytes(&entry);
-                bytes = inner.feed(&mut entry, document, &found, bytes)?;
-                held.insert(entry);
+                held.insert(entry)
+            };
+            bytes = inner.feed(entry, document, &found, bytes)?;
+            if bytes > bytes_max {
+                check_memory("$group", entry_bytes(entry), bytes_max)?;
             }
-            is_full = !share.hold(bytes);
+            if is_full {
+                share.count(bytes);
+            } else if !share.hold(bytes) {
+                is_full = true;
+                dominant_key = (entry_bytes(entry) > bytes / 2).then(|| inner.order.key(id));
+            }
             if away.is_none() && (is_full || bytes > bytes_max) {
                 if resources.disk().is_none() {
+                    if held.entries.len() == 1 {
+                        check_memory("$group", bytes, bytes_max)?;
+                    }
                     return Err(too_much());
                 }
                 away = Some(DocumentSorter::with_memory(None, resources, waiting));
@@ -286,9 +303,10 @@ impl OpenGroups {
     }
 
     /// Adds the entry of the key that was looked up last.
-    fn insert(&mut self, entry: Entry) {
+    fn insert(&mut self, entry: Entry) -> &mut Entry {
         self.places.insert(self.key.clone(), self.entries.len());
         self.entries.push(entry);
+        self.entries.last_mut().expect("just pushed")
     }
 
     /// In the order of their keys.
@@ -367,15 +385,7 @@ impl Groups {
         while let Some(away) = self.next_away.take_if(|away| away.key == key) {
             let found = self.inner.names.find(&away.document);
             bytes = self.inner.feed(&mut entry, &away.document, &found, bytes)?;
-            if bytes > self.bytes_max {
-                return Err(DocumentError::new(
-                    ErrorKind::QueryExceededMemoryLimitNoDiskUseAllowed,
-                    format!(
-                        "Exceeded memory limit for $group: a single group exceeds {} bytes",
-                        self.bytes_max
-                    ),
-                ));
-            }
+            check_memory("$group", bytes, self.bytes_max)?;
             self.advance()?;
         }
         self.inner.output(entry).map(Some)

@@ -12,7 +12,7 @@ use document::error::DocumentError;
 use document::number::Numeric;
 use document::order::{self, Decimal};
 use document::types::element_types;
-use document::{Edition, ErrorKind, display, raw};
+use document::{Edition, ErrorKind, display, raw, work};
 
 use crate::field_list::FieldList;
 use crate::filter::node::{Condition, Node};
@@ -165,7 +165,11 @@ impl Schema {
     }
 
     fn accepts(&self, value: RawBsonRef<'_>) -> bool {
-        self.rules.iter().all(|rule| rule.accepts(value))
+        work::charge_steps(1).is_ok()
+            && self
+                .rules
+                .iter()
+                .all(|rule| work::charge_value(value).is_ok() && rule.accepts(value))
     }
 }
 
@@ -555,7 +559,7 @@ impl Rule {
     }
 
     fn accepts_object(&self, object: &RawDocument) -> bool {
-        let has = |name: &str| matches!(object.get(name), Ok(Some(_)));
+        let has = |name: &str| raw::metered_field(object, name).is_some();
         match self {
             Rule::Required(names) if names.len() < NAMES_MANY => names.iter().all(|name| has(name)),
             Rule::Required(names) => {

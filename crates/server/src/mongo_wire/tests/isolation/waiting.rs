@@ -94,3 +94,25 @@ async fn a_result_inside_the_first_command_fixes_the_snapshot() {
     }
     server.stop().await;
 }
+
+/// The lock splits the write in halves, and the first half is too large for one log entry.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_split_write_that_apply_suspends_updates_each_document_once() {
+    let server = TestServer::start().await;
+    let mut writer = Actor::seeding(&server, "test", 20).await;
+    let mut reader = Actor::new(&server, "-", "test").await;
+    let mut holder = locking(&server, "test", 20).await;
+    // Reads 256 MiB for each document, a quarter of an entry's steps.
+    let text = "x".repeat(1 << 20);
+    let costly = doc! {"$map": {"input": {"$range": [0, 256]}, "in": {"$strLenBytes": text}}};
+    let set = doc! {"$set": {"marks": {"$sum": ["$marks", 1]}, "sizes": costly}};
+    writer
+        .send(doc! {"update": "c", "updates": [{"q": {}, "u": [set], "multi": true}]})
+        .await;
+    let marked = doc! {"count": "c", "query": {"marks": 1}};
+    until(async || reader.run(marked.clone()).await == "ok n=19").await;
+    holder.succeed(commit()).await;
+    assert_eq!(writer.result().await, "ok n=20 nModified=20");
+    assert_eq!(reader.run(marked).await, "ok n=20");
+    server.stop().await;
+}

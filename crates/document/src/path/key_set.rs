@@ -1,0 +1,57 @@
+//! Collects the distinct index keys of one document in bounded memory.
+
+/// Duplicates are not removed until the keys take this many bytes.
+const COMPACTION_BYTES_MIN: usize = 1 << 20;
+
+/// Encoded keys. Holds about twice the bytes of the distinct keys at most.
+#[derive(Debug)]
+pub struct KeySet {
+    keys: Vec<Vec<u8>>,
+    bytes: usize,
+    bytes_max: usize,
+    compact_at_bytes: usize,
+    is_full: bool,
+}
+
+impl KeySet {
+    /// A set that becomes full soon after its distinct keys exceed `bytes_max`.
+    pub fn new(bytes_max: usize) -> KeySet {
+        KeySet {
+            keys: Vec::new(),
+            bytes: 0,
+            bytes_max,
+            compact_at_bytes: COMPACTION_BYTES_MIN.min(bytes_max),
+            is_full: false,
+        }
+    }
+
+    /// Adds a key.
+    pub fn insert(&mut self, key: Vec<u8>) {
+        self.bytes += key.len();
+        self.keys.push(key);
+        if self.bytes > self.compact_at_bytes {
+            self.compact();
+        }
+    }
+
+    /// Whether the keys are known to exceed the limit, so that the caller should stop adding.
+    pub fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// Removes duplicates and returns the number of keys.
+    pub fn compact(&mut self) -> usize {
+        self.keys.sort();
+        self.keys.dedup();
+        self.bytes = self.keys.iter().map(Vec::len).sum();
+        self.is_full = self.bytes > self.bytes_max;
+        self.compact_at_bytes = self.compact_at_bytes.max(self.bytes.saturating_mul(2));
+        self.keys.len()
+    }
+
+    /// The distinct keys in ascending order.
+    pub fn into_sorted(mut self) -> Vec<Vec<u8>> {
+        self.compact();
+        self.keys
+    }
+}

@@ -125,7 +125,7 @@ impl Scan {
                     self.source = Source::Finished;
                     found
                 }
-                Source::Documents(documents) => documents.next(&*self.state)?.is_some(),
+                Source::Documents(documents) => documents.next_value(&*self.state)?.is_some(),
                 Source::Entries(entries) => match entries.next(&*self.state)? {
                     ScanStep::Item(_) => true,
                     ScanStep::Skipped => {
@@ -237,8 +237,8 @@ impl Scan {
                 self.counts.keys += 1;
                 document.map_or(ScanStep::End, ScanStep::Item)
             }
-            Source::Documents(documents) => match documents.next(state)? {
-                Some((_, document)) => ScanStep::Item(document),
+            Source::Documents(documents) => match documents.next_value(state)? {
+                Some(document) => ScanStep::Item(document),
                 None => ScanStep::End,
             },
             Source::Entries(entries) => match entries.next(state)? {

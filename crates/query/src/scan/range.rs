@@ -42,6 +42,19 @@ impl RangeScan {
 
     /// The next entry. `state` must be the state that the scan was created on.
     pub fn next(&mut self, state: &dyn ReadableState) -> Result<Option<Entry>, QueryError> {
+        let entry = self.advance(state)?;
+        Ok(entry.inspect(|(key, _)| self.last_key = Some(key.clone())))
+    }
+
+    /// Like [`RangeScan::next`], without the cost of sharing the key.
+    pub fn next_value(&mut self, state: &dyn ReadableState) -> Result<Option<Slice>, QueryError> {
+        Ok(self.advance(state)?.map(|(key, value)| {
+            self.last_key = Some(key);
+            value
+        }))
+    }
+
+    fn advance(&mut self, state: &dyn ReadableState) -> Result<Option<Entry>, QueryError> {
         let iterator = self
             .iterator
             .get_or_insert_with(|| open(state, &self.from, &self.to));
@@ -49,11 +62,7 @@ impl RangeScan {
             ScanDirection::Forward => iterator.next(),
             ScanDirection::Backward => iterator.next_back(),
         };
-        let entry = entry.transpose()?;
-        if let Some((key, _)) = &entry {
-            self.last_key = Some(key.clone());
-        }
-        Ok(entry)
+        Ok(entry.transpose()?)
     }
 
     /// Releases the iterator and keeps only the position.

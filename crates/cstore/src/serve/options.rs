@@ -79,6 +79,7 @@ pub(crate) struct ServeOptions {
     /// Serve the dashboard and metrics over HTTPS only; health probes may still use HTTP. Requires
     /// --tls-mode allow or require.
     #[arg(long)]
+    #[arg(help_heading = "Security")]
     pub admin_require_tls: bool,
     /// Keyfile with the shared secret that authenticates members to each other; must not be
     /// world-readable. Enforced once every member has it.

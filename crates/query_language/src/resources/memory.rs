@@ -155,6 +155,13 @@ impl MemoryShare {
         }
     }
 
+    /// Whether `more` bytes would exceed the part of the pool that this share may use.
+    pub(crate) fn is_pool_short_of(&self, more: usize) -> bool {
+        self.pool
+            .as_ref()
+            .is_some_and(|pool| pool.held_bytes() + more > pool.limit(self.need))
+    }
+
     fn set_counted(&mut self, bytes: usize) {
         CHARGED.set(CHARGED.get().wrapping_sub(self.counted).wrapping_add(bytes));
         self.counted = bytes;

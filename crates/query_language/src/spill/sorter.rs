@@ -3,22 +3,25 @@
 //!
 //! Memory: documents up to the share that is granted while runs are written, and up to the limit
 //! while they are merged: one document and one buffer of each run, for which runs are merged
-//! beforehand when this would be more.
+//! beforehand when this would be more. If the pool is short when the input ends, the result is
+//! merged into a single run, because a cursor may hold it for a long time.
 
 use bson::RawDocumentBuf;
 use document::DocumentError;
 
 use super::merge::{KeyedDocument, KeyedStream, merged, stored};
 use crate::interruption;
-use crate::resources::{MemoryShare, Need, QueryResources, SpillSpace, holding};
+use crate::resources::{MemoryShare, Need, QueryResources, SpillRun, holding};
 use crate::sort::Sorter;
 
 /// Runs that are read at once: each has a file and a buffer.
 const RUNS_MAX: usize = 64;
-/// What a run that is read takes besides its next document.
-const RUN_BUFFER_BYTES: usize = 64 << 10;
 /// Bytes written in one step, in [`interruption`]'s sense.
 const BYTES_PER_STEP: usize = 64;
+/// What a run that is read takes besides its next document.
+const RUN_BUFFER_BYTES: usize = 16 << 10;
+/// A result that takes less memory than this is not worth a file.
+const CONSOLIDATED_BYTES_MIN: usize = 64 << 10;
 
 /// Documents in the order of their keys.
 pub type SortedDocuments = Box<dyn Iterator<Item = Result<RawDocumentBuf, DocumentError>> + Send>;
@@ -104,14 +107,14 @@ impl DocumentSorter {
             }
             Ok(KeyedDocument { key, document })
         });
-        let run = write(space, documents)?;
+        let run = write(space.begin()?, documents)?;
         self.runs.push(run);
         self.share.hold(0);
         self.end = last.or(self.end.take());
         if self.runs.len() > 1 && self.are_runs_too_many() {
             let keep = self.keep.unwrap_or(usize::MAX);
             let together = merged(std::mem::take(&mut self.runs))?;
-            self.runs.push(write(space, together.take(keep))?);
+            self.runs.push(write(space.begin()?, together.take(keep))?);
         }
         Ok(())
     }
@@ -129,6 +132,21 @@ impl DocumentSorter {
 
     /// The documents in order, with their keys.
     pub(crate) fn finish_keyed(self) -> Result<KeyedStream, DocumentError> {
+        let heads_bytes = self.runs.len() * (self.record_bytes_max + RUN_BUFFER_BYTES);
+        let should_consolidate = self.memory.bytes() + heads_bytes > CONSOLIDATED_BYTES_MIN
+            && self.share.is_pool_short_of(heads_bytes);
+        let space = self.resources.disk().filter(|_| should_consolidate);
+        // On a full disk the result stays where it is.
+        let Some(run) = space.and_then(|space| space.begin().ok()) else {
+            return self.merge(heads_bytes);
+        };
+        let mut buffer = self.resources.share();
+        let sorted = write(run, self.merge(heads_bytes)?)?;
+        buffer.count(RUN_BUFFER_BYTES);
+        Ok(Box::new(holding(buffer, sorted)))
+    }
+
+    fn merge(self, heads_bytes: usize) -> Result<KeyedStream, DocumentError> {
         let counted = self.resources.disk().map(|_| self.share);
         let memory = self.memory.finish_releasing(counted);
         let memory = memory.map(|(key, document)| Ok(KeyedDocument { key, document }));
@@ -137,7 +155,7 @@ impl DocumentSorter {
             return Ok(Box::new(memory));
         }
         let mut heads = self.resources.share();
-        heads.count(sources.len() * (self.record_bytes_max + RUN_BUFFER_BYTES));
+        heads.count(heads_bytes);
         sources.push(Box::new(memory));
         let keep = self.keep.unwrap_or(usize::MAX);
         Ok(Box::new(holding(heads, merged(sources)?.take(keep))))
@@ -146,10 +164,9 @@ impl DocumentSorter {
 
 /// A run of documents that come in order.
 fn write(
-    space: &dyn SpillSpace,
+    mut run: Box<dyn SpillRun>,
     documents: impl Iterator<Item = Result<KeyedDocument, DocumentError>>,
 ) -> Result<KeyedStream, DocumentError> {
-    let mut run = space.begin()?;
     let mut record = Vec::new();
     for keyed in documents {
         keyed?.write(&mut record);

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::clients::Client;
-use super::limits::{BATCH_BYTES_MAX, MESSAGE_BYTES_MAX, UNCOUNTED_BYTES_MAX};
+use super::limits::{BATCH_BYTES_MAX, BATCH_STEP_BYTES, MESSAGE_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 
 /// One client's allowance, and a remainder for the others.
 const EXECUTION_BYTES_MIN: usize = MESSAGE_BYTES_MAX + (8 << 20);
@@ -140,9 +140,11 @@ impl Reservation {
 impl BatchCapacity<'_> {
     /// Whether the batch may grow to `bytes`.
     pub(crate) fn admits(&mut self, bytes: usize) -> bool {
-        let rounded = bytes.next_multiple_of(UNCOUNTED_BYTES_MAX);
+        let rounded = bytes.next_multiple_of(BATCH_STEP_BYTES);
         bytes <= BATCH_BYTES_MAX
-            && (self.budget.try_grow(&mut self.reservation, rounded) || !self.may_shrink)
+            && (bytes <= BATCH_STEP_BYTES
+                || self.budget.try_grow(&mut self.reservation, rounded)
+                || !self.may_shrink)
     }
 }
 
@@ -161,7 +163,7 @@ mod tests {
         let (mut first, mut second) = (budget.batch(true), budget.batch(true));
         assert!(first.admits(BATCH_BYTES_MAX) && !first.admits(BATCH_BYTES_MAX + 1));
         assert_eq!(budget.taken(), BATCH_BYTES_MAX);
-        assert!(second.admits(UNCOUNTED_BYTES_MAX) && !second.admits(UNCOUNTED_BYTES_MAX + 1));
+        assert!(second.admits(BATCH_STEP_BYTES) && !second.admits(BATCH_STEP_BYTES + 1));
         drop(first);
         assert_eq!(budget.taken(), 0);
         assert!(second.admits(BATCH_BYTES_MAX));

@@ -10,10 +10,14 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
 
+use bson::RawDocument;
+use bson::spec::ElementType;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::limits::{CLIENT_SPOOL_FILES_MAX, CLIENT_THREADS_MAX, MESSAGE_BYTES_MAX};
+use super::limits::{
+    CLIENT_SPOOL_UNITS_MAX, CLIENT_THREADS_MAX, MESSAGE_BYTES_MAX, SPOOL_UNIT_BYTES,
+};
 
 /// Identifies a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -28,17 +32,47 @@ pub(crate) struct Client {
     pub id: ClientId,
     /// Bytes of the execution pool, see [`super::budget`].
     pub execution_bytes: Arc<Semaphore>,
-    pub spool_files: Arc<Semaphore>,
-    pub threads: Semaphore,
+    spool_units: Arc<Semaphore>,
+    pub query_threads: Semaphore,
+    /// Separate from queries, because a write that waits for a thread may hold a lock that other
+    /// clients need.
+    pub other_threads: Semaphore,
 }
 
 impl Client {
+    /// Waits until the client may spool `bytes`.
+    pub(crate) async fn spool_permit(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let permit = self
+            .spool_units
+            .clone()
+            .acquire_many_owned(spool_units(bytes));
+        permit.await.expect("the semaphore is never closed")
+    }
+
+    /// Like [`Client::spool_permit`], but does not wait.
+    pub(crate) fn try_spool_permit(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.spool_units
+            .clone()
+            .try_acquire_many_owned(spool_units(bytes))
+            .ok()
+    }
+
     /// Runs a command, holding a thread permit only while it is polled. A long read blocks its
     /// thread inside one poll, so a client could otherwise occupy every thread of the runtime.
     /// Commands that wait, such as idle change streams, hold no permit.
-    pub(crate) async fn run<T>(&self, mut command: Pin<&mut impl Future<Output = T>>) -> T {
+    pub(crate) async fn run<T>(
+        &self,
+        body: &[u8],
+        mut command: Pin<&mut impl Future<Output = T>>,
+    ) -> T {
+        let Some(threads) = self.threads_for(body) else {
+            return command.await;
+        };
         loop {
-            let permit = self.threads.acquire().await;
+            let permit = match threads.try_acquire() {
+                Ok(permit) => Ok(permit),
+                Err(_) => threads.acquire().await,
+            };
             let polled = poll_fn(|context| Poll::Ready(command.as_mut().poll(context))).await;
             drop(permit);
             match polled {
@@ -47,6 +81,28 @@ impl Client {
             }
         }
     }
+
+    /// `None` for the short commands that a client at its limit needs to monitor the member, log
+    /// in and stop its work, and for malformed ones.
+    fn threads_for(&self, body: &[u8]) -> Option<&Semaphore> {
+        let first = RawDocument::from_bytes(body)
+            .ok()?
+            .iter_elements()
+            .next()?
+            .ok()?;
+        match first.key().as_str() {
+            "find" | "getMore" | "count" | "distinct" | "explain" => Some(&self.query_threads),
+            // `$currentOp` names no collection.
+            "aggregate" if first.element_type() == ElementType::String => Some(&self.query_threads),
+            "hello" | "isMaster" | "ismaster" | "ping" | "saslStart" | "saslContinue"
+            | "currentOp" | "killOp" | "killCursors" => None,
+            _ => Some(&self.other_threads),
+        }
+    }
+}
+
+fn spool_units(bytes: usize) -> u32 {
+    u32::try_from(bytes.div_ceil(SPOOL_UNIT_BYTES)).unwrap_or(u32::MAX)
 }
 
 /// Suspends the task until a waker that is already registered fires.
@@ -71,8 +127,9 @@ impl Clients {
         let client = Arc::new(Client {
             id,
             execution_bytes: Arc::new(Semaphore::new(MESSAGE_BYTES_MAX)),
-            spool_files: Arc::new(Semaphore::new(CLIENT_SPOOL_FILES_MAX)),
-            threads: Semaphore::new(CLIENT_THREADS_MAX),
+            spool_units: Arc::new(Semaphore::new(CLIENT_SPOOL_UNITS_MAX)),
+            query_threads: Semaphore::new(CLIENT_THREADS_MAX),
+            other_threads: Semaphore::new(CLIENT_THREADS_MAX),
         });
         clients.insert(id, Arc::downgrade(&client));
         client

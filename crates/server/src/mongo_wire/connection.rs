@@ -225,7 +225,7 @@ impl Connection<'_> {
                 let answered = self.answered.take().unwrap_or(header.request_id);
                 let mut reply = {
                     let command = pin!(dispatch::message(self.server, &self.session, &parsed));
-                    self.io.client.run(command).await
+                    self.io.client.run(parsed.body, command).await
                 };
                 let then = std::mem::replace(&mut reply.then, NextStep::Continue);
                 if !silent && !matches!(then, NextStep::Close) {

@@ -41,8 +41,8 @@ const CURSOR_BASE_BYTES: usize = 2_048;
 const PARSED_BYTES_PER_BYTE: usize = 4;
 /// Spooled rows of all cursors. Beyond this, rows stay in memory and are charged in full.
 const SPOOLED_ROWS_MAX: usize = 128;
-/// The read buffer of a spool file.
-const SPOOLED_ROW_BYTES: usize = 64 << 10;
+/// A smaller row is not worth a file.
+const SPOOLED_ROW_BYTES_MIN: usize = 256 << 10;
 
 /// Where a cursor's rows come from.
 pub(crate) type Rows = Box<dyn Iterator<Item = Result<Row, QueryError>> + Send>;
@@ -101,7 +101,7 @@ impl PendingRow {
     fn memory_bytes(&self) -> usize {
         match self {
             PendingRow::InMemory(row) => row.as_bytes().len(),
-            PendingRow::Spooled(_) => SPOOLED_ROW_BYTES,
+            PendingRow::Spooled(_) => 0,
         }
     }
 }
@@ -176,7 +176,7 @@ impl OpenCursor {
         // Large rows are spooled early, or a few of them would crowd out all other cursors.
         let threshold = server.settings.memory.query_bytes() / 2;
         if let Some(PendingRow::InMemory(row)) = &self.pending
-            && row.as_bytes().len() > 4 * SPOOLED_ROW_BYTES
+            && row.as_bytes().len() > SPOOLED_ROW_BYTES_MIN
             && server.query_memory.held_bytes() + row.as_bytes().len() > threshold
             && let Some(file) =
                 Spooled::try_write(&server.spool, &server.cursors.spool_files, row.as_bytes())

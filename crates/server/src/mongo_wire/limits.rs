@@ -28,8 +28,11 @@ pub(crate) const MONGODB_VERSION: [i32; 4] = [8, 0, 0, 0];
 pub(crate) const IDLE_BUFFER_BYTES_MAX: usize = 16 * 1024;
 /// What a connection reads at least per call.
 pub(crate) const READ_BYTES_MIN: usize = 4 * 1024;
-/// Messages and replies up to this size are not counted against the shared budget.
-pub(crate) const UNCOUNTED_BYTES_MAX: usize = 64 * 1024;
+/// Messages and replies up to this size are not counted against the shared budget, so a stalled
+/// connection holds about as much outside the budget as an idle one.
+pub(crate) const UNCOUNTED_BYTES_MAX: usize = IDLE_BUFFER_BYTES_MAX;
+/// Batches reserve memory in steps of this size. The first step is always granted.
+pub(crate) const BATCH_STEP_BYTES: usize = 64 * 1024;
 /// A client that stops in the middle of a message, or reads nothing of a reply, is dropped after
 /// this.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,10 +40,13 @@ pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replies gathered before they are written while more requests are already buffered.
 pub(crate) const REPLY_BATCH_BYTES_MAX: usize = UNCOUNTED_BYTES_MAX;
-/// Spool files of one client. Even with the largest messages they do not fill the spool's quota.
-pub(crate) const CLIENT_SPOOL_FILES_MAX: usize = 128;
-/// Threads that one client's commands occupy at once: half of tokio's blocking pool.
-pub(crate) const CLIENT_THREADS_MAX: usize = 256;
+/// A spool file is charged to its client in whole units, which bounds both files and bytes.
+pub(crate) const SPOOL_UNIT_BYTES: usize = 4 << 20;
+/// Spool units of one client: half of the spool's quota.
+pub(crate) const CLIENT_SPOOL_UNITS_MAX: usize = 1024;
+/// Threads that one client's queries occupy at once, and as many for its other commands: together
+/// half of tokio's blocking pool.
+pub(crate) const CLIENT_THREADS_MAX: usize = 128;
 /// Interval between checks for reads whose client has disconnected. Shorter reads are not checked.
 pub(crate) const DISCONNECT_CHECK_PERIOD: Duration = Duration::from_millis(250);
 
@@ -58,5 +64,5 @@ pub(crate) const TRANSACTION_MEMORY_BYTES_MAX: usize = 2 * TRANSACTION_BYTES_MAX
 pub(crate) const ENDED_TRANSACTION_KEPT: Duration = Duration::from_secs(60);
 
 const _: () = assert!(DOCUMENT_BYTES_MAX + DOCUMENT_OVERHEAD_BYTES < MESSAGE_BYTES_MAX);
-const _: () = assert!(UNCOUNTED_BYTES_MAX < BATCH_BYTES_MAX / 16);
+const _: () = assert!(BATCH_STEP_BYTES < BATCH_BYTES_MAX / 16);
 const _: () = assert!(READ_BYTES_MIN <= IDLE_BUFFER_BYTES_MAX);

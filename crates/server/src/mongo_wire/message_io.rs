@@ -1,13 +1,13 @@
 //! Receives the messages and sends the replies of one connection within the memory budget.
 //!
-//! Memory is reserved for bytes that have arrived, never for the length that a header claims. While
+//! Memory is reserved in proportion to the bytes received, not to the header's claim. While
 //! the connection waits on its peer, a large message or reply is either in the transfer pool or in
 //! a spool file, so a slow peer delays no other connection; see [`super::budget`].
 
 use std::io;
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -19,6 +19,9 @@ use super::frame::{self, FrameError, HEADER_BYTES, Header, OP_COMPRESSED};
 use super::limits::{IDLE_BUFFER_BYTES_MAX, READ_BYTES_MIN, STALL_TIMEOUT, UNCOUNTED_BYTES_MAX};
 use super::server::{Counters, Server};
 use super::spool::{SpoolWriter, Spooled};
+
+/// The buffer of a large message grows by this factor whenever it is full.
+const GROWTH_FACTOR: usize = 4;
 
 /// Why a connection ends.
 pub(super) enum Ending {
@@ -140,28 +143,26 @@ impl<'s> MessageIo<'s> {
     ) -> Result<(Bytes, Memory), Ending> {
         self.flush().await?;
         let server = self.server;
-        let (mut message, mut memory) = (Vec::new(), Memory::default());
-        while message.len() < length {
-            let chunk = (length - message.len()).min(UNCOUNTED_BYTES_MAX);
-            self.fill(chunk).await?;
-            let capacity = (message.len() + chunk).next_power_of_two().min(length);
+        let mut memory = Memory::default();
+        while self.input.len() < length {
+            let capacity = (self.input.len() * GROWTH_FACTOR).min(length);
             if memory.execution.is_none() && !server.budget.try_grow(&mut memory.transfer, capacity)
             {
                 self.require_login()?;
-                let permit = self.client.spool_files.clone().acquire_owned().await;
-                let permit = permit.expect("the semaphore is never closed");
-                if let Ok(spool) = SpoolWriter::new(&server.spool, permit, &message) {
-                    let missing = length - message.len();
-                    drop((message, memory));
+                let permit = self.client.spool_permit(length).await;
+                if let Ok(spool) = SpoolWriter::new(&server.spool, permit, &self.input) {
+                    let missing = length - std::mem::take(&mut self.input).len();
+                    drop(memory);
                     return self.receive_spooled(spool, missing, peak_bytes).await;
                 }
                 // A full disk must not make large messages fail.
                 memory = self.execution_memory(peak_bytes).await;
             }
-            message.reserve_exact(capacity - message.len());
-            message.extend_from_slice(&self.input[..chunk]);
-            self.input.advance(chunk);
+            self.fill(capacity).await?;
         }
+        let message = self.input.split_to(length);
+        // The start of the next message must not keep this one's buffer alive.
+        self.input = BytesMut::from(&self.input[..]);
         if memory.execution.is_none() && !server.budget.try_grow(&mut memory.transfer, peak_bytes) {
             self.require_login()?;
             memory = self.execution_memory(peak_bytes).await;
@@ -213,10 +214,13 @@ impl<'s> MessageIo<'s> {
     async fn fill(&mut self, bytes: usize) -> Result<(), Ending> {
         while self.input.len() < bytes {
             self.flush().await?;
-            self.input.reserve(bytes - self.input.len());
-            timeout(STALL_TIMEOUT, self.read_some())
-                .await
-                .map_err(|_| Ending::Io)??;
+            let missing = bytes - self.input.len();
+            self.input.reserve(missing);
+            if !self.try_read(missing.max(READ_BYTES_MIN))? {
+                timeout(STALL_TIMEOUT, self.stream.readable())
+                    .await
+                    .map_err(|_| Ending::Io)??;
+            }
             // A fast sender never makes the read wait.
             tokio::task::coop::consume_budget().await;
         }
@@ -225,21 +229,28 @@ impl<'s> MessageIo<'s> {
 
     /// Waits for more input. Cancel safe.
     pub(super) async fn read_some(&mut self) -> Result<(), Ending> {
+        while !self.try_read(UNCOUNTED_BYTES_MAX)? {
+            self.stream.readable().await?;
+        }
+        Ok(())
+    }
+
+    /// Reads up to `bytes_max`, or a TLS record, without waiting. Returns whether there was input.
+    fn try_read(&mut self, bytes_max: usize) -> Result<bool, Ending> {
         if self.input.is_empty() || self.input.len() == self.input.capacity() {
             self.input.reserve(READ_BYTES_MIN);
         }
-        loop {
-            let read = match &self.encrypted {
-                None => self.stream.try_read_buf(&mut self.input),
-                Some(encrypted) => encrypted.try_read(self.stream, &mut self.input),
-            };
-            match read {
-                Ok(0) => return Err(Ending::Closed),
-                Ok(_) => return Ok(()),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error.into()),
-            }
-            self.stream.readable().await?;
+        let read = match &self.encrypted {
+            None => self
+                .stream
+                .try_read_buf(&mut (&mut self.input).limit(bytes_max)),
+            Some(encrypted) => encrypted.try_read(self.stream, &mut self.input),
+        };
+        match read {
+            Ok(0) => Err(Ending::Closed),
+            Ok(_) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -268,23 +279,27 @@ impl<'s> MessageIo<'s> {
     async fn flush_blocked(&mut self, written: usize) -> Result<(), Ending> {
         let server = self.server;
         let output = std::mem::take(&mut self.output);
-        // The slack covers the envelope of a batch that was sized to fit its reservation.
-        let counted = output.len().saturating_sub(UNCOUNTED_BYTES_MAX);
-        if server.budget.try_grow(&mut self.output_memory, counted) {
-            return self.write_all(&output[written..]).await;
+        let unsent = &output[written..];
+        if server
+            .budget
+            .try_grow(&mut self.output_memory, output.len())
+        {
+            return self.write_all(unsent).await;
         }
         self.require_login()?;
         self.output_memory = Reservation::default();
-        let Some(mut spooled) =
-            Spooled::try_write(&server.spool, &self.client.spool_files, &output[written..])
-        else {
-            let memory = server.budget.try_reserve(&self.client, counted);
+        let permit = self.client.try_spool_permit(unsent.len());
+        let spooled = permit.and_then(|permit| Spooled::write(&server.spool, permit, unsent).ok());
+        let Some(mut spooled) = spooled else {
+            let memory = server.budget.try_reserve(&self.client, output.len());
             let _memory = memory.ok_or(Ending::Overloaded)?;
-            return self.write_all(&output[written..]).await;
+            return self.write_all(unsent).await;
         };
         drop(output);
         while let Some(chunk) = spooled.next_chunk()? {
             self.write_all(&chunk).await?;
+            // A fast reader never makes the write wait.
+            tokio::task::coop::consume_budget().await;
         }
         Ok(())
     }

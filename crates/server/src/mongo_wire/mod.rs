@@ -18,6 +18,7 @@ mod commands;
 mod compression;
 mod concern_defaults;
 mod connection;
+mod connection_limit;
 pub(crate) mod containment;
 mod control;
 mod cursor_budget;

@@ -23,6 +23,7 @@ use super::claim_queue::ClaimQueues;
 use super::clients::Clients;
 use super::concern_defaults::ConcernDefaults;
 use super::connection;
+use super::connection_limit::ConnectionLimit;
 use super::cursors::Cursors;
 use super::elections::Elections;
 use super::encryption::Refusals;
@@ -91,6 +92,7 @@ pub(crate) struct Server {
     pub refusals: Refusals,
     pub started: Instant,
     connections: Mutex<BTreeMap<i64, Weak<TcpStream>>>,
+    connection_limit: Mutex<ConnectionLimit>,
     next_connection: AtomicI64,
 }
 
@@ -141,7 +143,8 @@ impl Server {
             changes: ChangeFeed::new(),
             budget: Budget::new(settings.memory.message_bytes()),
             clients: Clients::default(),
-            spool: Spill::new(settings.data_dir.join(node::SPILL_DIRECTORY).join("spool")),
+            spool: Spill::new(settings.data_dir.join(node::SPILL_DIRECTORY).join("spool"))
+                .unbuffered(),
             backups: Backups::default(),
             logins: Logins::new(),
             audit: AuditLog::new(settings.audit_log.clone(), notices.clone()),
@@ -165,6 +168,7 @@ impl Server {
             refusals: Refusals::default(),
             started: Instant::now(),
             connections: Mutex::new(BTreeMap::new()),
+            connection_limit: Mutex::new(ConnectionLimit::new(settings.connections_max)),
             next_connection: AtomicI64::new(1),
             settings,
             node,
@@ -221,7 +225,9 @@ impl Server {
     }
 
     fn admit(self: Arc<Self>, stream: TcpStream, peer: SocketAddr) {
-        if self.counters.connections.load(Ordering::Relaxed) >= self.settings.connections_max {
+        if !self.connection_limit.lock().admits(peer.ip()) {
+            let reason = "too many open connections; close unused ones, or raise --connections-max";
+            self.refusals.tell(&self.notices, peer, reason);
             Counters::add(&self.counters.connections_refused, 1);
             return;
         }
@@ -230,6 +236,7 @@ impl Server {
             Counters::add(&self.counters.connections_refused, 1);
             return;
         }
+        self.connection_limit.lock().opened(peer.ip());
         let id = self.next_connection.fetch_add(1, Ordering::Relaxed);
         let stream = Arc::new(stream);
         self.connections.lock().insert(id, Arc::downgrade(&stream));
@@ -238,6 +245,7 @@ impl Server {
         tokio::spawn(async move {
             connection::serve(&self, &stream, peer, id).await;
             self.connections.lock().remove(&id);
+            self.connection_limit.lock().closed(peer.ip());
             self.counters.connections.fetch_sub(1, Ordering::Relaxed);
         });
     }

@@ -17,7 +17,7 @@ const LEFT_FREE_BYTES: u64 = 512 << 20;
 /// Bytes of a run between two looks at how much is free.
 const LOOK_INTERVAL_BYTES: u64 = 16 << 20;
 /// Bytes read and written at once, per run.
-const BUFFER_BYTES: usize = 64 * 1024;
+const BUFFER_BYTES: usize = 16 * 1024;
 
 /// A node's disk space for them. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -27,6 +27,7 @@ pub(crate) struct Spill {
     files: Arc<AtomicU64>,
     bytes_max: u64,
     left_free_bytes: u64,
+    buffer_bytes: usize,
 }
 
 impl Spill {
@@ -40,6 +41,15 @@ impl Spill {
             files: Arc::default(),
             bytes_max: SPILLED_BYTES_MAX,
             left_free_bytes: LEFT_FREE_BYTES,
+            buffer_bytes: BUFFER_BYTES,
+        }
+    }
+
+    /// For large records, which gain nothing from a buffer per file.
+    pub(crate) fn unbuffered(self) -> Spill {
+        Spill {
+            buffer_bytes: 0,
+            ..self
         }
     }
 
@@ -61,6 +71,13 @@ impl Spill {
             .open(&path)?;
         std::fs::remove_file(&path)?;
         Ok(file)
+    }
+
+    fn quota_exceeded(&self) -> DocumentError {
+        no_space(format!(
+            "this node's spill files already use {} MiB",
+            self.bytes_max >> 20
+        ))
     }
 
     /// Refuses what would take the last of the disk.
@@ -93,6 +110,10 @@ fn failed(error: std::io::Error) -> DocumentError {
 
 impl SpillSpace for Spill {
     fn begin(&self) -> Result<Box<dyn SpillRun>, DocumentError> {
+        // A caller can fall back to memory now, but not once it has begun to write.
+        if self.used_bytes() > self.bytes_max - self.bytes_max / 64 {
+            return Err(self.quota_exceeded());
+        }
         let file = self.file().map_err(failed)?;
         self.look_at_free_space()?;
         Ok(Box::new(Run::new(self.clone(), file)))
@@ -111,10 +132,7 @@ impl DiskShare {
         let looked = self.bytes / LOOK_INTERVAL_BYTES;
         self.bytes += bytes;
         if before + bytes > self.spill.bytes_max {
-            return Err(no_space(format!(
-                "this node's spill files already use {} MiB",
-                self.spill.bytes_max >> 20
-            )));
+            return Err(self.spill.quota_exceeded());
         }
         if self.bytes / LOOK_INTERVAL_BYTES > looked {
             self.spill.look_at_free_space()?;
@@ -137,7 +155,7 @@ struct Run {
 impl Run {
     fn new(spill: Spill, file: File) -> Run {
         Run {
-            file: BufWriter::with_capacity(BUFFER_BYTES, file),
+            file: BufWriter::with_capacity(spill.buffer_bytes, file),
             share: DiskShare { spill, bytes: 0 },
         }
     }
@@ -159,7 +177,7 @@ impl SpillRun for Run {
         file.rewind().map_err(failed)?;
         Ok(Box::new(RunReader {
             left: self.share.bytes,
-            file: BufReader::with_capacity(BUFFER_BYTES, file),
+            file: BufReader::with_capacity(self.share.spill.buffer_bytes, file),
             _share: self.share,
         }))
     }

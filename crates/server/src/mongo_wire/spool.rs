@@ -3,6 +3,9 @@
 //!
 //! The files are anonymous and bounded like those of sorts ([`super::spill`]), under a separate
 //! quota. Each holds a permit, which bounds the number of file descriptors.
+//!
+//! Short reads and writes go to the page cache on the connection's own thread. Handing each one off
+//! would let many slow connections start hundreds of threads, each with its own allocator cache.
 
 use std::io;
 use std::sync::Arc;
@@ -10,10 +13,13 @@ use std::sync::Arc;
 use document::DocumentError;
 use query_language::resources::{Records, SpillRun, SpillSpace};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::block_in_place;
 
+use super::batches::long;
 use super::limits::UNCOUNTED_BYTES_MAX;
 use super::spill::Spill;
+
+/// A longer read or write moves other tasks off the thread.
+const INLINE_BYTES_MAX: usize = 4 << 20;
 
 /// A spool file that is being written.
 pub(crate) struct SpoolWriter {
@@ -36,7 +42,7 @@ impl SpoolWriter {
         permit: OwnedSemaphorePermit,
         bytes: &[u8],
     ) -> io::Result<Self> {
-        let run = block_in_place(|| space.begin()).map_err(no_space)?;
+        let run = space.begin().map_err(no_space)?;
         let mut writer = SpoolWriter {
             run,
             bytes: 0,
@@ -49,12 +55,15 @@ impl SpoolWriter {
     pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.bytes += bytes.len();
         let mut chunks = bytes.chunks(UNCOUNTED_BYTES_MAX);
-        block_in_place(|| chunks.try_for_each(|chunk| self.run.append(chunk))).map_err(no_space)
+        long(bytes.len() > INLINE_BYTES_MAX, || {
+            chunks.try_for_each(|chunk| self.run.append(chunk))
+        })
+        .map_err(no_space)
     }
 
     pub(crate) fn finish(self) -> io::Result<Spooled> {
         Ok(Spooled {
-            chunks: block_in_place(|| self.run.read()).map_err(no_space)?,
+            chunks: self.run.read().map_err(no_space)?,
             bytes: self.bytes,
             _permit: self.permit,
         })
@@ -69,20 +78,25 @@ impl Spooled {
         bytes: &[u8],
     ) -> Option<Spooled> {
         let permit = files.clone().try_acquire_owned().ok()?;
-        SpoolWriter::new(space, permit, bytes)
-            .and_then(SpoolWriter::finish)
-            .ok()
+        Spooled::write(space, permit, bytes).ok()
+    }
+
+    pub(crate) fn write(
+        space: &Spill,
+        permit: OwnedSemaphorePermit,
+        bytes: &[u8],
+    ) -> io::Result<Spooled> {
+        SpoolWriter::new(space, permit, bytes)?.finish()
     }
 
     /// The next piece, of at most [`UNCOUNTED_BYTES_MAX`].
     pub(crate) fn next_chunk(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let chunk = block_in_place(|| self.chunks.next().transpose());
+        let chunk = self.chunks.next().transpose();
         chunk.map_err(|_| io::Error::other("cannot read a spool file"))
     }
 
     pub(crate) fn read_all(mut self) -> io::Result<Vec<u8>> {
-        // One thread hand-off for all chunks.
-        block_in_place(|| {
+        long(self.bytes > INLINE_BYTES_MAX, || {
             let mut all = Vec::with_capacity(self.bytes);
             while let Some(chunk) = self.next_chunk()? {
                 all.extend_from_slice(&chunk);

@@ -73,7 +73,8 @@ async fn ten_thousand_idle_cursors_and_streams_fit_the_default_budget() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_at_its_cursor_limit_does_not_fail_another() {
     let large_query = doc! {"find": "c", "filter": {"n": {"$ne": "x".repeat(14_000)}}, "batchSize": 1, "$db": "test"};
-    let large_sort = doc! {"find": "c", "sort": {"n": -1}, "batchSize": 1, "$db": "test"};
+    let large_sort =
+        doc! {"find": "c", "sort": {"n": -1}, "allowDiskUse": false, "batchSize": 1, "$db": "test"};
     for (bytes, find) in [(10, large_query), (200_000, large_sort)] {
         let (server, mut greedy) = filled(bytes).await;
         let first = greedy.command(&find).await;
@@ -99,7 +100,8 @@ async fn a_client_at_its_cursor_limit_does_not_fail_another() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cursors_cannot_grow_past_the_limit_after_they_are_opened() {
     let (server, mut client) = filled(200_000).await;
-    let find = doc! {"find": "c", "sort": {"n": 1}, "batchSize": 0, "$db": "test"};
+    let find =
+        doc! {"find": "c", "sort": {"n": 1}, "allowDiskUse": false, "batchSize": 0, "$db": "test"};
     let rejection = loop {
         let opened = client.command(&find).await;
         let reply = client.command(&get_more(&opened)).await;
@@ -135,4 +137,25 @@ async fn a_row_that_did_not_fit_its_batch_is_charged_or_spooled() {
         (0, 0)
     );
     server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sorted_results_move_to_disk_instead_of_being_rejected() {
+    // A sort that fits in memory, and one that has spilled runs.
+    for bytes in [200_000, 600_000] {
+        let (server, mut client) = filled(bytes).await;
+        let pool = &server.server.query_memory;
+        let mut pressure = MemoryShare::new(Some(pool.clone()), usize::MAX);
+        assert!(pressure.hold(server.server.settings.memory.query_bytes() / 4 * 3));
+        let before = pool.held_bytes();
+        let find = doc! {"find": "c", "sort": {"n": 1}, "batchSize": 1, "$db": "test"};
+        let reply = client.command(&find).await;
+        assert!(pool.held_bytes() - before <= 16 << 10);
+        assert_eq!(drain(&mut client, reply).await, [3, 2, 1, 0]);
+        assert_eq!(
+            (pool.held_bytes(), server.server.spill.used_bytes()),
+            (before, 0)
+        );
+        server.stop().await;
+    }
 }

@@ -325,7 +325,7 @@ async fn a_client_at_its_thread_limit_does_not_delay_another() {
         user: None,
     };
     let greedy = server.server.clients.get(anonymous);
-    greedy.threads.forget_permits(CLIENT_THREADS_MAX - 1);
+    greedy.query_threads.forget_permits(CLIENT_THREADS_MAX - 1);
     let mut busy = [server.connect().await, server.connect().await];
     for connection in &mut busy {
         connection.send_command(&endless(), 0).await;
@@ -341,11 +341,42 @@ async fn a_client_at_its_thread_limit_does_not_delay_another() {
             (!ids.is_empty()).then_some(ids)
         })
         .await;
-        assert_eq!((running.len(), greedy.threads.available_permits()), (1, 0));
+        assert_eq!(
+            (running.len(), greedy.query_threads.available_permits()),
+            (1, 0)
+        );
         killed = Some(running[0]);
         other
             .command(&doc! {"killOp": 1, "op": killed, "$db": "admin"})
             .await;
     }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_client_at_its_thread_limit_can_write_and_kill_its_queries() {
+    let (server, mut client) = filled().await;
+    let limits = server.server.clients.get(ClientId {
+        address: [127, 0, 0, 1].into(),
+        user: None,
+    });
+    limits.query_threads.forget_permits(CLIENT_THREADS_MAX - 1);
+    let mut busy = server.connect().await;
+    busy.send_command(&endless(), 0).await;
+    let recovery = async {
+        let id = found(&mut client).await.get_i32("opid").expect("an id");
+        let insert = doc! {"insert": "other", "documents": [{}], "$db": "test"};
+        assert_eq!(client.command(&insert).await.get_i32("n").ok(), Some(1));
+        limits.other_threads.forget_permits(CLIENT_THREADS_MAX);
+        assert!(client.is_served().await);
+        client
+            .command(&doc! {"killOp": 1, "op": id, "$db": "admin"})
+            .await;
+        busy.reply().await.expect("a reply")
+    };
+    let reply = tokio::time::timeout(PATIENCE, recovery)
+        .await
+        .expect("not blocked");
+    assert_eq!(reply.get_i32("code").ok(), Some(11601));
     server.stop().await;
 }

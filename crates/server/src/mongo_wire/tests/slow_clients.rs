@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use bson::{Document, doc};
+use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
 use super::harness::{TestClient, TestServer};
 use crate::mongo_wire::budget::Reservation;
+use crate::mongo_wire::clients::ClientId;
 use crate::mongo_wire::{compression, frame};
 
 /// Shorter than the timeout that disconnects a stalled client.
@@ -142,6 +144,14 @@ async fn unread_replies_are_spooled_and_can_be_read_later() {
     until(|| server.server.budget.taken() == 0).await;
     let _taken = shrink_transfer_pool(&server, 0);
     let limit = server.server.budget.taken();
+    // The other connections of a large pool are spooling too.
+    let client = server.server.clients.get(ClientId {
+        address: [127, 0, 0, 1].into(),
+        user: None,
+    });
+    let _others: Vec<_> = (0..1_000)
+        .map(|_| client.try_spool_permit(MIB).expect("allowed"))
+        .collect();
     let mut slow = server.connect().await;
     slow.send_command(&find(1), 0).await;
     until(|| server.server.spool.used_bytes() > 0).await;
@@ -206,5 +216,63 @@ async fn unauthenticated_clients_use_neither_spool_nor_execution_pool() {
         assert_eq!(stranger.reply().await, None);
     }
     finish_insert(&mut user, &message, &document).await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_message_larger_than_an_idle_buffer_is_charged() {
+    let server = TestServer::start().await;
+    let (mut client, document) = (server.connect().await, document(0, 20_000));
+    let message = insert_message(&document);
+    let (start, rest) = message.split_at(message.len() - 1);
+    client.send(start).await;
+    until(|| server.server.budget.taken() == message.len()).await;
+    finish_insert(&mut client, rest, &document).await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pipelined_writes_of_any_size_survive_a_half_close() {
+    for free in [8 * MIB, 100_000, 0] {
+        let server = TestServer::start().await;
+        let _taken = shrink_transfer_pool(&server, free);
+        let sizes = [10, 16_000, 16_400, 10, 70_000, MIB, 30_000, 10];
+        let documents: Vec<_> = (0..)
+            .zip(sizes)
+            .map(|(id, bytes)| document(id, bytes))
+            .collect();
+        let messages: Vec<_> = documents.iter().map(insert_message).collect();
+        let mut writer = server.connect().await;
+        writer.send(&messages.concat()).await;
+        writer.stream.shutdown().await.expect("half-closed");
+        while writer.reply().await.is_some() {}
+        let all = doc! {"find": "c", "singleBatch": true, "$db": "test"};
+        let reply = server.connect().await.command(&all).await;
+        assert!(batch(&reply).into_iter().eq(&documents), "{free}");
+        server.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_address_cannot_take_every_connection() {
+    let server = TestServer::start_with(|settings| settings.connections_max = 16).await;
+    for _ in 0..2 {
+        let mut open = Vec::new();
+        for count in 1..=16 {
+            let mut client = server.connect().await;
+            client.send_command(&find(0), 0).await;
+            assert_eq!(client.reply().await.is_some(), count < 16);
+            open.push(client);
+        }
+        drop(open);
+        until(|| server.server.connections_open() == 0).await;
+    }
+    assert!(
+        server
+            .slow_lines
+            .lock()
+            .concat()
+            .contains("--connections-max")
+    );
     server.stop().await;
 }

@@ -7,10 +7,39 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};
 
 use bson::raw::RawArray;
-use document::DocumentError;
+use document::{DocumentError, raw};
 
 use super::Pipeline;
 use crate::context::{Collections, Context, DocumentStream};
+
+/// Common stages that name no collection and contain no pipeline, whatever their argument.
+const INPUT_ONLY: &[&str] = &[
+    "$addFields",
+    "$count",
+    "$group",
+    "$limit",
+    "$match",
+    "$project",
+    "$replaceRoot",
+    "$replaceWith",
+    "$sample",
+    "$set",
+    "$skip",
+    "$sort",
+    "$sortByCount",
+    "$unset",
+    "$unwind",
+];
+
+/// Whether the stage names alone show that [`foreign_reads`] would find nothing, which saves a
+/// parse. False for any stage that is not known to qualify.
+pub fn reads_only_input(stages: &RawArray) -> bool {
+    raw::members(stages).all(|stage| {
+        stage
+            .as_document()
+            .is_some_and(|stage| raw::elements(stage).all(|field| INPUT_ONLY.contains(&field.name)))
+    })
+}
 
 /// The collections that `stages` read besides their input, at any depth. Fails if they do not parse.
 pub fn foreign_reads(

@@ -20,7 +20,7 @@ mod tests;
 
 pub use crate::context::{Collections, DocumentStream};
 pub use borrowed::{BorrowedDocuments, LendDocuments};
-pub use foreign_reads::foreign_reads;
+pub use foreign_reads::{foreign_reads, reads_only_input};
 pub use leading::LeadingFind;
 pub use pipeline::{Pipeline, STAGES_MAX};
 pub use stage::CountShape;

@@ -392,8 +392,10 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
             (reply, Some(failure))
         }
     };
-    // A handshake may wait on purpose. A denied command must not fill a database's profile.
-    if !context.is_handshake && !is_denied {
+    // A handshake may wait on purpose. Only authorized commands may fill a database's profile.
+    let is_unchecked =
+        server.settings.auth && command.derives_privileges() && !invocation.clearance.is_granted();
+    if !context.is_handshake && !is_denied && !is_unchecked {
         let ended = EndedCommand {
             command,
             invocation: &invocation,

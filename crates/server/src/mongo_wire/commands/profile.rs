@@ -75,7 +75,10 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         if before.filter.is_some() || after.filter.is_some() {
             fields.string("note", FILTER_NOTE);
         }
-        set(invocation, after)?;
+        // Writing the settings back after a query could undo a concurrent change.
+        if !is_query {
+            set(invocation, after)?;
+        }
         if let Some(slow_ms) = slow_ms {
             server.slow_log.set_slow_ms(slow_ms);
         }

@@ -353,7 +353,10 @@ fn revoke<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     Ok(Prepared::new(need, async move {
         let change = Change::begin(invocation).await?;
         let mut user = existing(&change, &name)?;
-        check_roles(&change, &roles)?;
+        // A role that the user holds can be revoked even if it could no longer be granted.
+        for role in roles.iter().filter(|role| !user.roles.contains(role)) {
+            role.check(&change.snapshot)?;
+        }
         user.roles.retain(|role| !roles.contains(role));
         put(&change, &user).await
     }))

@@ -9,7 +9,7 @@ use state_machine::Namespace;
 
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::Request;
-use crate::mongo_wire::security::Need;
+use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::values;
 
 /// The parts of a view definition that a command gives; at least one is present.
@@ -44,12 +44,16 @@ impl<'a> ViewDefinition<'a> {
         if let Some(pipeline) = self.pipeline {
             sources.extend(foreign_reads(pipeline, &Context::checking())?);
         }
+        // Another view can be defined on this one, so the user must not be able to read that
+        // either. This would not restrain a user who can grant roles on the database.
+        let is_undisclosed = Need::CannotReadViews(view.database.clone())
+            .or(Need::cannot_read(view).and(Need::database(&view.database, actions!("grantRole"))));
         Ok(Need::all(sources.into_iter().map(|source| {
             let source = Namespace::new(&view.database, source);
             if source.is_about_access() {
                 Need::read(&source)
             } else {
-                Need::read(&source).or(Need::cannot_read(view))
+                Need::read(&source).or(is_undisclosed.clone())
             }
         })))
     }

@@ -35,7 +35,11 @@ pub(crate) struct Clearance(OnceLock<Arc<Need>>);
 impl Clearance {
     /// Whether `failure` denied the command before it could have any effect.
     pub(crate) fn was_denied(&self, failure: &Failure) -> bool {
-        failure.code == Code::Unauthorized && self.0.get().is_none()
+        failure.code == Code::Unauthorized && !self.is_granted()
+    }
+
+    pub(crate) fn is_granted(&self) -> bool {
+        self.0.get().is_some()
     }
 
     fn grant(&self, need: Need) {

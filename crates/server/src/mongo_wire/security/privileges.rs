@@ -51,6 +51,8 @@ pub(crate) enum Need {
     Holds(Target, Actions),
     /// The user cannot read this collection, so data placed there is not disclosed to the user.
     CannotRead(Target),
+    /// The user cannot read any view that this database has or could have.
+    CannotReadViews(String),
     All(Vec<Need>),
     Any(Vec<Need>),
 }
@@ -164,6 +166,18 @@ impl Resource {
         }
     }
 
+    fn may_cover_view_in(&self, database: &str) -> bool {
+        match self {
+            Resource::Any => true,
+            Resource::Cluster => false,
+            // A view cannot have a reserved name.
+            Resource::Collections { collection, .. } => {
+                !collection.starts_with("system.")
+                    && self.covers(&Target::collection(database, collection))
+            }
+        }
+    }
+
     pub(crate) fn parse(resource: &RawDocument) -> Result<Resource, Failure> {
         let (mut database, mut collection) = (None, None);
         for element in resource {
@@ -264,6 +278,10 @@ impl Grants {
         match need {
             Need::Holds(target, actions) => self.hold(target, *actions),
             Need::CannotRead(target) => !self.hold(target, actions!("find")),
+            Need::CannotReadViews(database) => !self.0.iter().any(|privilege| {
+                privilege.actions.hold(actions!("find"))
+                    && privilege.resource.may_cover_view_in(database)
+            }),
             Need::All(needs) => needs.iter().all(|need| self.allow(need)),
             Need::Any(needs) => needs.iter().any(|need| self.allow(need)),
         }

@@ -85,6 +85,10 @@ impl RoleName {
 
     /// Whether there is such a role.
     pub(crate) fn check(&self, snapshot: &Snapshot) -> Result<(), Failure> {
+        // An empty database name is a wildcard, which would turn `read` into `readAnyDatabase`.
+        if self.database.is_empty() {
+            return Err(self.not_found());
+        }
         match self.is_built_in() || record(snapshot, self)?.is_some() {
             true => Ok(()),
             false => Err(self.not_found()),

@@ -10,7 +10,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawArray, RawArrayBuf};
 use query::{AggregateRequest, ExplainedCommand, Interrupt};
 use query_language::Context;
-use query_language::aggregation::foreign_reads;
+use query_language::aggregation::{foreign_reads, reads_only_input};
 use state_machine::{Namespace, Snapshot};
 
 use self::sources::SourcePipeline;
@@ -101,7 +101,7 @@ fn foreign_need(
     context: &Context,
 ) -> Result<Need, Failure> {
     // Without `--auth` the result is not used, so the parse can be skipped.
-    if !server.settings.auth {
+    if !server.settings.auth || reads_only_input(stages) {
         return Ok(Need::LOGIN);
     }
     let names = batches::long(true, || foreign_reads(stages, context))?.into_iter();
@@ -225,6 +225,12 @@ fn parse(
             return Err(Failure::new(
                 Code::InvalidNamespace,
                 "$documents requires {aggregate: 1}, not a collection name",
+            ));
+        }
+        RawBsonRef::String(NO_COLLECTION) => {
+            return Err(Failure::new(
+                Code::InvalidNamespace,
+                format!("'{NO_COLLECTION}' is not a valid collection name"),
             ));
         }
         RawBsonRef::String(_) => request.collection()?,

@@ -34,6 +34,8 @@ async fn documents_stage_does_not_unlock_a_collection() {
     fixture.expect(73, json).await;
     let json = r#"{"aggregate": "secret", "pipeline": [{"$documents": []}], "cursor": {}}"#;
     fixture.expect(73, json).await;
+    let json = r#"{"aggregate": "$cmd.aggregate", "pipeline": [], "cursor": {}}"#;
+    fixture.expect(73, json).await;
     let json = r#"{"aggregate": 1, "pipeline": [{"$documents": []}], "cursor": {}}"#;
     fixture.expect(0, json).await;
     fixture.server.stop().await;
@@ -168,5 +170,92 @@ async fn merging_users_needs_global_privileges_and_is_audited() {
     let parse = |line| serde_json::from_str::<serde_json::Value>(line).expect("JSON");
     let events: Vec<_> = merges.map(|line| parse(line)["event"].clone()).collect();
     assert_eq!(events, ["refusal", "change"]);
+    fixture.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_view_behind_a_readable_view_needs_its_sources() {
+    let mut fixture = Fixture::start().await;
+    let json = r#"{"createRole": "reader", "roles": [],
+            "privileges": [{"resource": {"db": "shop", "collection": "outer"}, "actions": ["find"]}]}"#;
+    fixture.setup(json).await;
+    fixture.setup(r#"{"create": "inner", "viewOn": "c"}"#).await;
+    fixture
+        .setup(r#"{"create": "outer", "viewOn": "inner"}"#)
+        .await;
+    fixture.set_roles("dbAdmin@shop+reader@shop").await;
+    fixture
+        .expect(13, r#"{"create": "c", "viewOn": "secret"}"#)
+        .await;
+    let json = r#"{"collMod": "inner", "viewOn": "secret", "pipeline": []}"#;
+    fixture.expect(13, json).await;
+    for roles in ["dbAdmin@shop+read@other", "restore@admin+reader@shop"] {
+        fixture.set_roles(roles).await;
+        fixture.expect(0, json).await;
+    }
+    fixture.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_role_without_a_database_can_be_revoked_but_not_granted() {
+    let mut fixture = Fixture::start().await;
+    assert_eq!(code(&fixture.try_set_roles("read@").await), 31);
+    fixture.set_roles("root@admin").await;
+    for head in [
+        r#""createUser": "x", "pwd": "x", "mechanisms": ["SCRAM-SHA-256"]"#,
+        r#""grantRolesToUser": "tester""#,
+        r#""createRole": "x", "privileges": []"#,
+    ] {
+        let json =
+            format!(r#"{{{head}, "roles": [{{"role": "read", "db": ""}}], "$db": "admin"}}"#);
+        fixture.expect(31, &json).await;
+    }
+    // Earlier releases stored such grants.
+    let json = r#"{"insert": "tempusers", "$db": "admin",
+            "documents": [{"user": "old", "db": "shop", "roles": [{"role": "read", "db": ""}]}]}"#;
+    fixture.setup(json).await;
+    let json = r#"{"_mergeAuthzCollections": 1, "db": "shop",
+            "tempUsersCollection": "admin.tempusers", "$db": "admin"}"#;
+    fixture.setup(json).await;
+    let json = r#"{"revokeRolesFromUser": "old", "roles": [{"role": "read", "db": ""}]}"#;
+    fixture.expect(0, json).await;
+    fixture.expect(31, json).await;
+    fixture.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_malformed_command_without_privileges_is_not_profiled() {
+    let mut fixture = Fixture::start().await;
+    fixture.setup(r#"{"profile": 2}"#).await;
+    fixture
+        .expect(16, r#"{"insert": "c", "documents": []}"#)
+        .await;
+    fixture.set_roles("dbOwner@shop").await;
+    fixture
+        .expect(0, r#"{"insert": "c", "documents": [{}]}"#)
+        .await;
+    let json = r#"{"count": "system.profile", "query": {"ns": "shop.c"}}"#;
+    let reply = fixture.expect(0, json).await;
+    assert_eq!(reply.get_i32("n").ok(), Some(1), "{reply}");
+    fixture.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_foreign_read_among_ordinary_stages_is_checked() {
+    let mut fixture = Fixture::start().await;
+    let json = r#"{"createRole": "reader", "roles": [],
+            "privileges": [{"resource": {"db": "shop", "collection": "c"}, "actions": ["find"]}]}"#;
+    fixture.setup(json).await;
+    fixture.set_roles("reader@shop").await;
+    for (expected, stage) in [
+        (0, r#"{"$skip": 1}"#),
+        (13, r#"{"$unionWith": "secret"}"#),
+        (13, r#"{"$facet": {"a": [{"$unionWith": "secret"}]}}"#),
+        (40323, r#"{"$skip": 1, "$unionWith": "secret"}"#),
+    ] {
+        let stages = format!(r#"[{{"$match": {{}}}}, {stage}, {{"$limit": 1}}]"#);
+        let json = format!(r#"{{"aggregate": "c", "pipeline": {stages}, "cursor": {{}}}}"#);
+        fixture.expect(expected, &json).await;
+    }
     fixture.server.stop().await;
 }

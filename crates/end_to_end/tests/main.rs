@@ -2,6 +2,7 @@
 
 mod backup;
 mod bad_input;
+mod change_history;
 mod claims;
 mod compatibility;
 mod damage;

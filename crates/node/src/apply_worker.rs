@@ -118,11 +118,9 @@ impl<D: Disk> ApplyWorker<D> {
                     if is_of_others {
                         self.gauges.replicated.add(self.machine.change_counts());
                     }
-                    let changes = self.machine.changes();
-                    if !changes.is_empty() {
-                        let planned_ms = self.machine.planned_ms();
-                        self.history.append(index, planned_ms, changes);
-                    }
+                    let planned_ms = self.machine.planned_ms();
+                    self.history
+                        .append(index, planned_ms, self.machine.changes());
                     self.replay.applied(index);
                     if self.machine.wants_rotate() {
                         self.seal(index);

@@ -12,7 +12,9 @@ use state_machine::{Reader, WriteSet};
 
 use crate::applied_waiters::AppliedWaiters;
 use crate::archive::ArchiveStatus;
-use crate::change_history::{ChangeBatch, HistoryError, HistorySize, Listener, ReadChanges};
+use crate::change_history::{
+    ChangeBatch, HistoryError, HistoryPart, HistoryPosition, HistorySize, Listener, ReadChanges,
+};
 use crate::config::MemberContext;
 use crate::core_worker::{Exit, Inboxes};
 use crate::error::ExitReason;
@@ -291,11 +293,30 @@ impl Node {
         self.parts.history.size()
     }
 
-    /// Takes what another member has told by [`Node::changes_after`] of the time before the first
-    /// change here, beginning behind `since`; returns up to which index that is here by now, `None`
-    /// if no more is wanted.
-    pub fn add_earlier_changes(&self, since: u64, batch: &ChangeBatch) -> Option<u64> {
-        self.parts.history.add_earlier(since, batch)
+    /// At most `bytes_max` bytes of the change history from `at` on, however large its records are.
+    pub fn change_part(
+        &self,
+        at: HistoryPosition,
+        bytes_max: usize,
+    ) -> Result<HistoryPart, HistoryError> {
+        self.parts.history.part(at, bytes_max)
+    }
+
+    /// Stores a part that another member read at `at`; returns whether it was accepted. It must
+    /// continue the parts stored so far, or start at `donor_since`, the start of that member's
+    /// history, in which case it replaces them. Blocks on disk I/O.
+    pub fn add_earlier_changes(
+        &self,
+        donor_since: u64,
+        at: HistoryPosition,
+        part: &HistoryPart,
+    ) -> bool {
+        self.parts.history.add_earlier(donor_since, at, part)
+    }
+
+    /// Gives up fetching the history before `since`, unless a newer snapshot has moved its start.
+    pub fn abandon_earlier_changes(&self, since: u64) {
+        self.parts.history.abandon_backfill(since);
     }
 
     /// Calls `listener` with each newly applied index, while [`Node::wake_listener`] asks for it.

@@ -75,7 +75,9 @@ pub use backup::{
     BackupError, BackupHead, BackupReader, BackupSummary, BackupWriter, RestoreError, RestoreStep,
     RestoreSummary, restore,
 };
-pub use change_history::{ChangeBatch, HistoryError, HistoryLimits, HistorySize, Listener};
+pub use change_history::{
+    ChangeBatch, HistoryError, HistoryLimits, HistoryPart, HistoryPosition, HistorySize, Listener,
+};
 pub use config::{Addresses, FEATURE_LEVEL, FEATURE_LEVEL_HOLD_MIN, MemberContext, NodeConfig};
 pub use consensus::{
     Member, Membership, MembershipChange, MembershipRefusal, NodeId, RoleName, Term, VOTERS_MAX,

@@ -8,12 +8,16 @@
 //! then, each with its kind first: a collection, and the changes in it
 //! ```
 
+mod decoder;
+
 use bson::{RawBson, RawDocument, RawDocumentBuf};
 use document::Edition;
 use document::difference::Difference;
 
 use crate::catalog::{CollectionEntry, Namespace};
 use crate::command::{DecodeError, Input, Output, SessionStamp};
+
+pub use decoder::ChangeDecoder;
 
 const VERSION: u8 = 1;
 /// Before the third edition, paths in an update's difference had no budget. Such entries keep their
@@ -375,36 +379,13 @@ impl ChangedEntry {
     }
 
     /// Reads a record that [`crate::StateMachine::changes`] gave.
-    pub fn decode(record: &[u8]) -> Result<ChangedEntry, DecodeError> {
-        let mut input = Input::new(record);
-        let version = input.u8("version")?;
-        if version != VERSION {
-            return Err(DecodeError::Version(version));
-        }
-        let time_ms = input.i64("time")?;
-        let transaction = input.optional("transaction", |input| {
-            Ok(SessionStamp {
-                lsid: input.bytes("lsid")?.to_vec(),
-                txn_number: input.i64("transaction number")?,
-            })
-        })?;
+    pub fn decode(mut record: &[u8]) -> Result<ChangedEntry, DecodeError> {
+        let mut decoder = ChangeDecoder::new(&mut record)?;
         let mut changes = Vec::new();
-        let mut collection = (Namespace::new("", ""), [0; 16]);
-        while !input.is_empty() {
-            match input.u8("kind")? {
-                kind::COLLECTION => collection = (input.namespace()?, uuid(&mut input)?),
-                kind => changes.push(Change {
-                    namespace: collection.0.clone(),
-                    uuid: collection.1,
-                    kind: read_kind(&mut input, kind)?,
-                }),
-            }
+        while !record.is_empty() {
+            changes.push(decoder.next_change(&mut record)?);
         }
-        Ok(ChangedEntry {
-            time_ms,
-            transaction,
-            changes,
-        })
+        Ok(decoder.entry(changes))
     }
 }
 

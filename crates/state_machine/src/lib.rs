@@ -37,7 +37,7 @@ pub use catalog::{
     Sequence, Timestamps, ValidationLevel, Validator, View, check_index_specs,
     parse_expire_after_seconds,
 };
-pub use changes::{Change, ChangeCounts, ChangeKind, ChangedEntry};
+pub use changes::{Change, ChangeCounts, ChangeDecoder, ChangeKind, ChangedEntry};
 pub use command::{
     COMMAND_FEATURE_LEVEL, ClaimOrder, Claims, CollectionChanges, Command, DecodeError,
     DocumentChange, FormatTooNew, Image, IndexChange, IndexSelection, KnownCollection, Operation,

@@ -3,10 +3,10 @@
 
 use std::io;
 
-use super::ChangeBatch;
-
 /// Index and length.
-const RECORD_HEADER_BYTES: usize = 12;
+pub(super) const RECORD_HEADER_BYTES: usize = 12;
+/// The largest record that a block's length field can describe.
+pub(super) const RECORD_BYTES_MAX: usize = u32::MAX as usize - RECORD_HEADER_BYTES;
 /// `magic u32 · length u32 · checksum u32 · 0 u32 · until u64 · first time i64 · last time i64`
 pub(super) const BLOCK_HEADER_BYTES: usize = 40;
 const MAGIC: u32 = 0x4753_4843;
@@ -37,9 +37,9 @@ impl Block {
             self.first_ms = time_ms;
         }
         self.last_ms = time_ms;
-        let length = u32::try_from(record.len()).expect("a record is far smaller than 4 GiB");
-        self.records.extend_from_slice(&index.to_le_bytes());
-        self.records.extend_from_slice(&length.to_le_bytes());
+        // `encode` rejects the block if this length does not fit.
+        self.records
+            .extend_from_slice(&encode_record_header(index, record.len() as u32));
         self.records.extend_from_slice(record);
     }
 
@@ -51,42 +51,27 @@ impl Block {
         self.first_ms
     }
 
-    /// The records after `index`, of which all up to `until` are known.
-    pub fn after(&self, index: u64, bytes_max: usize, until: u64) -> ChangeBatch {
-        let mut batch = ChangeBatch {
-            records: Vec::new(),
-            until,
-        };
-        take(&self.records, index, bytes_max, &mut batch);
-        batch
+    pub fn records(&self) -> &[u8] {
+        &self.records
     }
 
     /// Header and records.
-    pub fn encode(&self, until: u64) -> (BlockHeader, Vec<u8>) {
+    pub fn encode(&self, until: u64) -> io::Result<(BlockHeader, Vec<u8>)> {
         let header = BlockHeader {
-            bytes: u32::try_from(self.records.len()).expect("a block is far smaller than 4 GiB"),
+            bytes: block_length(self.records.len())?,
             checksum: 0,
             until,
             first_ms: self.first_ms,
             last_ms: self.last_ms,
         };
         let header = BlockHeader {
-            checksum: header.checksum_with(&self.records),
+            checksum: crc32c::crc32c_append(header.checksum_seed(), &self.records),
             ..header
         };
         let mut bytes = Vec::with_capacity(BLOCK_HEADER_BYTES + self.records.len());
         bytes.extend_from_slice(&header.encode());
         bytes.extend_from_slice(&self.records);
-        (header, bytes)
-    }
-
-    /// The records up to `index` of those that were read.
-    pub fn up_to(index: u64, records: &[u8], header: &BlockHeader) -> Block {
-        let mut block = Block::default();
-        for (at, record) in split(records).take_while(|(at, _)| *at <= index) {
-            block.push(at, header.first_ms, record);
-        }
-        block
+        Ok((header, bytes))
     }
 }
 
@@ -115,45 +100,34 @@ impl BlockHeader {
         })
     }
 
-    fn checksum_with(&self, records: &[u8]) -> u32 {
+    /// The checksum of the header alone, to be continued over the records.
+    pub fn checksum_seed(&self) -> u32 {
         let unsigned = BlockHeader {
             checksum: 0,
             ..*self
         };
-        crc32c::crc32c_append(crc32c::crc32c(&unsigned.encode()), records)
-    }
-
-    /// Whether these are the records that were written.
-    pub fn fits(&self, records: &[u8]) -> bool {
-        self.checksum == self.checksum_with(records)
+        crc32c::crc32c(&unsigned.encode())
     }
 }
 
-/// Takes records after `index` until there are `bytes_max` of them; `until` is then the last one's.
-/// Returns whether there may be more room.
-pub(super) fn take(records: &[u8], index: u64, bytes_max: usize, batch: &mut ChangeBatch) -> bool {
-    let mut taken: usize = batch.records.iter().map(|(_, record)| record.len()).sum();
-    for (at, record) in split(records).skip_while(|(at, _)| *at <= index) {
-        if taken >= bytes_max {
-            batch.until = batch.records.last().map_or(index, |(last, _)| *last);
-            return false;
-        }
-        taken += record.len();
-        batch.records.push((at, record.to_vec()));
-    }
-    true
+/// The value of a block's length field.
+pub(super) fn block_length(bytes: usize) -> io::Result<u32> {
+    u32::try_from(bytes)
+        .map_err(|_| io::Error::other(format!("a block of {bytes} bytes exceeds the 4 GiB limit")))
 }
 
-/// The records one by one; ends where they are cut.
-fn split(mut records: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
-    std::iter::from_fn(move || {
-        let (head, rest) = records.split_first_chunk::<RECORD_HEADER_BYTES>()?;
-        let index = u64::from_le_bytes(head[..8].try_into().expect("8 bytes"));
-        let length = u32::from_le_bytes(head[8..].try_into().expect("4 bytes"));
-        let (record, rest) = rest.split_at_checked(length as usize)?;
-        records = rest;
-        Some((index, record))
-    })
+pub(super) fn encode_record_header(index: u64, length: u32) -> [u8; RECORD_HEADER_BYTES] {
+    let mut bytes = [0; RECORD_HEADER_BYTES];
+    bytes[..8].copy_from_slice(&index.to_le_bytes());
+    bytes[8..].copy_from_slice(&length.to_le_bytes());
+    bytes
+}
+
+/// A record's log index and length; `None` if the header is truncated.
+pub(super) fn decode_record_header(bytes: &[u8]) -> Option<(u64, usize)> {
+    let (index, rest) = bytes.split_first_chunk()?;
+    let length = u32::from_le_bytes(*rest.first_chunk()?);
+    Some((u64::from_le_bytes(*index), length as usize))
 }
 
 /// An error of what was read.

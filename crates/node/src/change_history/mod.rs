@@ -1,18 +1,19 @@
-//! What applied entries have changed, kept for a while for those who watch: opaque records by log
-//! index, in files of their own.
+//! The change history: one opaque record for each applied log entry that changed something, kept in
+//! segment files for change streams.
 //!
-//! Promises: records come in the order of the log, without a gap from [`HistoryError::Lost::since`]
-//! on; after a crash all is there that the engine calls durable, and what the log replays behind
-//! that is written again, the same. A gap is never hidden: if a file cannot be written or read, the
-//! history begins anew, and whoever asks for more hears so. The member itself goes on: these are no
-//! data.
+//! Records are in log order and contiguous from [`HistorySize::since`] on; this is checked when they
+//! are appended, fetched and read. After a crash the history is complete up to the engine's durable
+//! index, and log replay rewrites the rest. A gap is never hidden: on any failure the history is
+//! reset, and readers of the discarded part get [`HistoryError::Lost`]. The member keeps running.
 //!
-//! Costs the apply thread a copy of each record, and a write when a block of them is full. Syncs and
-//! the removal of old files are the engine's flush thread's.
+//! The apply thread buffers small records and writes full blocks. The engine's flush thread syncs
+//! and deletes old segments.
 //!
 //! `docs/file_format.md` gives the bytes.
 
+mod backfill;
 mod block;
+mod reader;
 mod segment;
 
 use std::collections::VecDeque;
@@ -24,9 +25,9 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use platform::Disk;
 
-use block::Block;
-use segment::{Segment, SegmentName};
-use state_machine::ChangedEntry;
+use backfill::Backfill;
+use block::{Block, damaged};
+use segment::{RecordWriter, Segment, SegmentName};
 
 use crate::notices::{Notices, Part};
 
@@ -70,7 +71,7 @@ impl Default for HistoryLimits {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HistoryError {
     /// They are not kept any more, or never were here.
-    #[error("changes are kept since log index {since} only")]
+    #[error("the change history starts after log index {since}")]
     Lost {
         /// All that came after this index is there.
         since: u64,
@@ -86,25 +87,102 @@ pub struct ChangeBatch {
     pub until: u64,
 }
 
+/// A position in the history. Ordered like the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HistoryPosition {
+    /// The last log index that has been read completely.
+    pub after: u64,
+    /// Bytes already read of the record at `after + 1`.
+    pub offset: u32,
+}
+
+impl HistoryPosition {
+    /// The position between the entry at `index` and the next.
+    pub fn after(index: u64) -> HistoryPosition {
+        HistoryPosition {
+            after: index,
+            offset: 0,
+        }
+    }
+}
+
+/// A bounded piece of the history that starts exactly at the requested position.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HistoryPart {
+    /// Complete records.
+    Records(ChangeBatch),
+    /// Part of the record at [`HistoryPosition::after`]` + 1`, which exceeds the requested size.
+    Fragment {
+        /// The length of the complete record.
+        record_bytes: u32,
+        /// Its bytes from [`HistoryPosition::offset`] on.
+        bytes: Vec<u8>,
+    },
+}
+
+impl HistoryPart {
+    /// The position that follows this part, which was read at `start`.
+    pub fn end(&self, start: HistoryPosition) -> HistoryPosition {
+        match self {
+            HistoryPart::Records(batch) => HistoryPosition::after(batch.until).max(start),
+            HistoryPart::Fragment {
+                record_bytes,
+                bytes,
+            } => match u32::try_from(start.offset as usize + bytes.len()) {
+                Ok(offset) if offset < *record_bytes => HistoryPosition { offset, ..start },
+                _ => HistoryPosition::after(start.after + 1),
+            },
+        }
+    }
+}
+
 /// How much there is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HistorySize {
     /// All that came after this index is there.
     pub since: u64,
+    /// The last log index that the history covers.
+    pub until: u64,
     /// When the first of it was planned, milliseconds since the epoch; 0 if nobody knows.
     pub since_ms: i64,
     /// Bytes of files.
     pub bytes: u64,
     /// The oldest files go when there are more.
     pub bytes_max: u64,
-    /// This member was sent the state as of [`HistorySize::since`]: others know what came before,
-    /// and [`crate::Node::add_earlier_changes`] takes it.
+    /// A backfill is pending: other members may have the history before [`HistorySize::since`], and
+    /// [`crate::Node::add_earlier_changes`] accepts it.
     pub is_partial: bool,
+    /// The last log index that the pending backfill has stored.
+    pub fetched_until: Option<u64>,
 }
 
 /// What readers know of a history.
 pub(crate) trait ReadChanges: Send + Sync {
-    fn after(&self, index: u64, bytes_max: usize) -> Result<ChangeBatch, HistoryError>;
+    fn part(&self, at: HistoryPosition, bytes_max: usize) -> Result<HistoryPart, HistoryError>;
+    /// Like [`ReadChanges::part`], but returns an oversized record whole.
+    fn after(&self, index: u64, bytes_max: usize) -> Result<ChangeBatch, HistoryError> {
+        let (mut at, mut bytes_max) = (HistoryPosition::after(index), bytes_max);
+        let mut record = Vec::new();
+        while at.after == index {
+            let part = self.part(at, bytes_max)?;
+            at = part.end(at);
+            match part {
+                HistoryPart::Records(batch) => return Ok(batch),
+                HistoryPart::Fragment {
+                    record_bytes,
+                    bytes,
+                } => {
+                    record.reserve_exact(record_bytes as usize - record.len());
+                    record.extend_from_slice(&bytes);
+                }
+            }
+            bytes_max = BLOCK_BYTES_MAX as usize;
+        }
+        Ok(ChangeBatch {
+            records: vec![(at.after, record)],
+            until: at.after,
+        })
+    }
     /// An index that all records planned at this time or later come after: at most a file before
     /// the first of them.
     fn before(&self, time_ms: i64) -> u64;
@@ -112,9 +190,8 @@ pub(crate) trait ReadChanges: Send + Sync {
     fn listen(&self, listener: Listener);
     /// Whether the listener is to be called.
     fn wake_listener(&self, wanted: bool);
-    /// Takes records of another member that come before the first one here, beginning behind
-    /// `since`; returns up to which index they are here by now, `None` if no more are wanted.
-    fn add_earlier(&self, since: u64, batch: &ChangeBatch) -> Option<u64>;
+    fn add_earlier(&self, donor_since: u64, at: HistoryPosition, part: &HistoryPart) -> bool;
+    fn abandon_backfill(&self, since: u64);
 }
 
 /// Called with the newest applied index. Must be quick.
@@ -141,10 +218,8 @@ struct State<D: Disk> {
     since: u64,
     /// All entries up to this one are applied, and told.
     until: u64,
-    /// Others know what came before `since`.
-    is_partial: bool,
-    /// What they have told of it.
-    earlier: VecDeque<Segment<D>>,
+    /// Present while the history before `since` is to be fetched.
+    backfill: Option<Backfill<D>>,
 }
 
 impl<D: Disk> ChangeHistory<D> {
@@ -163,7 +238,7 @@ impl<D: Disk> ChangeHistory<D> {
             notices.warn(
                 Part::Storage,
                 format!(
-                    "{}: the history of changes begins anew: {error}",
+                    "{}: discarding the change history: {error}",
                     directory.display()
                 ),
             );
@@ -180,31 +255,65 @@ impl<D: Disk> ChangeHistory<D> {
                 until: durable,
                 segments,
                 block: Block::default(),
-                is_partial: false,
-                earlier: VecDeque::new(),
+                backfill: None,
             }),
             listener: RwLock::new(None),
             is_listening: AtomicBool::new(false),
         };
-        if history.state.lock().segments.is_empty() {
+        let mut state = history.state.lock();
+        if state.segments.is_empty() {
             segment::remove_all(&history.disk, &history.directory);
         }
+        let is_marked = history
+            .disk
+            .exists(&history.directory.join(backfill::MARKER));
+        if state.since > 0 && (state.segments.is_empty() || is_marked.unwrap_or(true)) {
+            history.begin_backfill(&mut state);
+        }
+        drop(state);
         history
     }
 
-    /// The entry at `index` has changed this. Entries come in their order.
+    /// Records the changes of the entry at `index`. Must be called for every entry, in order;
+    /// `record` is empty if the entry changed nothing.
     pub(crate) fn append(&self, index: u64, time_ms: i64, record: &[u8]) {
         let mut state = self.state.lock();
-        state.block.push(index, time_ms, record);
-        state.until = index;
-        if state.block.bytes() >= self.limits.block_bytes() {
-            self.write_block(&mut state);
+        if let Err(error) = self.try_append(&mut state, index, time_ms, record) {
+            state.until = index;
+            self.fail(&mut state, &error);
         }
     }
 
-    /// All entries up to `index` are applied; readers may be told.
+    fn try_append(
+        &self,
+        state: &mut State<D>,
+        index: u64,
+        time_ms: i64,
+        record: &[u8],
+    ) -> io::Result<()> {
+        if index != state.until + 1 {
+            return Err(damaged(format!(
+                "log index {index} does not follow {}",
+                state.until
+            )));
+        }
+        if record.len() >= self.limits.block_bytes() {
+            let writer = RecordWriter::new(index, time_ms, record.len())?;
+            self.write_block(state)?;
+            self.writable(&mut state.segments, state.since)?
+                .write_fragment(writer, record)?;
+        } else if !record.is_empty() {
+            state.block.push(index, time_ms, record);
+        }
+        state.until = index;
+        if state.block.bytes() >= self.limits.block_bytes() {
+            self.write_block(state)?;
+        }
+        Ok(())
+    }
+
+    /// Notifies the listener that all entries up to `index` are appended.
     pub(crate) fn applied(&self, index: u64) {
-        self.state.lock().until = index;
         if self.is_listening.load(Ordering::Relaxed)
             && let Some(listener) = &*self.listener.read()
         {
@@ -216,7 +325,7 @@ impl<D: Disk> ChangeHistory<D> {
     pub(crate) fn begin_at(&self, index: u64) {
         let mut state = self.state.lock();
         self.begin_anew(&mut state, index);
-        state.is_partial = true;
+        self.begin_backfill(&mut state);
         drop(state);
         self.applied(index);
     }
@@ -228,10 +337,10 @@ impl<D: Disk> ChangeHistory<D> {
             if index <= state.since {
                 return;
             }
-            // The apply thread says it later, but has applied what the engine flushes.
-            state.until = state.until.max(index);
             // Also where nothing has changed: an end that is not marked is one that was lost.
-            self.write_block(&mut state);
+            if let Err(error) = self.write_block(&mut state) {
+                self.fail(&mut state, &error);
+            }
             self.trim(&mut state);
             let dirty = state.segments.iter_mut();
             dirty.filter_map(Segment::take_unsynced).collect::<Vec<_>>()
@@ -245,31 +354,18 @@ impl<D: Disk> ChangeHistory<D> {
         }
     }
 
-    fn write_block(&self, state: &mut State<D>) {
+    fn write_block(&self, state: &mut State<D>) -> io::Result<()> {
         let block = std::mem::take(&mut state.block);
-        if let Err(error) = self.try_write(state, &block) {
-            self.fail(state, &error);
-        }
+        self.writable(&mut state.segments, state.since)?
+            .write(&block, state.until)
     }
 
-    fn try_write(&self, state: &mut State<D>, block: &Block) -> io::Result<()> {
-        let State {
-            segments,
-            since,
-            until,
-            ..
-        } = state;
-        self.write_to(segments, *since, block, *until)
-    }
-
-    /// Adds a block to the last file, or to a new one.
-    fn write_to(
+    /// The last segment, or a new one if that is full. The first one starts after `since`.
+    fn writable<'a>(
         &self,
-        segments: &mut VecDeque<Segment<D>>,
+        segments: &'a mut VecDeque<Segment<D>>,
         since: u64,
-        block: &Block,
-        until: u64,
-    ) -> io::Result<()> {
+    ) -> io::Result<&'a mut Segment<D>> {
         let is_full = |last: &Segment<D>| last.bytes() >= self.limits.segment_bytes();
         if segments.back().is_none_or(is_full) {
             let name = SegmentName {
@@ -278,44 +374,19 @@ impl<D: Disk> ChangeHistory<D> {
             };
             segments.push_back(Segment::create(&self.disk, &self.directory, name)?);
         }
-        let last = segments.back_mut().expect("one was just put in");
-        last.write(block, until)
+        Ok(segments.back_mut().expect("one exists or was just added"))
     }
 
-    /// Adds what another member has told to the files before the first one here; true once they
-    /// reach it.
-    fn put_before(
-        &self,
-        state: &mut State<D>,
-        since: u64,
-        batch: &ChangeBatch,
-    ) -> io::Result<bool> {
-        let until = batch.until.min(state.since);
-        let mut block = Block::default();
-        for (index, record) in batch.records.iter().filter(|(index, _)| *index <= until) {
-            let time_ms = ChangedEntry::time_ms(record).unwrap_or_default();
-            block.push(*index, time_ms, record);
-        }
-        self.write_to(&mut state.earlier, since, &block, until)?;
-        if until < state.since {
-            return Ok(false);
-        }
-        for file in state.earlier.iter_mut().filter_map(Segment::take_unsynced) {
-            segment::sync::<D>(&file)?;
-        }
-        state.since = state.earlier.front().map_or(state.since, Segment::since);
-        let mut all = std::mem::take(&mut state.earlier);
-        all.append(&mut state.segments);
-        state.segments = all;
-        Ok(true)
+    fn remove(&self, segment: &Segment<D>) {
+        // A file that cannot be deleted now is deleted after the next start.
+        drop(
+            self.disk
+                .remove_file(&self.directory.join(segment.file_name())),
+        );
     }
 
     /// What is older than is wanted goes, in whole files.
     fn trim(&self, state: &mut State<D>) {
-        // What others tell is put before the first file as it is.
-        if state.is_partial {
-            return;
-        }
         let newest_ms = state.segments.back().map_or(0, Segment::last_ms);
         let age_ms = i64::try_from(self.limits.age.as_millis()).unwrap_or(i64::MAX);
         while state.segments.len() > 1 {
@@ -327,12 +398,10 @@ impl<D: Disk> ChangeHistory<D> {
             }
             state.since = next.since();
             if let Some(oldest) = state.segments.pop_front() {
-                // One that stays is removed with the next start.
-                drop(
-                    self.disk
-                        .remove_file(&self.directory.join(oldest.file_name())),
-                );
+                self.remove(&oldest);
             }
+            // Earlier history is outside the retention limits too.
+            self.end_backfill(state);
         }
     }
 
@@ -340,8 +409,8 @@ impl<D: Disk> ChangeHistory<D> {
         self.notices.warn(
             Part::Storage,
             format!(
-                "{}: the history of changes begins anew, for it cannot be kept: {error}. Change streams that have not read up to \
-                 here will have to start again",
+                "{}: discarding the change history: {error}. Change streams that are behind will \
+                 fail with ChangeStreamHistoryLost",
                 self.directory.display()
             ),
         );
@@ -351,8 +420,7 @@ impl<D: Disk> ChangeHistory<D> {
 
     fn begin_anew(&self, state: &mut State<D>, index: u64) {
         state.segments.clear();
-        state.earlier.clear();
-        state.is_partial = false;
+        self.end_backfill(state);
         state.block = Block::default();
         state.since = index;
         state.until = index;
@@ -361,23 +429,33 @@ impl<D: Disk> ChangeHistory<D> {
 }
 
 impl<D: Disk> ReadChanges for ChangeHistory<D> {
-    fn after(&self, index: u64, bytes_max: usize) -> Result<ChangeBatch, HistoryError> {
-        let file = {
-            let state = self.state.lock();
-            if index < state.since {
-                return Err(HistoryError::Lost { since: state.since });
-            }
-            let written = state.segments.back().map_or(state.since, Segment::until);
-            if index >= written {
-                return Ok(state.block.after(index, bytes_max, state.until));
-            }
-            let place = state
+    fn part(&self, at: HistoryPosition, bytes_max: usize) -> Result<HistoryPart, HistoryError> {
+        let state = self.state.lock();
+        if at.after < state.since {
+            return Err(HistoryError::Lost { since: state.since });
+        }
+        if at.after >= state.until {
+            return Ok(HistoryPart::Records(ChangeBatch {
+                records: Vec::new(),
+                until: state.until,
+            }));
+        }
+        let read = if at.after >= state.segments.back().map_or(state.since, Segment::until) {
+            let read = reader::read_part(&mut state.block.records(), state.until, at, bytes_max);
+            drop(state);
+            read
+        } else {
+            let segment = state
                 .segments
-                .partition_point(|segment| segment.since() <= index);
-            let segment = &state.segments[place.max(1) - 1];
-            segment.reader()
+                .iter()
+                .rfind(|segment| segment.since() <= at.after);
+            let reader = segment.and_then(|segment| segment.reader(at.after));
+            drop(state);
+            reader
+                .ok_or_else(|| damaged(format!("gap after log index {}", at.after)))
+                .and_then(|reader| reader.read(at, bytes_max))
         };
-        file.after(index, bytes_max).map_err(|error| {
+        read.map_err(|error| {
             let mut state = self.state.lock();
             self.fail(&mut state, &error);
             HistoryError::Lost { since: state.since }
@@ -394,36 +472,30 @@ impl<D: Disk> ReadChanges for ChangeHistory<D> {
 
     fn size(&self) -> HistorySize {
         let state = self.state.lock();
-        let first_ms = state.segments.front().map_or(0, Segment::first_ms);
+        let first_ms = state
+            .segments
+            .iter()
+            .map(Segment::first_ms)
+            .find(|ms| *ms != 0);
         HistorySize {
             since: state.since,
-            since_ms: match first_ms {
-                0 => state.block.first_ms(),
-                known => known,
-            },
+            until: state.until,
+            since_ms: first_ms.unwrap_or(state.block.first_ms()),
             bytes: state.segments.iter().map(Segment::bytes).sum(),
             bytes_max: self.limits.bytes,
-            is_partial: state.is_partial,
+            is_partial: state.backfill.is_some(),
+            fetched_until: state.backfill.as_ref().and_then(Backfill::fetched_until),
         }
     }
 
-    fn add_earlier(&self, since: u64, batch: &ChangeBatch) -> Option<u64> {
+    fn add_earlier(&self, donor_since: u64, at: HistoryPosition, part: &HistoryPart) -> bool {
+        self.add_fetched(donor_since, at, part)
+    }
+
+    fn abandon_backfill(&self, since: u64) {
         let mut state = self.state.lock();
-        if !state.is_partial {
-            return None;
-        }
-        match self.put_before(&mut state, since, batch) {
-            Ok(false) => state.earlier.back().map(Segment::until),
-            Ok(true) => {
-                state.is_partial = false;
-                None
-            }
-            // What is there of it is removed with the next start.
-            Err(_) => {
-                state.earlier.clear();
-                state.is_partial = false;
-                None
-            }
+        if state.since == since {
+            self.end_backfill(&mut state);
         }
     }
 

@@ -8,8 +8,12 @@ use std::sync::Arc;
 
 use platform::{Disk, DiskFile, OpenOptions};
 
-use super::ChangeBatch;
-use super::block::{BLOCK_HEADER_BYTES, Block, BlockHeader, damaged, take};
+use super::block::{
+    BLOCK_HEADER_BYTES, Block, BlockHeader, RECORD_HEADER_BYTES, block_length, damaged,
+    decode_record_header, encode_record_header,
+};
+use super::reader::{Records, StoredBlock, read_part};
+use super::{HistoryPart, HistoryPosition};
 
 /// `magic 8 bytes · cluster 16 bytes · since u64`
 const HEADER_BYTES: usize = 32;
@@ -46,6 +50,7 @@ impl SegmentName {
 pub(super) struct Segment<D: Disk> {
     name: SegmentName,
     file: Arc<D::File>,
+    blocks: Vec<Arc<StoredBlock<D::File>>>,
     bytes: u64,
     until: u64,
     first_ms: i64,
@@ -69,6 +74,7 @@ impl<D: Disk> Segment<D> {
         Ok(Segment {
             name,
             file: Arc::new(file),
+            blocks: Vec::new(),
             bytes: HEADER_BYTES as u64,
             until: name.since,
             first_ms: 0,
@@ -107,14 +113,51 @@ impl<D: Disk> Segment<D> {
         if block.bytes() == 0 && until == self.until {
             return Ok(());
         }
-        let (header, bytes) = block.encode(until);
+        let (header, bytes) = block.encode(until)?;
         self.file.write_all_at(&bytes, self.bytes)?;
         self.add(&header);
         self.is_synced = false;
         Ok(())
     }
 
+    /// Writes the next bytes of a record that has a block to itself. Returns the writer if more are
+    /// due. The header goes last, so an unfinished record is not a block.
+    pub fn write_fragment(
+        &mut self,
+        mut writer: RecordWriter,
+        bytes: &[u8],
+    ) -> io::Result<Option<RecordWriter>> {
+        let start = self.bytes + (BLOCK_HEADER_BYTES + RECORD_HEADER_BYTES) as u64;
+        self.file
+            .write_all_at(bytes, start + u64::from(writer.written))?;
+        self.is_synced = false;
+        writer.header.checksum = crc32c::crc32c_append(writer.header.checksum, bytes);
+        writer.written += block_length(bytes.len())?;
+        if writer.written < writer.length {
+            return Ok(Some(writer));
+        }
+        let record_header = encode_record_header(writer.header.until, writer.length);
+        let headers = [&writer.header.encode()[..], &record_header].concat();
+        self.file.write_all_at(&headers, self.bytes)?;
+        self.add(&writer.header);
+        Ok(None)
+    }
+
+    /// Removes the fragments of a record that will not be finished.
+    pub fn discard_unfinished(&mut self) -> io::Result<()> {
+        self.file.set_len(self.bytes)
+    }
+
+    fn next_block(&self, header: &BlockHeader) -> StoredBlock<D::File> {
+        StoredBlock::new(
+            self.file.clone(),
+            self.bytes + BLOCK_HEADER_BYTES as u64,
+            *header,
+        )
+    }
+
     fn add(&mut self, header: &BlockHeader) {
+        self.blocks.push(Arc::new(self.next_block(header)));
         self.bytes += BLOCK_HEADER_BYTES as u64 + u64::from(header.bytes);
         self.until = header.until;
         if header.first_ms != 0 {
@@ -131,12 +174,15 @@ impl<D: Disk> Segment<D> {
         (!is_synced).then(|| self.file.clone())
     }
 
-    /// Reads what is written by now.
-    pub fn reader(&self) -> SegmentReader<D> {
-        SegmentReader {
-            file: self.file.clone(),
-            bytes: self.bytes,
-        }
+    /// A reader of the block that covers the entry after `index`, if this segment has it.
+    pub fn reader(&self, index: u64) -> Option<BlockReader<D>> {
+        let place = self
+            .blocks
+            .partition_point(|block| block.header.until <= index);
+        Some(BlockReader {
+            block: self.blocks.get(place)?.clone(),
+            previous: self.blocks[..place].last().cloned(),
+        })
     }
 
     fn open(disk: &D, directory: &Path, name: SegmentName) -> io::Result<Segment<D>> {
@@ -149,13 +195,14 @@ impl<D: Disk> Segment<D> {
         let read = file.read_at(&mut header, 0)?;
         if read < HEADER_BYTES || header != name.encode() {
             return Err(damaged(format!(
-                "{} is of another cluster",
+                "{} is corrupt or belongs to another cluster",
                 name.file_name()
             )));
         }
         Ok(Segment {
             name,
             file: Arc::new(file),
+            blocks: Vec::new(),
             bytes: HEADER_BYTES as u64,
             until: name.since,
             first_ms: 0,
@@ -175,11 +222,13 @@ impl<D: Disk> Segment<D> {
     /// Finds its end, and cuts what came after `durable`: the log tells it again.
     fn recover(&mut self, durable: u64) -> io::Result<()> {
         while let Some(header) = read_header::<D>(&self.file, self.bytes)? {
-            let Some(records) = read_records::<D>(&self.file, self.bytes, &header)? else {
-                break;
+            let block = self.next_block(&header);
+            let mut records = match block.verified() {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => break,
+                verified => verified?,
             };
             if header.until > durable {
-                let rest = Block::up_to(durable, &records, &header);
+                let rest = records_up_to(durable, &mut records, header.first_ms)?;
                 self.file.set_len(self.bytes)?;
                 self.write(&rest, durable)?;
                 return self.file.sync_data();
@@ -190,7 +239,7 @@ impl<D: Disk> Segment<D> {
         match self.until == durable {
             true => Ok(()),
             false => Err(damaged(format!(
-                "{} ends at log index {}, and the engine is durable up to {durable}",
+                "{} ends at log index {}, but the storage engine is durable up to {durable}",
                 self.file_name(),
                 self.until
             ))),
@@ -198,38 +247,77 @@ impl<D: Disk> Segment<D> {
     }
 }
 
-/// Reads a file while others are written.
-pub(super) struct SegmentReader<D: Disk> {
-    file: Arc<D::File>,
-    bytes: u64,
+/// The progress of a record that is written without being buffered.
+pub(super) struct RecordWriter {
+    /// Its checksum covers the bytes written so far.
+    header: BlockHeader,
+    length: u32,
+    written: u32,
 }
 
-impl<D: Disk> SegmentReader<D> {
-    /// The records after `index` that are in this file.
-    pub fn after(&self, index: u64, bytes_max: usize) -> io::Result<ChangeBatch> {
-        let mut at = HEADER_BYTES as u64;
-        let mut batch = ChangeBatch {
-            records: Vec::new(),
+impl RecordWriter {
+    /// Fails if the record is too large for a block.
+    pub fn new(index: u64, time_ms: i64, length: usize) -> io::Result<RecordWriter> {
+        let mut header = BlockHeader {
+            bytes: block_length(RECORD_HEADER_BYTES + length)?,
+            checksum: 0,
             until: index,
+            first_ms: time_ms,
+            last_ms: time_ms,
         };
-        while at < self.bytes {
-            let header = read_header::<D>(&self.file, at)?
-                .ok_or_else(|| damaged(format!("no block at byte {at} of a file of changes")))?;
-            if header.until > index {
-                let records = read_records::<D>(&self.file, at, &header)?.ok_or_else(|| {
-                    damaged(format!(
-                        "the block at byte {at} of a file of changes is damaged"
-                    ))
-                })?;
-                batch.until = header.until;
-                if !take(&records, index, bytes_max, &mut batch) {
-                    return Ok(batch);
-                }
-            }
-            at += BLOCK_HEADER_BYTES as u64 + u64::from(header.bytes);
-        }
-        Ok(batch)
+        let length = block_length(length)?;
+        header.checksum =
+            crc32c::crc32c_append(header.checksum_seed(), &encode_record_header(index, length));
+        Ok(RecordWriter {
+            header,
+            length,
+            written: 0,
+        })
     }
+
+    /// Bytes written, and bytes in total.
+    pub fn progress(&self) -> (u32, u32) {
+        (self.written, self.length)
+    }
+}
+
+/// Reads one block without holding the history's lock.
+pub(super) struct BlockReader<D: Disk> {
+    block: Arc<StoredBlock<D::File>>,
+    previous: Option<Arc<StoredBlock<D::File>>>,
+}
+
+impl<D: Disk> BlockReader<D> {
+    pub fn read(&self, at: HistoryPosition, bytes_max: usize) -> io::Result<HistoryPart> {
+        // The previous block was skipped because of its header. If that is corrupt, it may hold
+        // records that the reader needs.
+        if let Some(previous) = &self.previous {
+            previous.verified()?;
+        }
+        read_part(
+            &mut self.block.verified()?,
+            self.block.header.until,
+            at,
+            bytes_max,
+        )
+    }
+}
+
+/// Copies the records up to log index `last`.
+fn records_up_to(last: u64, records: &mut impl Records, time_ms: i64) -> io::Result<Block> {
+    let (mut block, mut start) = (Block::default(), RECORD_HEADER_BYTES);
+    while start <= records.bytes()
+        && let Some((index, length)) =
+            decode_record_header(records.read(start - RECORD_HEADER_BYTES..start)?)
+        && index <= last
+    {
+        if start + length > records.bytes() {
+            return Err(damaged(format!("truncated record at log index {index}")));
+        }
+        block.push(index, time_ms, records.read(start..start + length)?);
+        start += length + RECORD_HEADER_BYTES;
+    }
+    Ok(block)
 }
 
 fn read_header<D: Disk>(file: &D::File, at: u64) -> io::Result<Option<BlockHeader>> {
@@ -238,22 +326,6 @@ fn read_header<D: Disk>(file: &D::File, at: u64) -> io::Result<Option<BlockHeade
     Ok((read == BLOCK_HEADER_BYTES)
         .then(|| BlockHeader::decode(&bytes))
         .flatten())
-}
-
-/// The records of the block at `at`; `None` if they are not as they were written.
-fn read_records<D: Disk>(
-    file: &D::File,
-    at: u64,
-    header: &BlockHeader,
-) -> io::Result<Option<Vec<u8>>> {
-    let start = at + BLOCK_HEADER_BYTES as u64;
-    // A length that is damaged must not take memory that the file has not.
-    if start + u64::from(header.bytes) > file.len()? {
-        return Ok(None);
-    }
-    let mut records = vec![0; header.bytes as usize];
-    let read = file.read_at(&mut records, start)?;
-    Ok((read == records.len() && header.fits(&records)).then_some(records))
 }
 
 pub(super) fn sync<D: Disk>(file: &Arc<D::File>) -> io::Result<()> {
@@ -276,13 +348,22 @@ pub(super) fn open_all<D: Disk>(
         .filter_map(|entry| SegmentName::since_of(&entry.name))
         .collect();
     found.sort_unstable();
+    let newest = found.iter().copied().rfind(|since| *since <= durable);
     let mut segments = VecDeque::new();
     for since in found {
         let name = SegmentName { cluster_id, since };
         if since > durable {
             disk.remove_file(&directory.join(name.file_name()))?;
         } else {
-            segments.push_back(Segment::open(disk, directory, name)?);
+            match Segment::open(disk, directory, name) {
+                // A crash can tear a fetched segment. The gap is handled below.
+                Err(error)
+                    if error.kind() == io::ErrorKind::InvalidData && Some(since) != newest =>
+                {
+                    disk.remove_file(&directory.join(name.file_name()))?;
+                }
+                opened => segments.push_back(opened?),
+            }
         }
     }
     if let Some((last, before)) = segments.make_contiguous().split_last_mut() {

@@ -27,10 +27,7 @@ fn record(index: u64) -> Vec<u8> {
 
 fn apply(history: &ChangeHistory<SimulatedDisk>, entries: std::ops::RangeInclusive<u64>) {
     for index in entries.clone() {
-        let record = record(index);
-        if !record.is_empty() {
-            history.append(index, index as i64, &record);
-        }
+        history.append(index, index as i64, &record(index));
     }
     history.applied(*entries.end());
 }
@@ -186,13 +183,7 @@ fn what_came_before_a_snapshot_is_had_from_another_member() {
     assert_eq!(history.after(3, 1), Err(HistoryError::Lost { since: 700 }));
     let first = other.size().since;
     assert!(first < 700, "it knows more");
-    let mut at = first;
-    while let Some(next) =
-        history.add_earlier(first, &other.after(at, 20_000).expect("it is there"))
-    {
-        assert!(next > at && history.size().is_partial);
-        at = next;
-    }
+    fetch(&history, &other, usize::MAX);
     assert!(!history.size().is_partial);
     assert_eq!(read(&history, first, 800, 9_999), Ok(expected(first, 800)));
     history.sync(800);
@@ -202,18 +193,156 @@ fn what_came_before_a_snapshot_is_had_from_another_member() {
     assert_eq!(read(&history, first, 800, 9_999), told);
 }
 
+type History = ChangeHistory<SimulatedDisk>;
+
+/// A history of the entries after `since` up to 400.
+fn donor(since: u64) -> History {
+    let donor = open(&SimulatedDisk::new(7), since);
+    apply(&donor, since + 1..=400);
+    donor
+}
+
+/// A history that received a snapshot at 300 and is durable up to 400.
+fn after_snapshot(disk: &SimulatedDisk) -> History {
+    let history = open(disk, 0);
+    history.begin_at(300);
+    apply(&history, 301..=400);
+    history.sync(400);
+    history
+}
+
+/// Fetches up to `parts` parts, small enough that many records need several.
+fn fetch(history: &History, donor: &History, parts: usize) {
+    let since = donor.size().since;
+    let mut at = HistoryPosition::after(history.size().fetched_until.unwrap_or(0).max(since));
+    for _ in (0..parts).take_while(|_| history.size().is_partial) {
+        let part = donor.part(at, 7_000).expect("the donor has it");
+        assert!(history.add_earlier(since, at, &part), "{at:?}");
+        at = part.end(at);
+    }
+}
+
 #[test]
-fn half_of_what_came_before_is_nothing() {
-    let (other, disk) = (open(&SimulatedDisk::new(7), 0), SimulatedDisk::new(8));
-    apply(&other, 1..=900);
+fn changing_donors_at_any_point_leaves_no_gap() {
+    let (first, second) = (donor(0), donor(100));
+    let mut starts = std::collections::BTreeSet::new();
+    for parts in (1..70).step_by(3) {
+        let disk = SimulatedDisk::new(8);
+        let history = after_snapshot(&disk);
+        fetch(&history, &first, parts);
+        fetch(&history, &second, usize::MAX);
+        let since = history.size().since;
+        starts.insert(since);
+        drop(history);
+        disk.crash();
+        let found = read(&open(&disk, 400), since, 400, 50_000);
+        assert!(found == Ok(expected(since, 400)), "after {parts} parts");
+    }
+    assert_eq!(starts, [0, 100].into());
+}
+
+#[test]
+fn a_backfill_survives_a_crash() {
+    let donor = donor(0);
+    for seed in 0..8 {
+        let disk = SimulatedDisk::new(seed);
+        fetch(&after_snapshot(&disk), &donor, 5 * seed as usize);
+        disk.crash();
+        let history = open(&disk, 400);
+        assert!(history.size().is_partial);
+        assert_eq!(history.after(0, 1), Err(HistoryError::Lost { since: 300 }));
+        fetch(&history, &donor, usize::MAX);
+        assert!(read(&history, 0, 400, 50_000) == Ok(expected(0, 400)));
+        drop(history);
+        assert!(!open(&disk, 400).size().is_partial);
+    }
+}
+
+#[test]
+fn fetched_parts_that_do_not_fit_are_rejected() {
+    let history = after_snapshot(&SimulatedDisk::new(9));
+    let records = |indexes: &[u64], until| {
+        let records = indexes.iter().map(|index| (*index, vec![1])).collect();
+        HistoryPart::Records(ChangeBatch { records, until })
+    };
+    let fragment = |record_bytes, length| HistoryPart::Fragment {
+        record_bytes,
+        bytes: vec![1; length],
+    };
+    let add = |since, after, offset, part| {
+        history.add_earlier(since, HistoryPosition { after, offset }, &part)
+    };
+    assert!(add(0, 0, 0, records(&[5], 10)));
+    assert!(add(0, 10, 0, fragment(100, 40)));
+    for (after, offset, part) in [
+        (11, 0, records(&[12], 20)),
+        (9, 0, records(&[12], 20)),
+        (10, 0, records(&[10], 20)),
+        (10, 0, records(&[13, 12], 20)),
+        (10, 0, records(&[21], 20)),
+        (10, 0, records(&[], 10)),
+        (10, 0, fragment(u32::MAX, 1)),
+        (10, 40, records(&[12], 20)),
+        (10, 41, fragment(100, 10)),
+        (10, 40, fragment(101, 10)),
+        (10, 40, fragment(100, 61)),
+    ] {
+        assert!(
+            !add(0, after, offset, part.clone()),
+            "{after} {offset} {part:?}"
+        );
+    }
+    // This donor's first segment would have the name of the first local one.
+    assert!(!add(300, 300, 0, records(&[301], 310)));
+    assert!(add(0, 10, 40, fragment(100, 60)));
+    assert_eq!(history.size().fetched_until, Some(11));
+    assert!(read(&history, 300, 400, 50_000) == Ok(expected(300, 400)));
+}
+
+#[test]
+fn retention_applies_while_a_backfill_is_stalled() {
+    let disk = SimulatedDisk::new(10);
+    let history = after_snapshot(&disk);
+    fetch(&history, &donor(0), 20);
+    apply(&history, 401..=2_000);
+    history.sync(2_000);
+    let files = disk.list(Path::new("/member/changes")).expect("it exists");
+    assert!(files.iter().map(|file| file.len).sum::<u64>() <= SMALL.bytes);
+    assert!(!history.size().is_partial);
+}
+
+#[test]
+fn a_skipped_entry_or_an_oversized_record_resets_the_history() {
+    let history = donor(390);
+    history.append(402, 1, &[1]);
+    assert_eq!(
+        history.after(400, 1),
+        Err(HistoryError::Lost { since: 402 })
+    );
+    // The pages are never touched, so this takes address space only.
+    history.append(403, 1, &vec![0; 1 << 32]);
+    assert_eq!(
+        history.after(402, 1),
+        Err(HistoryError::Lost { since: 403 })
+    );
+    apply(&history, 404..=420);
+    assert_eq!(read(&history, 403, 420, 9_999), Ok(expected(403, 420)));
+}
+
+#[test]
+fn a_corrupt_block_header_does_not_hide_its_records() {
+    let disk = SimulatedDisk::new(11);
     let history = open(&disk, 0);
-    history.begin_at(700);
-    apply(&history, 701..=800);
-    let first = other.after(0, 1_000).expect("it is there");
-    assert!(history.add_earlier(0, &first).is_some());
-    history.sync(800);
+    history.append(1, 1, &[1]);
+    history.sync(1);
+    apply(&history, 2..=400);
+    history.sync(400);
     drop(history);
-    let history = open(&disk, 800);
-    assert_eq!(history.size().since, 700);
-    assert_eq!(read(&history, 700, 800, 9_999), Ok(expected(700, 800)));
+    // The first block now claims to end at log index 0.
+    let (path, _) = disk.files(Path::new("/member/changes"))[0].clone();
+    disk.corrupt(&path, 32 + 16, 1);
+    assert_eq!(
+        open(&disk, 400).after(0, 1),
+        Err(HistoryError::Lost { since: 400 })
+    );
 }

@@ -7,7 +7,7 @@ use query::{Interrupt, InterruptReason, Owner, QueryError};
 use state_machine::Namespace;
 use tokio::time::Instant;
 
-use super::change_streams::{ChangeFeed, ChangeStream, Look, Tail};
+use super::change_streams::{ChangeFeed, ChangeStream, Look, Tail, admit};
 use super::control::Control;
 use super::cursor_budget::Opener;
 use super::cursors::{OpenCursor, Rows, Source};
@@ -185,6 +185,18 @@ pub(crate) async fn next(
         let rows = await_rows(tail, &control, changes, await_time(invocation));
         control.wait(rows).await?;
     }
+    let limiter = match cursor.awaited() {
+        Some(tail) => tail.limiter(),
+        // An oplog scan, or a stream whose previous batch was full.
+        None => (cursor.is_tail() && cursor.may_be_long()).then(|| {
+            let quotas = &invocation.server.changes.quotas;
+            quotas
+                .of(invocation.session.client_id())
+                .lagging_threads
+                .clone()
+        }),
+    };
+    let _admitted = admit(limiter).await?;
     let mut capacity = invocation.server.budget.batch(true);
     let mut fields = DocumentWriter::new();
     fields.begin_document("cursor");
@@ -241,7 +253,9 @@ async fn await_rows(
     let give_up = Instant::now() + patience;
     let mut rest = Duration::ZERO;
     loop {
-        let look = long(!tail.is_near(), || tail.look())?;
+        let admitted = admit(tail.limiter()).await?;
+        let look = long(admitted.is_some(), || tail.look())?;
+        drop(admitted);
         if control.reason() == Some(InterruptReason::Killed) {
             return Err(QueryError::Interrupted(InterruptReason::Killed).into());
         }

@@ -8,7 +8,7 @@ use bson::Document;
 use node::{NodeId, NodeStatus, RoleName, hex};
 
 use super::activity::{self, ACTIVITY};
-use super::change_streams::earlier::{self, CHANGES};
+use super::change_streams::transfer::{self, CHANGES};
 use super::containment::blocking;
 use super::member_status::MemberStatus;
 use super::server::Server;
@@ -104,7 +104,7 @@ pub(crate) fn answer_members(server: &Arc<Server>) {
         let server = asked.upgrade().ok_or("the node is stopping")?;
         match kind {
             MEMBER_REPORT => answer(&hex(&server.node.status().cluster_id), &own(&server)),
-            CHANGES => earlier::answer(&server.node, body),
+            CHANGES => transfer::answer(&server.node, body),
             ACTIVITY => activity::answer(&server, body),
             _ => Err(format!("unknown request kind {kind}")),
         }

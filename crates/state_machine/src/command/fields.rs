@@ -136,6 +136,11 @@ impl<'a> Input<'a> {
         Input { rest: bytes }
     }
 
+    /// The bytes not yet read.
+    pub(crate) fn remaining(&self) -> &'a [u8] {
+        self.rest
+    }
+
     pub(crate) fn take(
         &mut self,
         count: usize,
@@ -251,10 +256,6 @@ impl<'a> Input<'a> {
             true => read(self).map(Some),
             false => Ok(None),
         }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.rest.is_empty()
     }
 
     pub(crate) fn finish(self) -> Result<(), DecodeError> {

@@ -1,115 +1,147 @@
-//! A member that was sent the state as a whole has none of the changes that led to it: it has them told
-//! by the others, so that clients can resume there from further back.
+//! Backfills the change history from other members, so that clients can resume from before the
+//! snapshot that this member received.
+//!
+//! This file only chooses donors and requests parts. The node checks each part for continuity, so a
+//! donor that fails or trims its history cannot cause a gap.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::{ChangeBatch, HistoryError, Node};
-use tokio::time::sleep;
+use node::{HistoryPosition, Part};
+use tokio::time::{Instant, sleep};
 
+use super::transfer::{CHANGES, Reply, Version, encode_request};
 use crate::mongo_wire::containment::blocking;
 use crate::mongo_wire::server::Server;
 
-/// The kind of question, for the peer transport's small requests.
-pub(crate) const CHANGES: u8 = 2;
-/// Bytes of records in one answer.
-const ANSWER_BYTES: usize = 1 << 20;
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often it is looked whether something is missing.
-const PERIOD: Duration = Duration::from_secs(2);
-/// Rest between two questions: clients come first.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const PART_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between rounds.
+const PERIOD: Duration = Duration::from_millis(250);
+/// The pause between parts, which leaves the disks and the network to clients.
 const REST: Duration = Duration::from_millis(20);
+/// After this long without progress, waiting streams fail with 286.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// `since u64 · until u64 · (index u64 · length u32 · record)…`, little-endian; nothing but `since` if
-/// what was asked for is not kept.
-pub(crate) fn answer(node: &Node, question: &[u8]) -> Result<Vec<u8>, String> {
-    let after = question.try_into().map(u64::from_le_bytes);
-    let after = after.map_err(|_| "a question for changes has 8 bytes".to_owned())?;
-    let batch = match node.changes_after(after, ANSWER_BYTES) {
-        Ok(batch) => batch,
-        Err(HistoryError::Lost { since }) => return Ok(since.to_le_bytes().to_vec()),
-    };
-    let mut answer = node.change_history().since.to_le_bytes().to_vec();
-    answer.extend_from_slice(&batch.until.to_le_bytes());
-    for (index, record) in &batch.records {
-        answer.extend_from_slice(&index.to_le_bytes());
-        answer.extend_from_slice(&(record.len() as u32).to_le_bytes());
-        answer.extend_from_slice(record);
-    }
-    Ok(answer)
+struct Donor {
+    peer: String,
+    version: Version,
+    /// Its history starts after this log index.
+    since: u64,
 }
 
-/// What a member has answered: since when it knows changes, and those that were asked for.
-fn parse(mut answer: &[u8]) -> Option<(u64, Option<ChangeBatch>)> {
-    let number = |bytes: &mut &[u8]| {
-        let (head, rest) = bytes.split_first_chunk::<8>()?;
-        *bytes = rest;
-        Some(u64::from_le_bytes(*head))
-    };
-    let since = number(&mut answer)?;
-    let Some(until) = number(&mut answer) else {
-        return Some((since, None));
-    };
-    let mut records = Vec::new();
-    while !answer.is_empty() {
-        let index = number(&mut answer)?;
-        let (length, rest) = answer.split_first_chunk::<4>()?;
-        let (record, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        records.push((index, record.to_vec()));
-        answer = rest;
-    }
-    Some((since, Some(ChangeBatch { records, until })))
-}
-
-/// Looks for what is missing, until the server ends.
+/// Runs pending backfills until the server stops.
 pub(crate) async fn run(server: Arc<Server>) {
+    let (mut furthest, mut progressed) = (None, Instant::now());
     loop {
-        sleep(PERIOD).await;
-        if server.node.change_history().is_partial {
-            fetch(&server).await;
+        let history = server.node.change_history();
+        let progress = Some((history.since, history.fetched_until));
+        // Without a leader this member may be isolated, and its membership out of date.
+        let has_leader = server.node.status().leader.is_some();
+        if !history.is_partial || !has_leader || progress > furthest {
+            (furthest, progressed) = (progress, Instant::now());
         }
+        if history.is_partial && progressed.elapsed() >= STALL_TIMEOUT {
+            server.notices.warn(Part::Storage, format!(
+                "no reachable member could provide the change history up to log index {}; change streams cannot \
+                 resume from before it on this member",
+                history.since
+            ));
+            server.node.abandon_earlier_changes(history.since);
+        } else if history.is_partial && !try_donors(&server, history.since).await && has_leader {
+            server.node.abandon_earlier_changes(history.since);
+        }
+        server
+            .changes
+            .backfill_rounds
+            .send_modify(|round| *round += 1);
+        sleep(PERIOD).await;
     }
 }
 
-/// Asks the member that knows most.
-async fn fetch(server: &Arc<Server>) {
-    let mut best: Option<(u64, String)> = None;
+/// Tries the donors with the longest history first. False if no member has anything before `since`.
+async fn try_donors(server: &Arc<Server>, since: u64) -> bool {
     let status = server.node.status();
+    let (mut donors, mut is_uncertain) = (Vec::new(), status.member(status.id).is_none());
     for id in status
         .membership
         .members
         .keys()
         .filter(|id| **id != status.id)
     {
-        let peer = status.member(*id).unwrap_or_default().addresses.peer;
-        if let Some((since, _)) = ask(server, &peer, 0).await
-            && best.as_ref().is_none_or(|(least, _)| since < *least)
+        match probe(
+            server,
+            status.member(*id).unwrap_or_default().addresses.peer,
+        )
+        .await
         {
-            best = Some((since, peer));
+            Some(donor) if donor.since < since => donors.push(donor),
+            Some(_) => {}
+            None => is_uncertain = true,
         }
     }
-    let Some((since, peer)) = best else {
-        return;
-    };
-    let mut at = since;
-    loop {
-        let Some((_, Some(batch))) = ask(server, &peer, at).await else {
-            return;
-        };
-        match server.node.add_earlier_changes(since, &batch) {
-            Some(until) if until > at => at = until,
-            _ => return,
+    donors.sort_by_key(|donor| (donor.since, Reverse(donor.version)));
+    for donor in &mut donors {
+        let before = server.node.change_history().fetched_until;
+        fetch(server, donor).await;
+        // A donor that made progress gets another round before one that retains less takes over.
+        if server.node.change_history().fetched_until != before {
+            break;
         }
-        sleep(REST).await;
     }
+    is_uncertain || !donors.is_empty()
 }
 
-async fn ask(server: &Arc<Server>, peer: &str, after: u64) -> Option<(u64, Option<ChangeBatch>)> {
+async fn probe(server: &Arc<Server>, peer: String) -> Option<Donor> {
+    // The reply for a position beyond the log carries no records.
+    let end = HistoryPosition::after(u64::MAX);
+    for version in [Version::Parts, Version::WholeRecords] {
+        if let Some(reply) = request(server, &peer, version, end, PROBE_TIMEOUT).await {
+            let since = Reply::decode(version, server.node.status().cluster_id, &reply)?.since;
+            return Some(Donor {
+                peer,
+                version,
+                since,
+            });
+        }
+    }
+    None
+}
+
+/// Fetches from one donor until the backfill ends or the donor cannot continue.
+async fn fetch(server: &Arc<Server>, donor: &mut Donor) -> Option<()> {
+    let fetched_until = server.node.change_history().fetched_until;
+    let mut at = HistoryPosition::after(fetched_until.unwrap_or(0).max(donor.since));
+    while server.node.change_history().is_partial {
+        sleep(REST).await;
+        let reply = request(server, &donor.peer, donor.version, at, PART_TIMEOUT).await?;
+        let reply = Reply::decode(donor.version, server.node.status().cluster_id, &reply)?;
+        if reply.part.is_none() && reply.since > at.after {
+            // The donor has trimmed its history past this position.
+            (donor.since, at) = (reply.since, HistoryPosition::after(reply.since));
+            continue;
+        }
+        let (node, since, part) = (server.node.clone(), donor.since, reply.part?);
+        let storing = blocking(&server.notices, "storing change history", move || {
+            node.add_earlier_changes(since, at, &part)
+                .then(|| part.end(at))
+        });
+        at = storing.await.ok()??;
+    }
+    Some(())
+}
+
+async fn request(
+    server: &Arc<Server>,
+    peer: &str,
+    version: Version,
+    at: HistoryPosition,
+    timeout: Duration,
+) -> Option<Vec<u8>> {
     let (node, peer) = (server.node.clone(), peer.to_owned());
-    let question = after.to_le_bytes();
-    let asking = blocking(&server.notices, "asking for changes", move || {
-        node.ask_peer(&peer, CHANGES, &question, ANSWER_TIMEOUT)
+    let asking = blocking(&server.notices, "fetching change history", move || {
+        node.ask_peer(&peer, CHANGES, &encode_request(version, at), timeout)
     });
-    // One that does not answer, or is older, is asked again another time.
-    parse(&asking.await.ok()?.ok()?)
+    asking.await.ok()?.ok()
 }

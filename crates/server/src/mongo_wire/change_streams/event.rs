@@ -5,7 +5,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::difference::Difference;
 use state_machine::{Change, ChangeKind, ChangedEntry, Namespace};
 
-use super::feed::FedEntry;
+use super::chunk::FedEntry;
 use super::options::{Image, StreamOptions};
 use super::token::Token;
 use crate::mongo_wire::document_writer::DocumentWriter;
@@ -134,7 +134,7 @@ fn no_image(which: &str, namespace: &Namespace) -> Failure {
         Code::NoMatchingDocument,
         format!(
             "Change stream was configured to require a {which} for all update, delete and replace events, but the {which} was not found \
-             for an event of {namespace}: enable changeStreamPreAndPostImages there"
+             for an event of {namespace}: enable changeStreamPreAndPostImages on the collection"
         ),
     )
 }

@@ -1,21 +1,26 @@
 //! Change streams: what the log's entries have changed, told to clients as they happen.
 //!
 //! ```text
-//! node's history ── feed (read and decoded once for all) ── stream (one client's scope, options,
-//! pipeline and place) ── a cursor's batches
+//! node's history ── chunk (decoded) ── feed (shared cache) ── reader (one cursor's position)
+//!   ── stream (scope, options, pipeline) ── a cursor's batches
 //! ```
 //!
 //! Every member tells the same events under the same tokens, for a token names a place in the log.
 //! Only what a majority has is applied, and only what is applied is told.
 
+mod chunk;
 pub(crate) mod earlier;
 mod event;
+mod fairness;
 mod feed;
 mod options;
+mod reader;
 mod split;
 mod stream;
+pub(super) mod subscriptions;
 mod tail;
 mod token;
+pub(crate) mod transfer;
 
 use bson::raw::RawDocument;
 
@@ -24,9 +29,13 @@ use super::dispatch::{Answer, Invocation};
 use super::failure::{Code, Failure};
 use super::request::Request;
 
-pub(crate) use feed::{ChangeFeed, FedBatch, FedEntry};
+pub(crate) use chunk::FedEntry;
+pub(crate) use fairness::{Limiter, admit};
+pub(crate) use feed::ChangeFeed;
 pub(crate) use options::StreamOptions;
+pub(crate) use reader::{HistoryReader, Scan, await_backfill};
 pub(crate) use stream::ChangeStream;
+pub(crate) use subscriptions::Interest;
 pub(crate) use tail::{Look, Tail};
 
 /// Whether an `aggregate` opens a stream.
@@ -72,5 +81,6 @@ pub(crate) async fn open(
         ));
     }
     let stream = ChangeStream::open(invocation, options, stages).await?;
+    let _admitted = admit(stream.limiter()).await?;
     batches::first_changes(invocation, stream)
 }

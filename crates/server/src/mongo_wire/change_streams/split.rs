@@ -78,7 +78,7 @@ fn fragments(event: &RawDocument, token: &Token) -> Result<Vec<RawDocumentBuf>, 
             return Err(Failure::new(
                 Code::BSONObjectTooLarge,
                 format!(
-                    "Splitting change event failed: its field {} has {} bytes, more than a document can have",
+                    "Splitting change event failed: field {} is {} bytes, which exceeds the document size limit",
                     field.1, field.0
                 ),
             ));

@@ -1,17 +1,20 @@
 //! One client's stream: its place in the log, and the events that wait for its next batch.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawArrayBuf, RawBsonRef, RawDocument};
+use node::{HistoryPart, HistoryPosition, HistorySize};
 use query::Row;
 use query_language::aggregation::Pipeline;
 use state_machine::{Change, ChangeKind, ChangedEntry, CommandError, Namespace};
 use tokio::sync::watch;
 
-use super::feed::{self, FedEntry, history_lost, history_lost_at};
+use super::chunk::{CHUNK_BYTES, Chunk, FedEntry, history_lost};
+use super::fairness::Limiter;
 use super::options::{Scope, Start, StreamOptions};
+use super::reader::{HistoryReader, await_backfill};
+use super::subscriptions::Interest;
 use super::tail::{Look, Tail};
 use super::token::{Position, Token};
 use super::{event, split};
@@ -21,7 +24,7 @@ use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::request::ReadLevel;
-use crate::mongo_wire::server::Server;
+use crate::mongo_wire::server::{Server, wall_ms};
 
 /// Stages that may follow: they take one event at a time.
 const STAGES: [&str; 8] = [
@@ -35,24 +38,14 @@ const STAGES: [&str; 8] = [
     "$unset",
 ];
 
-/// So far behind, telling what is new takes no longer than moving other tasks off the thread.
-const NEAR_ENTRIES: u64 = 64;
-
 /// A stream that a cursor reads.
 pub(crate) struct ChangeStream {
-    server: Weak<Server>,
+    reader: HistoryReader,
     cluster_id: [u8; 16],
     options: StreamOptions,
     pipeline: Option<Pipeline>,
     /// Events that are too large are told in fragments.
     splits: bool,
-    /// Entries that were read, and are told one event at a time: an event can take much more memory
-    /// than its change.
-    entries: VecDeque<Arc<FedEntry>>,
-    /// The next change of the first of them.
-    next_change: usize,
-    /// There are no others up to this index.
-    entries_until: u64,
     /// All up to here is in `ready`, given, or of no interest.
     read_up_to: Position,
     ready: VecDeque<Row>,
@@ -60,9 +53,8 @@ pub(crate) struct ChangeStream {
     given: RawDocumentBuf,
     /// This batch has events.
     gave_some: bool,
-    /// The scope is gone: there is nothing to come.
-    is_over: bool,
-    applied: watch::Receiver<u64>,
+    /// The token of the `invalidate` event that has ended the stream.
+    invalidation: Option<Token>,
 }
 
 impl ChangeStream {
@@ -95,11 +87,9 @@ impl ChangeStream {
         let position = match options.start {
             Start::Now => Position::after(snapshot.as_of()),
             Start::At(index) => Position::after(index.saturating_sub(1)),
-            Start::AtClock(time_ms) => {
-                Position::after(batches::long(true, || index_at(server, time_ms))?)
-            }
+            Start::AtClock(time_ms) => Position::after(index_at(invocation, time_ms).await?),
             Start::After(token) => {
-                check_cluster(server, &token, cluster_id)?;
+                check_cluster(&token, cluster_id)?;
                 if token.position.fragment != Position::WHOLE && !splits {
                     return Err(Failure::new(
                         Code::ChangeStreamFatalError,
@@ -112,28 +102,24 @@ impl ChangeStream {
                 token.position
             }
         };
-        let (wanted, since) = (position.entry_before(), server.node.change_history().since);
-        if wanted < since {
-            return Err(feed::missing(&server.node, wanted, since));
-        }
-        server.changes.join(&server.node);
-        // While nobody listened, nobody was told.
-        server.changes.applied(snapshot.as_of());
+        let interest = match &options.scope {
+            Scope::Collection(namespace) => Interest::Collection(namespace.clone()),
+            Scope::Database(database) => Interest::Database(database.clone()),
+            Scope::Cluster => Interest::Everything,
+        };
+        let reader = HistoryReader::new(invocation, interest, position.entry_before());
+        reader.check_retained(server)?;
         Ok(ChangeStream {
-            server: Arc::downgrade(server),
+            reader,
             cluster_id,
             options,
             pipeline,
             splits,
-            entries: VecDeque::new(),
-            next_change: 0,
-            entries_until: 0,
             read_up_to: position,
             ready: VecDeque::new(),
             given: token(cluster_id, position).document(),
             gave_some: false,
-            is_over: false,
-            applied: server.changes.subscribe(),
+            invalidation: None,
         })
     }
 
@@ -146,32 +132,36 @@ impl ChangeStream {
         }
     }
 
-    /// Reads the entries that came next; false if there are none.
-    fn read(&mut self, server: &Server) -> Result<bool, Failure> {
-        let index = self.read_up_to.entry_before();
-        let batch = server.changes.after(&server.node, index)?;
-        self.entries = batch.entries.into();
-        self.entries_until = batch.until;
-        Ok(batch.until > index)
+    /// Whether an event is ready or the stream has ended.
+    fn has_result(&self) -> bool {
+        !self.ready.is_empty() || self.invalidation.is_some()
     }
 
-    /// Goes on to the next event, or to the end of the entries that were read.
-    fn go_on(&mut self, server: &Server) -> Result<(), Failure> {
-        while let Some(entry) = self.entries.front().cloned() {
-            while let Some(change) = entry.changed.changes.get(self.next_change) {
-                let place = self.next_change;
-                self.next_change += 1;
-                self.tell(server, &entry, place, change)?;
-                if !self.ready.is_empty() || self.is_over {
+    /// Advances to the next event, or to the end of the chunk.
+    fn scan(&mut self, server: &Server, chunk: &Chunk) -> Result<(), Failure> {
+        for entry in chunk.after(self.read_up_to.entry_before()) {
+            let Position { index, event, .. } = self.read_up_to;
+            let current = if index == entry.index {
+                event as usize / 2
+            } else {
+                0
+            };
+            let changes = entry.changed.changes.iter().enumerate();
+            for (offset, change) in changes.skip(current.saturating_sub(entry.first_place)) {
+                self.tell(server, entry, entry.first_place + offset, change)?;
+                if self.has_result() {
                     return Ok(());
                 }
             }
-            self.next_change = 0;
-            self.entries.pop_front();
-            self.read_up_to = self.read_up_to.max(Position::after(entry.index));
         }
-        self.read_up_to = self.read_up_to.max(Position::after(self.entries_until));
+        self.reader.advance(chunk);
         Ok(())
+    }
+
+    /// Brings the reader and the stream's position up to whichever is further.
+    fn skip(&mut self, server: &Server) {
+        self.reader.skip(server, self.read_up_to.entry_before());
+        self.read_up_to = self.read_up_to.max(Position::after(self.reader.after()));
     }
 
     fn tell(
@@ -198,7 +188,7 @@ impl ChangeStream {
                 ..token(self.cluster_id, end)
             };
             self.pass(event::invalidate(&token, entry)?.into(), &token)?;
-            self.is_over = true;
+            self.invalidation = Some(token);
         }
         self.read_up_to = self.read_up_to.max(position);
         Ok(())
@@ -233,9 +223,8 @@ impl ChangeStream {
             return self.put(event, token);
         };
         let id = token.document();
-        let passed: Vec<_> = pipeline
-            .run(Box::new(std::iter::once(Ok(event.into_document()))))
-            .collect::<Result<_, _>>()?;
+        let input = Box::new(std::iter::once(Ok(event.into_document())));
+        let passed = batches::long(true, || pipeline.run(input).collect::<Result<Vec<_>, _>>())?;
         for event in passed {
             if event.get_document("_id").ok() != Some(&*id) {
                 return Err(Failure::new(
@@ -265,39 +254,45 @@ impl ChangeStream {
 
 impl Tail for ChangeStream {
     fn look(&mut self) -> Result<Look, Failure> {
-        if !self.ready.is_empty() || self.is_over {
+        if self.has_result() {
             return Ok(Look::Ended);
         }
-        let server = self.server.upgrade().ok_or_else(Failure::shutting_down)?;
-        if self.entries.is_empty() && !self.read(&server)? {
+        let server = self.reader.server()?;
+        self.skip(&server);
+        let Some(scan) = self.reader.read(&server)? else {
             return Ok(Look::UpToDate);
+        };
+        self.scan(&server, &scan.chunk)?;
+        if self.has_result() {
+            return Ok(Look::Ended);
         }
-        self.go_on(&server)?;
-        Ok(match self.ready.is_empty() && !self.is_over {
-            true => Look::ReadOn,
-            false => Look::Ended,
-        })
+        self.skip(&server);
+        Ok(Look::ReadOn)
     }
 
     fn take(&mut self) -> Option<Row> {
-        self.ready.pop_front()
+        let event = self.ready.pop_front();
+        // The final batch carries the `invalidate` token even if the pipeline removed that event.
+        if let (None, Some(token)) = (&event, &self.invalidation) {
+            self.given = token.document();
+        }
+        event
     }
 
     fn goes_on(&self) -> bool {
-        !self.is_over || !self.ready.is_empty()
+        self.invalidation.is_none() || !self.ready.is_empty()
     }
 
     fn awaits(&self) -> bool {
         true
     }
 
-    fn is_near(&self) -> bool {
-        let newest = *self.applied.borrow();
-        self.pipeline.is_none() && newest.saturating_sub(self.read_up_to.index) <= NEAR_ENTRIES
+    fn limiter(&self) -> Option<Limiter> {
+        self.reader.limiter(self.pipeline.is_some())
     }
 
     fn news(&mut self) -> (&mut watch::Receiver<u64>, u64) {
-        (&mut self.applied, self.read_up_to.index)
+        self.reader.news()
     }
 
     fn give(&mut self, event: &RawDocument) {
@@ -310,44 +305,57 @@ impl Tail for ChangeStream {
     fn resume_token(&mut self, waits: bool) -> Option<RawDocumentBuf> {
         // Drivers' users expect the token of the last event; only an empty batch brings another.
         let gave_some = std::mem::take(&mut self.gave_some);
-        Some(
-            match gave_some || waits || !self.ready.is_empty() || self.is_over {
-                true => self.given.clone(),
-                false => token(self.cluster_id, self.read_up_to).document(),
-            },
-        )
+        Some(match gave_some || waits || self.has_result() {
+            true => self.given.clone(),
+            false => token(self.cluster_id, self.read_up_to).document(),
+        })
     }
 }
 
-impl Drop for ChangeStream {
-    fn drop(&mut self) {
-        if let Some(server) = self.server.upgrade() {
-            server.changes.leave(&server.node);
-        }
+/// The log index after which all changes from `time_ms` on lie, by the leaders' clocks.
+async fn index_at(invocation: &Invocation<'_>, time_ms: i64) -> Result<u64, Failure> {
+    let server = invocation.server;
+    // An empty history covers the time since the last write, or else the current second.
+    let start_ms = |history: &HistorySize| match history.since_ms {
+        0 => server.node.written_ms().unwrap_or(wall_ms() - 1_000),
+        known => known,
+    };
+    let covers = |history: &HistorySize| history.since == 0 || start_ms(history) < time_ms;
+    let lost = || {
+        history_lost(&format!(
+            "the resume point is at {}, but the change history starts at {}",
+            bson::DateTime::from_millis(time_ms),
+            bson::DateTime::from_millis(start_ms(&server.node.change_history()))
+        ))
+    };
+    await_backfill(server, covers).await?;
+    let quota = server.changes.quotas.of(invocation.session.client_id());
+    let _admitted = quota.lagging_threads.acquire().await?;
+    let _turn = quota.turns.acquire_blocking()?;
+    let mut index = server.node.changes_before(time_ms);
+    // Checked after the lookup, in case the history was trimmed in between.
+    if !covers(&server.node.change_history()) {
+        return Err(lost());
     }
-}
-
-/// Behind which entry all is that was written from this time on, by the clocks of those who led.
-fn index_at(server: &Server, time_ms: i64) -> Result<u64, Failure> {
-    let history = server.node.change_history();
-    if history.since > 0 && time_ms < history.since_ms {
-        return Err(history_lost_at(time_ms, history.since_ms));
-    }
-    let mut index = server.node.changes_before(time_ms).max(history.since);
-    loop {
-        let batch = feed::read_records(&server.node, index)?;
-        let is_later =
-            |record: &[u8]| ChangedEntry::time_ms(record).is_some_and(|it| it >= time_ms);
-        for (at, record) in &batch.records {
-            if is_later(record) {
-                return Ok(at - 1);
-            }
+    let is_later = |record: &[u8]| ChangedEntry::time_ms(record).is_some_and(|it| it >= time_ms);
+    batches::long(true, || {
+        loop {
+            let part = server
+                .node
+                .change_part(HistoryPosition::after(index), CHUNK_BYTES);
+            index = match part.map_err(|_| lost())? {
+                HistoryPart::Fragment { bytes, .. } if is_later(&bytes) => return Ok(index),
+                HistoryPart::Fragment { .. } => index + 1,
+                HistoryPart::Records(batch) => {
+                    match batch.records.iter().find(|(_, it)| is_later(it)) {
+                        Some((first, _)) => return Ok(first - 1),
+                        None if batch.until <= index => return Ok(index),
+                        None => batch.until,
+                    }
+                }
+            };
         }
-        if batch.until <= index {
-            return Ok(index);
-        }
-        index = batch.until;
-    }
+    })
 }
 
 fn token(cluster_id: [u8; 16], position: Position) -> Token {
@@ -359,12 +367,11 @@ fn token(cluster_id: [u8; 16], position: Position) -> Token {
 }
 
 /// A cluster that was made from another's backup knows nothing of what that told later.
-fn check_cluster(server: &Server, token: &Token, own: [u8; 16]) -> Result<(), Failure> {
+fn check_cluster(token: &Token, own: [u8; 16]) -> Result<(), Failure> {
     match token.cluster_id == own {
         true => Ok(()),
         false => Err(history_lost(
-            token.position.index,
-            server.node.change_history().since,
+            "the resume token was issued by another cluster, or before a restore",
         )),
     }
 }

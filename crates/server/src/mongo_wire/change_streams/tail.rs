@@ -5,6 +5,7 @@ use bson::raw::RawDocument;
 use query::Row;
 use tokio::sync::watch;
 
+use super::Limiter;
 use crate::mongo_wire::failure::Failure;
 
 /// How far a look for the next row has come.
@@ -32,12 +33,15 @@ pub(crate) trait Tail: Send {
     /// Whether a batch waits for the first row.
     fn awaits(&self) -> bool;
 
-    /// Whether what there is by now is soon looked through.
+    /// The client's limit on threads, if the next look may be expensive; see [`super::admit`].
+    fn limiter(&self) -> Option<Limiter>;
+
+    /// Whether the next look is cheap enough for a worker thread.
     fn is_near(&self) -> bool {
-        false
+        self.limiter().is_none()
     }
 
-    /// Tells of newly applied entries, and up to which one all was read.
+    /// A counter, and the value that it exceeds once another look may find a row.
     fn news(&mut self) -> (&mut watch::Receiver<u64>, u64);
 
     /// The client gets this row.

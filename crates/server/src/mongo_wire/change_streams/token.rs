@@ -88,7 +88,7 @@ impl Token {
         let Some(bytes) = bytes.filter(|bytes| bytes[0] == VERSION) else {
             return Err(Failure::new(
                 Code::InvalidResumeToken,
-                "the resume token is none that a change stream of this cluster gave",
+                "invalid resume token: it was not issued by this cluster",
             ));
         };
         let part = |from: usize, to: usize| &bytes[from..to];

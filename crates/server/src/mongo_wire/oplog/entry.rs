@@ -10,41 +10,67 @@ use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::server::timestamp_of;
 
-/// The entry of a log entry.
-pub(super) fn of(fed: &FedEntry) -> Result<RawDocumentBuf, Failure> {
-    let mut entry = DocumentWriter::with_capacity(512);
-    let changed = &fed.changed;
-    if let Some(session) = &changed.transaction {
-        entry.begin_document("lsid");
-        if let Ok(id) = session.lsid.as_slice().try_into() {
-            entry.uuid("id", id);
+/// Builds the oplog entry of one log entry, whose changes may come in several pieces.
+pub(super) struct EntryWriter {
+    entry: DocumentWriter,
+    is_apply_ops: bool,
+}
+
+impl EntryWriter {
+    /// `has_more`: further pieces follow `first`.
+    pub(super) fn new(first: &FedEntry, has_more: bool) -> EntryWriter {
+        let mut entry = DocumentWriter::with_capacity(512);
+        if let Some(session) = &first.changed.transaction {
+            entry.begin_document("lsid");
+            if let Ok(id) = session.lsid.as_slice().try_into() {
+                entry.uuid("id", id);
+            }
+            entry.end();
+            entry.i64("txnNumber", session.txn_number);
         }
-        entry.end();
-        entry.i64("txnNumber", session.txn_number);
-    }
-    let operations: Vec<Operation<'_>> =
-        changed.changes.iter().flat_map(Operation::all_of).collect();
-    match operations.as_slice() {
-        [operation] => operation.write(&mut entry)?,
-        operations => {
+        let operations = first.changed.changes.iter().flat_map(Operation::all_of);
+        let is_apply_ops = has_more || operations.take(2).count() != 1;
+        if is_apply_ops {
             entry.string("op", "c");
             entry.string("ns", "admin.$cmd");
             entry.begin_document("o");
             entry.begin_array("applyOps");
-            for operation in operations {
-                entry.push_begin_document();
-                operation.write(&mut entry)?;
-                entry.end();
+        }
+        EntryWriter {
+            entry,
+            is_apply_ops,
+        }
+    }
+
+    pub(super) fn push(&mut self, piece: &FedEntry) -> Result<(), Failure> {
+        for operation in piece.changed.changes.iter().flat_map(Operation::all_of) {
+            if self.is_apply_ops {
+                self.entry.push_begin_document();
             }
+            operation.write(&mut self.entry)?;
+            if self.is_apply_ops {
+                self.entry.end();
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.entry.len()
+    }
+
+    pub(super) fn finish(self, first: &FedEntry) -> Result<RawDocumentBuf, Failure> {
+        let mut entry = self.entry;
+        if self.is_apply_ops {
             entry.end();
             entry.end();
         }
+        entry.timestamp("ts", timestamp_of(first.index));
+        entry.i64("t", 1);
+        entry.i64("v", 2);
+        entry.date("wall", first.changed.time_ms);
+        Ok(RawDocumentBuf::from_bytes(entry.finish())?)
     }
-    entry.timestamp("ts", timestamp_of(fed.index));
-    entry.i64("t", 1);
-    entry.i64("v", 2);
-    entry.date("wall", changed.time_ms);
-    Ok(RawDocumentBuf::from_bytes(entry.finish())?)
 }
 
 /// The entry that stands before all changes that are kept: a log that nobody has written to yet is not

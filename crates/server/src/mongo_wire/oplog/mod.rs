@@ -5,35 +5,28 @@
 //! `applyOps`. Found by `find` alone, from a time on (`{ts: {$gte: …}}`), in the order of the log or
 //! from its end; a tailable cursor goes on with what comes.
 
+mod cursor;
 mod difference;
 mod entry;
 mod replay;
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
-
-use bson::RawDocumentBuf;
 use bson::raw::{RawArrayBuf, RawBsonRef, RawDocument};
 use bson::rawdoc;
-use query::Row;
 use query_language::aggregation::Pipeline;
 use state_machine::Namespace;
-use tokio::sync::watch;
 
 use super::batches::{self, Shape};
-use super::change_streams::{FedBatch, Look, Tail};
+use super::change_streams::{HistoryReader, Interest, Tail, admit, await_backfill};
 use super::commands::context;
 use super::cursors::Source;
 use super::dispatch::{Answer, Invocation};
 use super::failure::{Code, Failure};
 use super::read_point;
 use super::request::Request;
-use super::server::{Server, index_of};
+use super::server::index_of;
 use super::values;
+use cursor::{Direction, OplogCursor, Output, Window};
 pub(crate) use replay::update_of;
-
-/// Entries looked back for at first, when a client wants the last ones.
-const LOOK_BACK_ENTRIES: u64 = 64;
 
 /// Its name in `local`.
 pub(crate) const COLLECTION: &str = "oplog.rs";
@@ -47,22 +40,6 @@ pub(crate) fn is_meant(request: &Request<'_>) -> bool {
 /// Whether this is its name.
 pub(crate) fn is_name(database: &str, collection: &str) -> bool {
     collection == COLLECTION && database == "local"
-}
-
-/// Entries, from one on.
-struct OplogStream {
-    server: Weak<Server>,
-    pipeline: Pipeline,
-    /// Since when changes are kept, if that time was asked for.
-    beginning: Option<u64>,
-    /// Everything up to this index was read.
-    read_up_to: u64,
-    /// Where it ends; `None` for a tailable cursor.
-    end: Option<u64>,
-    ready: VecDeque<RawDocumentBuf>,
-    /// The client wants to wait for entries.
-    awaits: bool,
-    applied: watch::Receiver<u64>,
 }
 
 /// Runs `find`.
@@ -82,32 +59,34 @@ pub(crate) async fn find(
             "cannot use tailable option with a sort other than {$natural: 1}",
         ));
     }
-    let snapshot = read_point::snapshot(invocation).await?;
-    let server = invocation.server;
-    let since = server.node.change_history().since;
-    let end = snapshot.as_of();
-    server.changes.join(&server.node);
-    let first_time = first_time(filter)?.unwrap_or(0);
-    let mut stream = OplogStream {
-        server: Arc::downgrade(server),
+    let output = Output {
         pipeline: pipeline(invocation, filter)?,
-        beginning: (first_time < since.max(1)).then_some(since.max(1)),
-        read_up_to: first_time.max(since),
-        end: (!is_tailable).then_some(end),
-        ready: VecDeque::new(),
-        awaits: request.boolean("awaitData")?,
-        applied: server.changes.subscribe(),
+        skip: request.count("skip")?.unwrap_or(0),
+        ready: None,
+    };
+    let (server, awaits) = (invocation.server, request.boolean("awaitData")?);
+    let end = read_point::snapshot(invocation).await?.as_of();
+    read_point::wait_applied(server, end).await?;
+    let bound = first_time(filter)?;
+    let history = await_backfill(server, |history| bound.is_none_or(|it| it >= history.since));
+    let (since, bound) = (history.await?.since, bound.unwrap_or(0));
+    let first = bound.max(since);
+    let cursor = OplogCursor {
+        reader: HistoryReader::new(invocation, Interest::Everything, first),
+        direction: if is_backward {
+            Direction::Backward(Window::new(first, end))
+        } else if is_tailable {
+            Direction::Tailing { awaits }
+        } else {
+            Direction::Forward { end }
+        },
+        beginning: (bound < since.max(1)).then_some(since.max(1)),
+        output,
     };
     shape.may_be_long = true;
     let namespace = Namespace::new("local", COLLECTION);
-    if is_backward {
-        let wanted = shape.limit.map_or(usize::MAX, |limit| limit as usize);
-        let found = batches::long(true, || stream.last(wanted))?;
-        let rows = found.into_iter().map(|entry| Ok(Row::from(entry)));
-        return batches::first(invocation, shape, namespace, |_| Ok(Box::new(rows)));
-    }
-    stream.begin()?;
-    let source = Source::Tail(Box::new(stream));
+    let _admitted = admit(cursor.limiter()).await?;
+    let source = Source::Tail(Box::new(cursor));
     batches::first_of(invocation, shape, namespace, |_| Ok(source))
 }
 
@@ -119,7 +98,7 @@ fn is_backward(sort: &RawDocument) -> Result<bool, Failure> {
         return Ok(values::integer("sort", order)? < 0);
     }
     Err(Failure::not_supported(
-        "a sort of local.oplog.rs by anything but {$natural: 1} or {$natural: -1}",
+        "sorting local.oplog.rs by anything other than {$natural: 1} or {$natural: -1}",
     ))
 }
 
@@ -168,104 +147,12 @@ fn pipeline(invocation: &Invocation<'_>, filter: &RawDocument) -> Result<Pipelin
     Ok(Pipeline::parse(&stages, &context(&invocation.request)?)?)
 }
 
-impl OplogStream {
-    /// Puts in front what stands before all changes.
-    fn begin(&mut self) -> Result<(), Failure> {
-        if let Some(since) = self.beginning.take() {
-            let entry = entry::beginning(since)?;
-            for passed in self.pipeline.run(Box::new(std::iter::once(Ok(entry)))) {
-                self.ready.push_front(passed?);
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads what came next; false if there is nothing new.
-    fn read(&mut self) -> Result<bool, Failure> {
-        if self.end.is_some_and(|end| self.read_up_to >= end) {
-            return Ok(false);
-        }
-        let server = self.server.upgrade().ok_or_else(Failure::shutting_down)?;
-        let batch = server.changes.after(&server.node, self.read_up_to)?;
-        if batch.until <= self.read_up_to {
-            return Ok(false);
-        }
-        self.take(&batch)?;
-        self.read_up_to = batch.until;
-        Ok(true)
-    }
-
-    fn take(&mut self, batch: &FedBatch) -> Result<(), Failure> {
-        let end = self.end.unwrap_or(u64::MAX);
-        for entry in batch.entries.iter().filter(|entry| entry.index <= end) {
-            let entry = entry::of(entry)?;
-            for passed in self.pipeline.run(Box::new(std::iter::once(Ok(entry)))) {
-                self.ready.push_back(passed?);
-            }
-        }
-        Ok(())
-    }
-
-    /// The last entries that match, the newest first.
-    fn last(&mut self, wanted: usize) -> Result<Vec<RawDocumentBuf>, Failure> {
-        let (first, end) = (self.read_up_to, self.end.unwrap_or(u64::MAX));
-        let mut back = LOOK_BACK_ENTRIES;
-        loop {
-            self.read_up_to = end.saturating_sub(back).max(first);
-            let is_all = self.read_up_to == first;
-            while self.read()? {}
-            if is_all {
-                self.begin()?;
-            }
-            if is_all || self.ready.len() >= wanted {
-                return Ok(self.ready.drain(..).rev().take(wanted).collect());
-            }
-            self.ready.clear();
-            back = back.saturating_mul(8);
-        }
-    }
-}
-
-impl Tail for OplogStream {
-    fn look(&mut self) -> Result<Look, Failure> {
-        Ok(match !self.ready.is_empty() || self.read()? {
-            false => Look::UpToDate,
-            true if self.ready.is_empty() => Look::ReadOn,
-            true => Look::Ended,
-        })
-    }
-
-    fn take(&mut self) -> Option<Row> {
-        self.ready.pop_front().map(Row::from)
-    }
-
-    fn goes_on(&self) -> bool {
-        self.end.is_none() || !self.ready.is_empty()
-    }
-
-    fn awaits(&self) -> bool {
-        self.end.is_none() && self.awaits
-    }
-
-    fn news(&mut self) -> (&mut watch::Receiver<u64>, u64) {
-        (&mut self.applied, self.read_up_to)
-    }
-}
-
-impl Drop for OplogStream {
-    fn drop(&mut self) {
-        if let Some(server) = self.server.upgrade() {
-            server.changes.leave(&server.node);
-        }
-    }
-}
-
 /// What a write to it is answered.
 pub(crate) fn refuse_writing(namespace: &Namespace) -> Result<(), Failure> {
     match is_name(&namespace.database, &namespace.collection) {
         true => Err(Failure::new(
             Code::InvalidNamespace,
-            "cannot write to local.oplog.rs: it shows what the log says",
+            "cannot write to local.oplog.rs: it is a read-only view of the replicated log",
         )),
         false => Ok(()),
     }
@@ -276,7 +163,7 @@ pub(crate) fn refuse_tailable(request: &Request<'_>) -> Result<(), Failure> {
     match request.boolean("tailable")? || request.boolean("awaitData")? {
         true => Err(Failure::new(
             Code::BadValue,
-            "error processing query: tailable cursor requested on non capped collection (only local.oplog.rs has them)",
+            "error processing query: tailable cursor requested on non capped collection (only local.oplog.rs supports tailable cursors)",
         )),
         false => Ok(()),
     }

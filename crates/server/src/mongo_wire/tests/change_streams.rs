@@ -1,6 +1,8 @@
 //! Change streams while others write: who waits gets what comes, who resumes gets exactly the rest, and
 //! nobody waits for them.
 
+mod readers;
+
 use std::time::Duration;
 
 use bson::{Bson, Document, Timestamp, doc};

@@ -1,0 +1,205 @@
+//! Stores earlier history fetched from other members, typically after a snapshot.
+//!
+//! Fetched segments are always contiguous. Readers see them only once they are durable and reach
+//! the start of the local history. A marker file keeps the backfill pending across a restart, which
+//! discards the segments fetched so far.
+
+use std::collections::VecDeque;
+use std::io;
+use std::ops::RangeBounds;
+
+use platform::{Disk, DiskFile, OpenOptions};
+use state_machine::ChangedEntry;
+
+use super::block::{Block, RECORD_BYTES_MAX};
+use super::segment::{RecordWriter, Segment};
+use super::{ChangeHistory, HistoryPart, HistoryPosition, State};
+use crate::notices::Part;
+
+pub(super) const MARKER: &str = "backfill";
+
+/// A pending backfill.
+pub(super) struct Backfill<D: Disk> {
+    segments: VecDeque<Segment<D>>,
+    /// The record whose fragments are arriving.
+    record: Option<RecordWriter>,
+}
+
+impl<D: Disk> Backfill<D> {
+    pub fn fetched_until(&self) -> Option<u64> {
+        self.segments.back().map(Segment::until)
+    }
+
+    /// Whether `part`, read at `at`, directly follows what is stored. A record may start over.
+    fn continues_with(&self, at: HistoryPosition, part: &HistoryPart) -> bool {
+        let continues_record = match (&self.record, part) {
+            (Some(record), HistoryPart::Fragment { record_bytes, .. }) => {
+                record.progress() == (at.offset, *record_bytes)
+            }
+            _ => false,
+        };
+        self.fetched_until() == Some(at.after) && (at.offset == 0 || continues_record)
+    }
+}
+
+impl<D: Disk> ChangeHistory<D> {
+    pub(super) fn begin_backfill(&self, state: &mut State<D>) {
+        state.backfill = Some(Backfill {
+            segments: VecDeque::new(),
+            record: None,
+        });
+        // Without the marker a restart ends the backfill, and readers get `Lost`.
+        drop(self.write_marker());
+    }
+
+    /// Ends the backfill and deletes what was fetched but not joined to the history.
+    pub(super) fn end_backfill(&self, state: &mut State<D>) {
+        if let Some(mut backfill) = state.backfill.take() {
+            self.discard(&mut backfill, ..);
+            // A leftover marker costs one more attempt after a restart.
+            drop(self.disk.remove_file(&self.directory.join(MARKER)));
+        }
+    }
+
+    /// See [`crate::Node::add_earlier_changes`].
+    pub(super) fn add_fetched(
+        &self,
+        donor_since: u64,
+        at: HistoryPosition,
+        part: &HistoryPart,
+    ) -> bool {
+        let stored = self.store(&mut self.state.lock(), donor_since, at, part);
+        let joined = stored.and_then(|is_stored| self.sync_and_join().map(|()| is_stored));
+        joined.unwrap_or_else(|error| {
+            let directory = self.directory.display();
+            let text = format!("{directory}: cannot store fetched change history: {error}");
+            self.notices.warn(Part::Storage, text);
+            self.end_backfill(&mut self.state.lock());
+            false
+        })
+    }
+
+    fn store(
+        &self,
+        state: &mut State<D>,
+        donor_since: u64,
+        at: HistoryPosition,
+        part: &HistoryPart,
+    ) -> io::Result<bool> {
+        let Some(backfill) = &mut state.backfill else {
+            return Ok(false);
+        };
+        if at.after >= state.since || !is_well_formed(at, part) {
+            return Ok(false);
+        }
+        if !backfill.continues_with(at, part) {
+            if at != HistoryPosition::after(donor_since) {
+                return Ok(false);
+            }
+            self.discard(backfill, ..);
+        }
+        let segment = self.writable(&mut backfill.segments, at.after)?;
+        if backfill.record.take_if(|_| at.offset == 0).is_some() {
+            segment.discard_unfinished()?;
+        }
+        let time_ms = |record| ChangedEntry::time_ms(record).unwrap_or_default();
+        match part {
+            HistoryPart::Records(batch) => {
+                let until = batch.until.min(state.since);
+                let mut block = Block::default();
+                for (index, record) in batch.records.iter().filter(|(index, _)| *index <= until) {
+                    block.push(*index, time_ms(record), record);
+                }
+                segment.write(&block, until)?;
+            }
+            HistoryPart::Fragment {
+                record_bytes,
+                bytes,
+            } => {
+                let writer = match backfill.record.take() {
+                    Some(writer) => writer,
+                    None => {
+                        RecordWriter::new(at.after + 1, time_ms(bytes), *record_bytes as usize)?
+                    }
+                };
+                backfill.record = segment.write_fragment(writer, bytes)?;
+            }
+        }
+        let bytes =
+            |segments: &VecDeque<Segment<D>>| segments.iter().map(Segment::bytes).sum::<u64>();
+        let room = self.limits.bytes.saturating_sub(bytes(&state.segments));
+        while backfill.segments.len() > 1 && bytes(&backfill.segments) > room {
+            self.discard(backfill, ..1);
+        }
+        Ok(true)
+    }
+
+    /// Syncs outside the lock, which the apply thread needs.
+    fn sync_and_join(&self) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let since = state.since;
+        let is_complete = |backfill: &Backfill<D>| backfill.fetched_until() == Some(since);
+        let Some(backfill) = state.backfill.as_mut().filter(|it| is_complete(it)) else {
+            return Ok(());
+        };
+        let files: Vec<_> = backfill
+            .segments
+            .iter_mut()
+            .filter_map(Segment::take_unsynced)
+            .collect();
+        drop(state);
+        files.iter().try_for_each(|file| file.sync_data())?;
+        self.disk.sync_dir(&self.directory)?;
+
+        let state = &mut *self.state.lock();
+        // Another snapshot may have arrived meanwhile.
+        if state.since == since
+            && let Some(backfill) = state.backfill.as_mut().filter(|it| is_complete(it))
+        {
+            while let Some(segment) = backfill.segments.pop_back() {
+                assert_eq!(segment.until(), state.since, "segments are contiguous");
+                state.since = segment.since();
+                state.segments.push_front(segment);
+            }
+            self.end_backfill(state);
+        }
+        Ok(())
+    }
+
+    fn discard(&self, backfill: &mut Backfill<D>, segments: impl RangeBounds<usize>) {
+        for segment in backfill.segments.drain(segments) {
+            self.remove(&segment);
+        }
+    }
+
+    fn write_marker(&self) -> io::Result<()> {
+        self.disk.create_dir_all(&self.directory)?;
+        let options = OpenOptions {
+            create: true,
+            write: true,
+            ..OpenOptions::default()
+        };
+        let file = self.disk.open(&self.directory.join(MARKER), options)?;
+        file.write_all_at(b"Earlier change history is being fetched.\n", 0)?;
+        self.disk.sync_dir(&self.directory)
+    }
+}
+
+/// Whether `part` advances from `at`, and holds only what lies in between, in log order.
+fn is_well_formed(at: HistoryPosition, part: &HistoryPart) -> bool {
+    match part {
+        HistoryPart::Records(batch) => {
+            let indexes = || batch.records.iter().map(|(index, _)| *index);
+            batch.until > at.after
+                && indexes().is_sorted_by(|earlier, later| earlier < later)
+                && indexes().all(|index| at.after < index && index <= batch.until)
+        }
+        HistoryPart::Fragment {
+            record_bytes,
+            bytes,
+        } => {
+            let end = at.offset as usize + bytes.len();
+            !bytes.is_empty() && (end..=RECORD_BYTES_MAX).contains(&(*record_bytes as usize))
+        }
+    }
+}

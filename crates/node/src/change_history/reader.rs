@@ -1,0 +1,175 @@
+//! Reads records, or part of one, from a block. Memory use follows the request, not the block.
+//!
+//! A stored block is verified against its checksum on first use. That pass keeps a checksum per
+//! page, so later reads verify only the pages that they load.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use platform::DiskFile;
+
+use super::block::{BlockHeader, RECORD_HEADER_BYTES, damaged, decode_record_header};
+use super::{ChangeBatch, HistoryPart, HistoryPosition};
+
+const PAGE_BYTES: usize = 32 << 10;
+
+/// The encoded records of one block.
+pub(super) trait Records {
+    fn bytes(&self) -> usize;
+    /// `range` must lie within [`Records::bytes`].
+    fn read(&mut self, range: Range<usize>) -> io::Result<&[u8]>;
+}
+
+/// Reads from `at` in a block that covers the log up to `until`. Returns at most `bytes_max` bytes
+/// of records.
+pub(super) fn read_part(
+    records: &mut impl Records,
+    until: u64,
+    at: HistoryPosition,
+    bytes_max: usize,
+) -> io::Result<HistoryPart> {
+    let mut batch = ChangeBatch {
+        records: Vec::new(),
+        until,
+    };
+    let (mut end, mut previous, mut room) = (0, 0, bytes_max);
+    while end < records.bytes() {
+        let start = end + RECORD_HEADER_BYTES;
+        let header = decode_record_header(records.read(end..start.min(records.bytes()))?);
+        let (index, length) = header
+            .filter(|(index, _)| previous < *index && *index <= until)
+            .filter(|(_, length)| start + length <= records.bytes())
+            .ok_or_else(|| damaged(format!("invalid record after log index {previous}")))?;
+        (end, previous) = (start + length, index);
+        if index <= at.after {
+            continue;
+        }
+        if index - 1 == at.after && (length > room || at.offset > 0) {
+            let start = end.min(start + at.offset as usize);
+            let bytes = records.read(start..end.min(start.saturating_add(room)))?;
+            return Ok(HistoryPart::Fragment {
+                record_bytes: length as u32,
+                bytes: bytes.to_vec(),
+            });
+        }
+        if length > room {
+            batch.until = index - 1;
+            break;
+        }
+        room -= length;
+        batch
+            .records
+            .push((index, records.read(start..end)?.to_vec()));
+    }
+    Ok(HistoryPart::Records(batch))
+}
+
+impl Records for &[u8] {
+    fn bytes(&self) -> usize {
+        self.len()
+    }
+
+    fn read(&mut self, range: Range<usize>) -> io::Result<&[u8]> {
+        Ok(&self[range])
+    }
+}
+
+/// A block in a segment file.
+pub(super) struct StoredBlock<F> {
+    pub header: BlockHeader,
+    file: Arc<F>,
+    /// File offset of the first record.
+    start: u64,
+    /// `None` until the block is verified.
+    page_checksums: Mutex<Option<Arc<[u32]>>>,
+}
+
+impl<F: DiskFile> StoredBlock<F> {
+    pub fn new(file: Arc<F>, start: u64, header: BlockHeader) -> Self {
+        StoredBlock {
+            header,
+            file,
+            start,
+            page_checksums: Mutex::new(None),
+        }
+    }
+
+    /// The block's records; `InvalidData` if they or the header are corrupt.
+    pub fn verified(&self) -> io::Result<StoredRecords<'_, F>> {
+        let mut known = self.page_checksums.lock();
+        let page_checksums = match &*known {
+            Some(checksums) => checksums.clone(),
+            None => known.insert(self.checksum_pages()?).clone(),
+        };
+        Ok(StoredRecords {
+            block: self,
+            page_checksums,
+            loaded: 0..0,
+            buffer: Vec::new(),
+        })
+    }
+
+    fn checksum_pages(&self) -> io::Result<Arc<[u32]>> {
+        let (mut whole, mut pages) = (self.header.checksum_seed(), Vec::new());
+        let bytes = self.header.bytes as usize;
+        for start in (0..bytes).step_by(PAGE_BYTES) {
+            let page = self.load(start..bytes.min(start + PAGE_BYTES))?;
+            // Running checksums: one pass serves the block and its pages.
+            pages.push(whole);
+            whole = crc32c::crc32c_append(whole, &page);
+        }
+        if whole != self.header.checksum {
+            return Err(self.corrupt());
+        }
+        pages.push(whole);
+        Ok(pages.into())
+    }
+
+    fn load(&self, range: Range<usize>) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; range.len()];
+        if self
+            .file
+            .read_at(&mut bytes, self.start + range.start as u64)?
+            < range.len()
+        {
+            return Err(self.corrupt());
+        }
+        Ok(bytes)
+    }
+
+    fn corrupt(&self) -> io::Error {
+        damaged(format!("corrupt block at byte {} of a segment", self.start))
+    }
+}
+
+/// A buffered reader of a verified block.
+pub(super) struct StoredRecords<'a, F> {
+    block: &'a StoredBlock<F>,
+    /// The running checksum at the start of each page, and at the end of the block.
+    page_checksums: Arc<[u32]>,
+    loaded: Range<usize>,
+    buffer: Vec<u8>,
+}
+
+impl<F: DiskFile> Records for StoredRecords<'_, F> {
+    fn bytes(&self) -> usize {
+        self.block.header.bytes as usize
+    }
+
+    fn read(&mut self, range: Range<usize>) -> io::Result<&[u8]> {
+        if range.start < self.loaded.start || range.end > self.loaded.end {
+            let (first, end) = (range.start / PAGE_BYTES, range.end.div_ceil(PAGE_BYTES));
+            let pages = first * PAGE_BYTES..self.bytes().min(end * PAGE_BYTES);
+            let buffer = self.block.load(pages.clone())?;
+            if crc32c::crc32c_append(self.page_checksums[first], &buffer)
+                != self.page_checksums[end]
+            {
+                return Err(self.block.corrupt());
+            }
+            (self.loaded, self.buffer) = (pages, buffer);
+        }
+        Ok(&self.buffer[range.start - self.loaded.start..][..range.len()])
+    }
+}

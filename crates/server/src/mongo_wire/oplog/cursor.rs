@@ -1,0 +1,232 @@
+//! The source of an oplog cursor. It builds one entry at a time in either direction.
+
+use bson::RawDocumentBuf;
+use query::Row;
+use query_language::aggregation::Pipeline;
+use tokio::sync::watch;
+
+use super::entry::{self, EntryWriter};
+use crate::mongo_wire::batches;
+use crate::mongo_wire::change_streams::{FedEntry, HistoryReader, Limiter, Look, Scan, Tail};
+use crate::mongo_wire::failure::{Code, Failure};
+use crate::mongo_wire::limits::DOCUMENT_BYTES_MAX;
+use crate::mongo_wire::server::Server;
+
+/// Log entries in a window of a backward read. Most clients want only the newest.
+const WINDOW_ENTRIES_MIN: u64 = 4;
+const WINDOW_ENTRIES_MAX: u64 = 512;
+/// An entry may exceed the document limit, because the filter or projection may remove the excess.
+const ENTRY_BYTES_MAX: usize = 128 << 20;
+
+pub(super) struct OplogCursor {
+    pub reader: HistoryReader,
+    pub direction: Direction,
+    /// The log index of the no-op entry that precedes the history, while that entry is due.
+    pub beginning: Option<u64>,
+    pub output: Output,
+}
+
+pub(super) enum Direction {
+    Forward { end: u64 },
+    Tailing { awaits: bool },
+    Backward(Window),
+}
+
+/// The history can only be read forward, so a backward read lists the log indexes of one window
+/// after another and visits them in reverse.
+pub(super) struct Window {
+    /// The read covers the log indexes after this one.
+    first: u64,
+    /// The window holds the log indexes after `start`, up to `end`.
+    start: u64,
+    end: u64,
+    /// How far the window has been listed.
+    listed: u64,
+    indexes: Vec<u64>,
+}
+
+/// Applies the filter, `skip` and the projection.
+pub(super) struct Output {
+    pub pipeline: Pipeline,
+    pub skip: u64,
+    pub ready: Option<RawDocumentBuf>,
+}
+
+impl Window {
+    pub(super) fn new(first: u64, end: u64) -> Window {
+        Window {
+            first,
+            start: end,
+            end,
+            listed: end,
+            indexes: Vec::new(),
+        }
+    }
+
+    /// Moves to the preceding window; false if there is none.
+    fn move_back(&mut self) -> bool {
+        if self.start <= self.first {
+            return false;
+        }
+        let entries = (2 * (self.end - self.start)).clamp(WINDOW_ENTRIES_MIN, WINDOW_ENTRIES_MAX);
+        self.end = self.start;
+        self.start = self.end.saturating_sub(entries).max(self.first);
+        self.listed = self.start;
+        true
+    }
+
+    /// Lists the window's entries in the next chunk.
+    fn list(&mut self, server: &Server, reader: &mut HistoryReader) -> Result<(), Failure> {
+        reader.seek(self.listed);
+        let scan = reader.read(server)?.ok_or_else(|| reader.lost(server))?;
+        let indexes = scan
+            .chunk
+            .after(self.listed)
+            .iter()
+            .map(|entry| entry.index);
+        self.indexes
+            .extend(indexes.take_while(|index| *index <= self.end));
+        // The first chunk of a large record is enough to list it.
+        self.listed = scan.chunk.next.at.after.max(self.listed + 1);
+        Ok(())
+    }
+}
+
+impl Output {
+    fn push(&mut self, entry: RawDocumentBuf) -> Result<(), Failure> {
+        let passed = self
+            .pipeline
+            .run(Box::new(std::iter::once(Ok(entry))))
+            .next();
+        match passed.transpose()? {
+            Some(_) if self.skip > 0 => self.skip -= 1,
+            passed => self.ready = passed,
+        }
+        Ok(())
+    }
+}
+
+impl OplogCursor {
+    /// Does a bounded amount of work; false if there is none to do.
+    fn step(&mut self, server: &Server) -> Result<bool, Failure> {
+        match &mut self.direction {
+            Direction::Forward { end } => {
+                let end = *end;
+                Ok(self.push_beginning()? || self.scan_up_to(server, end)?)
+            }
+            Direction::Tailing { .. } => {
+                self.reader.skip(server, 0);
+                Ok(self.push_beginning()? || self.scan(server, u64::MAX)?)
+            }
+            Direction::Backward(window) if window.listed < window.end => {
+                window.list(server, &mut self.reader).map(|()| true)
+            }
+            Direction::Backward(window) => match window.indexes.pop() {
+                Some(index) => {
+                    self.reader.seek(index - 1);
+                    self.scan_up_to(server, index)
+                }
+                None => Ok(window.move_back() || self.push_beginning()?),
+            },
+        }
+    }
+
+    fn push_beginning(&mut self) -> Result<bool, Failure> {
+        let Some(since) = self.beginning.take() else {
+            return Ok(false);
+        };
+        let entry = entry::beginning(since)?;
+        batches::long(true, || self.output.push(entry)).map(|()| true)
+    }
+
+    /// Like [`Self::scan`] for a cursor that cannot wait: missing history is an error, not its end.
+    fn scan_up_to(&mut self, server: &Server, end: u64) -> Result<bool, Failure> {
+        let has_more = self.reader.after() < end;
+        if has_more && !self.scan(server, end)? {
+            return Err(self.reader.lost(server));
+        }
+        Ok(has_more)
+    }
+
+    /// Scans one chunk until an entry matches or `end` is passed; false if there is no chunk yet.
+    fn scan(&mut self, server: &Server, end: u64) -> Result<bool, Failure> {
+        let Some(mut scan) = self.reader.read(server)? else {
+            return Ok(false);
+        };
+        if scan.chunk.is_fragment {
+            self.reader.take_turn(&mut scan)?;
+        }
+        let entries = scan.chunk.after(self.reader.after()).iter();
+        for fed in entries.take_while(|fed| fed.index <= end) {
+            batches::long(true, || self.push_entry(server, &scan, fed))?;
+            if self.output.ready.is_some() || scan.chunk.is_fragment {
+                self.reader.seek(fed.index);
+                return Ok(true);
+            }
+        }
+        self.reader.advance(&scan.chunk);
+        Ok(true)
+    }
+
+    /// Builds the entry that starts with `fed`, reading the rest of its record if it is large.
+    fn push_entry(&mut self, server: &Server, scan: &Scan, fed: &FedEntry) -> Result<(), Failure> {
+        let mut rest = self.reader.rest_of_record(server, &scan.chunk)?;
+        let mut writer = EntryWriter::new(fed, rest.is_some());
+        writer.push(fed)?;
+        let mut oversized = None;
+        while let Some(chunk) = rest {
+            if writer.bytes() > DOCUMENT_BYTES_MAX && oversized.is_none() {
+                oversized = Some(server.changes.quotas.oversized_entry.acquire_blocking()?);
+            }
+            if writer.bytes() > ENTRY_BYTES_MAX {
+                return Err(Failure::new(
+                    Code::BSONObjectTooLarge,
+                    format!(
+                        "the oplog entry at log index {} exceeds {ENTRY_BYTES_MAX} bytes; use a change stream",
+                        fed.index
+                    ),
+                ));
+            }
+            chunk.after(0).iter().try_for_each(|fed| writer.push(fed))?;
+            rest = self.reader.rest_of_record(server, &chunk)?;
+        }
+        self.output.push(writer.finish(fed)?)
+    }
+}
+
+impl Tail for OplogCursor {
+    fn look(&mut self) -> Result<Look, Failure> {
+        let server = self.reader.server()?;
+        if self.output.ready.is_none() && !self.step(&server)? {
+            return Ok(Look::UpToDate);
+        }
+        Ok(if self.output.ready.is_some() {
+            Look::Ended
+        } else {
+            Look::ReadOn
+        })
+    }
+
+    fn take(&mut self) -> Option<Row> {
+        self.output.ready.take().map(Row::from)
+    }
+
+    fn goes_on(&self) -> bool {
+        matches!(self.direction, Direction::Tailing { .. })
+    }
+
+    fn awaits(&self) -> bool {
+        matches!(self.direction, Direction::Tailing { awaits: true })
+    }
+
+    fn limiter(&self) -> Option<Limiter> {
+        match self.direction {
+            Direction::Tailing { .. } => self.reader.limiter(true),
+            _ => Some(self.reader.lagging_limiter()),
+        }
+    }
+
+    fn news(&mut self) -> (&mut watch::Receiver<u64>, u64) {
+        self.reader.news()
+    }
+}

@@ -64,8 +64,12 @@ enum Doing {
         length: usize,
         /// Whether the planner searches for the list, and so needs no command if nothing matches.
         searches: bool,
-        /// A value that a second statement of the same request appends.
-        appends: Option<i64>,
+    },
+    /// One request: an update that matches if the length is odd, the append, and an update that
+    /// matches if the length is even. On one snapshot both match, or neither does.
+    AppendBetweenProbes {
+        place: Place,
+        value: i64,
     },
 }
 
@@ -96,6 +100,8 @@ impl Doing {
             namespace: collection(place.collection),
             change,
         };
+        let no_op =
+            |filter: &bson::Document| update(filter, &doc! { "$unset": { "absent": 1 } }, false);
         let push = |value: i64| doc! { "$push": { "values": value } };
         match self {
             Doing::Append { place, value } => {
@@ -110,17 +116,23 @@ impl Doing {
                 place,
                 length,
                 searches,
-                appends,
             } => {
                 let mut filter = place.filter();
                 if searches {
                     filter.insert("_id", doc! { "$gte": place.key, "$lte": place.key });
                 }
                 filter.insert("values", doc! { "$not": { "$size": length as i64 } });
-                let no_op = doc! { "$unset": { "absent": 1 } };
-                let mut statements = vec![update(&filter, &no_op, false)];
-                statements.extend(appends.map(|value| update(&place.filter(), &push(value), true)));
-                write(place, Change::Update(statements))
+                write(place, Change::Update(vec![no_op(&filter)]))
+            }
+            Doing::AppendBetweenProbes { place, value } => {
+                let [odd, even] = [1, 0].map(|parity| {
+                    no_op(&doc! {
+                        "_id": { "$gte": place.key, "$lte": place.key },
+                        "$expr": { "$eq": [{ "$mod": [{ "$size": "$values" }, 2] }, parity] },
+                    })
+                });
+                let append = update(&place.filter(), &push(value), true);
+                write(place, Change::Update(vec![odd, append, even]))
             }
             Doing::Read(place) => read(&collection(place.collection), &place.filter()),
             Doing::ReadFrom(place) => {
@@ -133,11 +145,12 @@ impl Doing {
 
     fn append(self) -> Option<Access> {
         match self {
-            Doing::Append { place, value } | Doing::AppendAndGet { place, value } => {
+            Doing::Append { place, value }
+            | Doing::AppendAndGet { place, value }
+            | Doing::AppendBetweenProbes { place, value } => {
                 Some(Access::Append(place.name(), value))
             }
-            Doing::Probe { place, appends, .. } => Some(Access::Append(place.name(), appends?)),
-            Doing::Read(_) | Doing::ReadFrom(_) | Doing::ReadAll(_) => None,
+            Doing::Probe { .. } | Doing::Read(_) | Doing::ReadFrom(_) | Doing::ReadAll(_) => None,
         }
     }
 
@@ -163,11 +176,16 @@ impl Doing {
                     written(answer)?.ok_or_else(|| format!("{self:?} gave nothing back"))?;
                 accesses.push(Access::Read(place.name(), values(&image)?));
             }
+            Doing::AppendBetweenProbes { .. } => {
+                if matched_nothing(&answer, 0)? != matched_nothing(&answer, 2)? {
+                    return Err(format!("the snapshot moved during {self:?}: {answer:?}"));
+                }
+            }
             Doing::Probe { place, length, .. } => {
-                if matched_nothing(&answer)? {
+                if matched_nothing(&answer, 0)? {
                     // Lists only grow, so the length identifies the version.
                     let seen = lists.longest(place)[..length].to_vec();
-                    accesses.insert(0, Access::Read(place.name(), seen));
+                    accesses.push(Access::Read(place.name(), seen));
                 }
             }
             Doing::Read(place) => {
@@ -186,15 +204,15 @@ impl Doing {
     }
 }
 
-/// Whether the first statement of a probe matched nothing.
-fn matched_nothing(answer: &Answer) -> Result<bool, String> {
+/// Whether the probe at this position of a request matched nothing.
+fn matched_nothing(answer: &Answer, position: usize) -> Result<bool, String> {
     if let Answer::Written(outcome) = answer
         && outcome.errors().next().is_none()
         && let Some(StatementOutcome::Updated {
             matched,
             modified: 0,
             ..
-        }) = outcome.statements.first()
+        }) = outcome.statements.get(position)
     {
         return Ok(*matched == 0);
     }
@@ -275,14 +293,16 @@ impl Lists {
 
     fn probe(&mut self, in_transaction: bool, random: &mut Random) -> Doing {
         let place = self.place(random);
-        self.value += 1;
-        // Outside a transaction the simulator plans on a snapshot that may be stale, and two
-        // statements are not atomic.
+        if in_transaction && random.chance(2, 3) {
+            self.value += 1;
+            let value = self.value;
+            return Doing::AppendBetweenProbes { place, value };
+        }
+        // Outside a transaction the simulator searches a snapshot that may be stale.
         Doing::Probe {
             place,
             length: self.longest(place).len(),
             searches: in_transaction && random.chance(3, 4),
-            appends: (in_transaction && random.chance(1, 2)).then_some(self.value),
         }
     }
 

@@ -1,7 +1,7 @@
-# What somebody should know of without looking. For Prometheus: `rule_files: [alerts.yaml]`, with the members as one job
+# Alerting rules for Prometheus: `rule_files: [alerts.yaml]`, with the members as one job
 # whose name has "cstore" in it; prometheus.yaml beside this file is an example. Tested by alerts_test.yaml.
 #
-# "critical" wakes somebody: applications notice, or will with the next fault. "warning" is for working hours.
+# "critical": applications are affected, or will be by the next failure. "warning" can wait for working hours.
 groups:
   - name: cstore
     rules:
@@ -11,10 +11,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }}: nobody leads, so nothing can be written"
+          summary: "{{ $labels.job }} has no leader and cannot accept writes"
           description: >-
-            A majority of the members is needed. Start those that are down; `cstore status` and the members' logs say what
-            they wait for.
+            An election needs a majority of the voters. Start the members that are down, and check `cstore status` and the
+            server logs.
 
       - alert: CstoreMemberDown
         expr: up{job=~".*cstore.*"} == 0
@@ -22,18 +22,19 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is unreachable"
           description: >-
-            The others go on as long as they are a majority. Look at its log (journalctl -u cstore). If the machine is lost,
-            start another on an empty directory and remove this one: `cstore member remove`.
+            The cluster stays available while a majority is up. Check the server log (journalctl -u cstore). If the machine has
+            failed, start a new member on an empty directory and remove this one with `cstore member remove`.
 
       - alert: CstoreMemberRestarts
         expr: resets(cstore_uptime_seconds[30m]) > 2
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} started {{ $value }} times within half an hour"
-          description: Its log says why it ended each time; a bad disk or too little memory are the usual causes.
+          summary: "{{ $labels.instance }} restarted {{ $value }} times in 30 minutes"
+          description: >-
+            The server log gives the cause of each exit, usually a failing disk or insufficient memory.
 
       - alert: CstoreMembersCutOff
         expr: min by (job, instance) (cstore_peer_connected) == 0
@@ -41,30 +42,31 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has no connection to one of the other members"
-          description: "`cstore status` names it and the reason: a machine that is down, a network, a certificate, a secret."
+          summary: "{{ $labels.instance }} cannot connect to another member"
+          description: >-
+            `cstore status` shows the member and the cause: a stopped server, the network, a certificate or the keyfile.
 
       - alert: CstoreLeaderChanges
         expr: sum by (job) (increase(cstore_elections_won_total[30m])) > 4
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} changed its leader {{ printf \"%.0f\" $value }} times within half an hour"
+          summary: "{{ $labels.job }} changed its leader {{ printf \"%.0f\" $value }} times in 30 minutes"
           description: >-
-            Members lose sight of each other: busy processors, slow disks or the network between them. The log of each says
-            why it stepped down or asked for votes.
+            Heartbeats are delayed by CPU load, slow disks or the network. The server logs give the cause of each step-down and
+            election.
 
       - alert: CstoreLag
-        expr: >-
-          max by (job) (cstore_commit_index) - on (job) group_right () max by (job, instance) (cstore_applied_index) > 50000
+        # Each comparison uses one scrape: members are scraped at different moments, so their indexes differ under load.
+        expr: cstore_peer_lag_entries > 50000 or cstore_commit_index - cstore_applied_index > 50000
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} is {{ $value }} entries behind"
+          summary: "{{ with $labels.peer }}member {{ . }}{{ else }}{{ $labels.instance }}{{ end }} is {{ $value }} entries behind"
           description: >-
-            It could not take over at once. A member that was away catches up by itself; one that stays behind has a slower
-            disk or processor than the others, or shares them.
+            A failover to this member would be slow. A restarted member catches up automatically; lasting replication lag
+            indicates a slow or shared disk, CPU or network.
 
       - alert: CstoreSlowWrites
         expr: >-
@@ -73,10 +75,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: one write in a hundred takes more than {{ $value | humanizeDuration }} to be safe"
+          summary: "{{ $labels.instance }}: 99th percentile replication latency is {{ $value | humanizeDuration }}"
           description: >-
-            A majority has to have it on disk. Look for a slow disk (the log can have one of its own), a slow network, or more
-            writes than the members can take.
+            A write commits when a majority has it on disk. Check disk latency (--log-dir gives the WAL its own disk), network
+            latency and the write rate.
 
       - alert: CstoreOverload
         expr: >-
@@ -87,10 +89,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has more work than it can take{{ with $labels.part }} ({{ . }}){{ end }}"
+          summary: "{{ $labels.instance }} is overloaded{{ with $labels.part }} ({{ . }}){{ end }}"
           description: >-
-            Clients are slowed down or refused. Give it more memory (--memory), a faster disk or more connections
-            (--connections-max), or find out who asks for so much: `db.currentOp()`, slow operations in its log.
+            Clients are throttled or rejected. Raise --memory or --connections-max, use a faster disk, or find the source of the
+            load with `db.currentOp()` and the slow operations in the server log.
 
       - alert: CstoreDiskFull
         expr: cstore_disk_full == 1
@@ -99,8 +101,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the disk is full"
           description: >-
-            It takes no more writes; the others go on while they have space. Free some or grow the volume: it goes on by
-            itself.
+            This member accepts no writes; the others continue while they have space. It resumes automatically after you free
+            space or grow the volume.
 
       - alert: CstoreDiskNearlyFull
         expr: >-
@@ -110,8 +112,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the disk are free, or less than a day is left"
-          description: Grow the volume, or look at what takes the space with `cstore status`.
+          summary: "{{ $labels.instance }}: the disk is filling up ({{ $value | humanizePercentage }} free)"
+          description: >-
+            Less than 10% is free, or the disk will be full within a day. Grow the volume; `cstore status` shows disk usage.
 
       - alert: CstoreLogDiskNearlyFull
         expr: cstore_log_disk_free_bytes < 2 * 1024 ^ 3
@@ -119,8 +122,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanize1024 }}B are free where the log is written"
-          description: The log of members that are away, and of an archive that fails, is kept up to 4 GiB.
+          summary: "{{ $labels.instance }}: {{ $value | humanize1024 }}B free on the WAL disk"
+          description: >-
+            Up to 4 GiB of WAL is retained for unreachable members and for a failing archive.
 
       - alert: CstoreArchiveFailing
         expr: cstore_archive_failing == 1 or cstore_archive_gap == 1
@@ -128,23 +132,25 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} does not archive the log"
+          summary: "{{ $labels.instance }}: WAL archiving is failing"
           description: >-
-            A restore could not reach the present. `cstore status` says why. After a gap, take a new backup: `cstore backup`.
+            Point-in-time recovery cannot reach the present. `cstore status` shows the cause. After a gap, take a new backup
+            with `cstore backup`.
 
       - alert: CstoreDamage
         expr: cstore_damaged_bytes > 0
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} met damaged files and put them aside"
+          summary: "{{ $labels.instance }} quarantined corrupt files"
           description: >-
-            It repaired itself from the other members. Have a look at the disk, then delete damaged-* in its data directory.
+            The member repaired itself from the others. Check the disk, then delete damaged-* in the data directory.
 
       - alert: CstoreCertificateEnds
         expr: cstore_certificate_expires_seconds - time() < 14 * 86400
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the certificate ends in {{ $value | humanizeDuration }}"
-          description: Put a new one in its place; the member reads it by itself.
+          summary: "{{ $labels.instance }}: the certificate expires in {{ $value | humanizeDuration }}"
+          description: >-
+            Replace the certificate file; the member reloads it automatically.

@@ -16,6 +16,10 @@ tests:
       - { series: 'cstore_elections_won_total{job="cstore", instance="a"}', values: "1x20 2x40" }
       - { series: 'cstore_commit_index{job="cstore", instance="a"}', values: "100+100000x60" }
       - { series: 'cstore_applied_index{job="cstore", instance="a"}', values: "90+100000x60" }
+      # Scraped earlier than the leader, and only seemingly behind.
+      - { series: 'cstore_commit_index{job="cstore", instance="b"}', values: "0 10000+100000x59" }
+      - { series: 'cstore_applied_index{job="cstore", instance="b"}', values: "0 9990+100000x59" }
+      - { series: 'cstore_peer_lag_entries{job="cstore", instance="a", peer="2"}', values: "20x60" }
       - { series: 'cstore_replication_seconds_bucket{job="cstore", instance="a", le="0.01"}', values: "0+100x60" }
       - { series: 'cstore_replication_seconds_bucket{job="cstore", instance="a", le="+Inf"}', values: "0+100x60" }
       - { series: 'cstore_memory_used_bytes{job="cstore", instance="a", part="block_cache"}', values: "100x60" }
@@ -62,10 +66,10 @@ tests:
         exp_alerts:
           - exp_labels: { job: shop/cstore, severity: critical }
             exp_annotations:
-              summary: "shop/cstore: nobody leads, so nothing can be written"
+              summary: "shop/cstore has no leader and cannot accept writes"
               description: >-
-                A majority of the members is needed. Start those that are down; `cstore status` and the members' logs say
-                what they wait for.
+                An election needs a majority of the voters. Start the members that are down, and check `cstore status` and the
+                server logs.
 
   - name: a member that does not stay up, and leaders that come and go
     interval: 30s
@@ -84,7 +88,9 @@ tests:
     input_series:
       - { series: 'cstore_commit_index{job="cstore", instance="a"}', values: "0+10000x60" }
       - { series: 'cstore_applied_index{job="cstore", instance="a"}', values: "0+10000x60" }
+      - { series: 'cstore_commit_index{job="cstore", instance="b"}', values: "0+10000x60" }
       - { series: 'cstore_applied_index{job="cstore", instance="b"}', values: "0+5000x60" }
+      - { series: 'cstore_peer_lag_entries{job="cstore", instance="a", peer="3"}', values: "0+5000x60" }
       - { series: 'cstore_replication_seconds_bucket{job="cstore", instance="a", le="0.1"}', values: "0+50x60" }
       - { series: 'cstore_replication_seconds_bucket{job="cstore", instance="a", le="0.5"}', values: "0+100x60" }
       - { series: 'cstore_replication_seconds_bucket{job="cstore", instance="a", le="+Inf"}', values: "0+100x60" }
@@ -93,6 +99,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: 'ALERTS{alertname="CstoreLag", alertstate="firing", instance="b", job="cstore", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreLag", alertstate="firing", instance="a", job="cstore", peer="3", severity="warning"}', value: 1 }
           - { labels: 'ALERTS{alertname="CstoreSlowWrites", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }
 
   - name: three ways of being overloaded

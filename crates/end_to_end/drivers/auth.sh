@@ -39,6 +39,9 @@ echo "--- what pymongo does every day, with the rights for it"
 echo "--- and the Node driver"
 node "$work/node_daily.mjs" "$daily"
 
+echo "--- transactions, sorted claims and change streams while leaders are killed"
+"$work/venv/bin/python" "$here/pymongo_guarantees.py" "$uri" 15
+
 if grep -rlF "${PASSWORD%@}" "$work/auth/audit" "$work/auth"/*.log; then
   echo "a password was written down"
   exit 1

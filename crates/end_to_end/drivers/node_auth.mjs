@@ -1,8 +1,7 @@
 // The Node driver as a user who has to log in: node node_auth.mjs URI, after pymongo_auth.py has made `root`, with PASSWORD in
 // the environment. Ends with `N passed, 0 failed`, or with the first difference.
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
-import { MongoClient } from 'mongodb';
+import { MongoClient, MongoNetworkError } from 'mongodb';
 
 const [uri, password] = [process.argv[2], process.env.PASSWORD];
 const connect = (username, pwd, authSource, authMechanism) =>
@@ -57,18 +56,30 @@ const parts = {
   async failOver() {
     const written = client.db('shop').collection('node_written');
     await written.drop();
-    for (let n = 0; n < 60; n += 1) {
-      if (n === 10) {
-        const { members } = await root.db('admin').command({ cstoreStatus: 1 });
-        // A write that is on its way when the driver's monitor notices the end is given back, or never answered, instead of sent
-        // again: driver 7.5 forgets those of a pool that it has cleared.
-        const noticed = once(client, 'serverDescriptionChanged');
-        process.kill(members.find((member) => member.role === 'leader').pid, 'SIGKILL');
-        await noticed;
+    const [writers, rounds] = [8, 60];
+    await written.insertMany(Array.from({ length: writers }, (_, _id) => ({ _id, rounds: [] })));
+    const { members } = await root.db('admin').command({ cstoreStatus: 1 });
+    const write = async (_id) => {
+      const [acknowledged, interrupted] = [[], []];
+      for (let round = 0; round < rounds; round += 1) {
+        if (_id === 0 && round === 10) process.kill(members.find((member) => member.role === 'leader').pid, 'SIGKILL');
+        try {
+          await written.updateOne({ _id }, { $push: { rounds: round } });
+          acknowledged.push(round);
+        } catch (error) {
+          // This driver does not retry a write whose connection fails after the pool was cleared, on MongoDB either.
+          if (!(error instanceof MongoNetworkError)) throw error;
+          interrupted.push(round);
+        }
       }
-      await written.insertOne({ _id: n });
+      return { _id, acknowledged, interrupted };
+    };
+    for (const { _id, acknowledged, interrupted } of await Promise.all(Array.from({ length: writers }, (_, n) => write(n)))) {
+      const stored = (await written.findOne({ _id })).rounds;
+      assert.ok(interrupted.length <= 1, `only the write in progress may be interrupted, not ${interrupted}`);
+      assert.deepEqual(stored.filter((round) => !interrupted.includes(round)), acknowledged);
+      assert.equal(new Set(stored).size, stored.length);
     }
-    assert.equal(await written.countDocuments(), 60);
   },
 };
 

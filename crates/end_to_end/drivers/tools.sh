@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # MongoDB's command-line tools (mongodump, mongorestore, mongoimport, mongoexport, mongofiles, mongostat, mongotop) against a cluster
 # of their own, and cstore dump and restore beside them. The tools come from conda-forge's package mongo-tools; without micromamba
-# they are skipped. run.sh, which installs pymongo, calls it. Usage: bash tools.sh
+# they are skipped, which fails in CI. run.sh, which installs pymongo, calls it. Usage: bash tools.sh
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../../.." && pwd)
@@ -10,7 +10,8 @@ cstore=${CSTORE:-${CARGO_TARGET_DIR:-$root/target}/release/cstore}
 port=${CSTORE_TOOLS_BASE_PORT:-28217}
 
 if ! command -v micromamba >/dev/null; then
-  echo "MongoDB's tools: skipped, for there is no micromamba to install them"
+  echo "skipped: MongoDB's tools: micromamba is not installed" >&2
+  [ -z "${CI:-}" ] || exit 1
   exit 0
 fi
 if [ ! -x "$work/tools/bin/mongodump" ]; then

@@ -3,28 +3,19 @@
 use std::collections::BTreeSet;
 
 use rustls::pki_types::CertificateDer;
-use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::der::Decode;
 use x509_cert::{Certificate, der};
 
+use crate::distinguished_name;
+
 /// Attributes that differ between an organisation's servers and its users (`O`, `OU`, `DC`).
 const GROUPING: [&str; 3] = ["2.5.4.10", "2.5.4.11", "0.9.2342.19200300.100.1.25"];
-/// How MongoDB and OpenSSL call attributes whose shortest name is another, or is not written so.
-const NAMES: [(&str, &str); 8] = [
-    ("1.2.840.113549.1.9.1", "emailAddress"),
-    ("2.5.4.4", "SN"),
-    ("2.5.4.5", "serialNumber"),
-    ("2.5.4.9", "street"),
-    ("2.5.4.12", "title"),
-    ("2.5.4.42", "GN"),
-    ("2.5.4.43", "initials"),
-    ("0.9.2342.19200300.100.1.1", "UID"),
-];
 
 /// Whose a certificate is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
     text: String,
+    legacy_text: String,
     grouping: BTreeSet<String>,
 }
 
@@ -33,21 +24,14 @@ impl Subject {
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Result<Subject, der::Error> {
         let certificate = Certificate::from_der(certificate)?;
         let name = certificate.tbs_certificate().subject();
-        let mut parts: Vec<String> = name
-            .iter_rdn()
-            .map(|part| {
-                let attributes: Vec<String> = part.iter().map(attribute).collect();
-                attributes.join("+")
-            })
-            .collect();
-        parts.reverse();
         let grouping = name
             .iter()
             .filter(|attribute| GROUPING.contains(&&*attribute.oid.to_string()))
-            .map(attribute)
+            .map(distinguished_name::attribute)
             .collect();
         Ok(Subject {
-            text: parts.join(","),
+            text: distinguished_name::canonical(name),
+            legacy_text: distinguished_name::legacy(name),
             grouping,
         })
     }
@@ -56,6 +40,12 @@ impl Subject {
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
+    }
+
+    /// The names under which the owner may be stored as a user, the preferred one first.
+    #[must_use]
+    pub fn user_names(&self) -> [&str; 2] {
+        [&self.text, &self.legacy_text]
     }
 
     /// Whether the certificate says of which group its owner is: any of `O`, `OU` and `DC`.
@@ -81,15 +71,4 @@ pub(crate) fn valid_until_s(certificates: &[CertificateDer<'_>]) -> Result<u64, 
         first = first.min(validity.not_after.to_unix_duration().as_secs());
     }
     Ok(first)
-}
-
-/// `NAME=value`, escaped; an attribute nobody has a name for is written in numbers.
-fn attribute(attribute: &AttributeTypeAndValue) -> String {
-    let written = attribute.to_string();
-    let number = attribute.oid.to_string();
-    let name = NAMES.iter().find(|(known, _)| *known == number);
-    match (name, written.split_once('=')) {
-        (Some((_, name)), Some((_, value))) => format!("{name}={value}"),
-        _ => written,
-    }
 }

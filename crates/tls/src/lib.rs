@@ -15,6 +15,7 @@
 mod certificate;
 mod client;
 mod credentials;
+mod distinguished_name;
 mod explain;
 mod pem;
 mod session;

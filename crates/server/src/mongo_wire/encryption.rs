@@ -25,7 +25,7 @@ const REFUSALS_TOLD_EVERY: Duration = Duration::from_secs(10);
 pub(crate) struct TlsClient {
     /// Whose certificate it has shown, as RFC 2253 writes it; the CA file vouches for it. `None`: it
     /// showed none.
-    pub certificate_subject: Option<String>,
+    pub certificate_subject: Option<tls::Subject>,
 }
 
 /// What client and member have agreed on.
@@ -102,7 +102,7 @@ async fn accept_if_tls(
     let subject = session.peer();
     Ok(Some(Agreed {
         client: TlsClient {
-            certificate_subject: subject.map(|subject| subject.as_str().to_owned()),
+            certificate_subject: subject,
         },
         encrypted: Encrypted(Mutex::new(Coder {
             session,

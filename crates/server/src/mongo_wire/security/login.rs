@@ -204,14 +204,15 @@ pub(crate) async fn by_certificate(
     claimed: Option<&str>,
 ) -> Result<String, Failure> {
     let tls = session.tls.as_ref();
-    let Some(subject) = tls.and_then(|tls| tls.certificate_subject.as_deref()) else {
+    let Some(subject) = tls.and_then(|tls| tls.certificate_subject.as_ref()) else {
         return Err(Failure::new(
             Code::AuthenticationFailed,
             "No verified subject name available from client: connect with tls=true and a certificate (tlsCertificateKeyFile)",
         ));
     };
-    let name = UserName::new(subject, EXTERNAL);
-    if claimed.is_some_and(|claimed| claimed != subject) {
+    let name = UserName::new(subject.as_str(), EXTERNAL);
+    let spellings = subject.user_names();
+    if claimed.is_some_and(|claimed| !spellings.contains(&claimed)) {
         fail(
             server,
             session,
@@ -224,13 +225,15 @@ pub(crate) async fn by_certificate(
             "There is no x.509 client certificate matching the user.",
         ));
     }
-    let Some(user) = name.find(&server.node.reader().snapshot())? else {
-        fail(server, session, &name, "no such user").await;
-        return Err(refused());
-    };
-    let login = Login { name, id: user.id };
-    succeed(server, session, Arc::new(login));
-    Ok(subject.to_owned())
+    for spelling in claimed.into_iter().chain(spellings) {
+        let name = UserName::new(spelling, EXTERNAL);
+        if let Some(user) = name.find(&server.node.reader().snapshot())? {
+            succeed(server, session, Arc::new(Login { name, id: user.id }));
+            return Ok(spelling.to_owned());
+        }
+    }
+    fail(server, session, &name, "no such user").await;
+    Err(refused())
 }
 
 /// `saslStart`.

@@ -271,3 +271,24 @@ async fn the_admin_port_offers_tls_and_can_require_it() {
         server.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_subject_authenticates_under_mongodbs_spelling_and_the_legacy_one() {
+    let files = Files::new();
+    let server = files.server(false).await;
+    for (subject, user) in [
+        ("CN=Jürgen,O=clients", r"CN=J\C3\BCrgen,O=clients"),
+        ("CN=Jörg,O=clients", "CN=Jörg,O=clients"),
+    ] {
+        let client = files.client(Some(&files.authority.issue(subject, &["client"])));
+        let commands = vec![
+            doc! {"createUser": user, "roles": [], "$db": "$external"},
+            doc! {"authenticate": 1, "mechanism": "MONGODB-X509", "$db": "$external"},
+        ];
+        let replies = converse(&server.address, client, commands)
+            .await
+            .expect("served");
+        assert_eq!(replies[1].get_str("user").ok(), Some(user), "{replies:?}");
+    }
+    server.stop().await;
+}

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use bson::{Document, doc};
 use end_to_end::{Cluster, PATIENCE, cstore};
 use test_certificates::Authority;
 
@@ -187,6 +188,98 @@ async fn tls_uses_the_system_trust_store_unless_a_ca_file_is_given() {
     assert_fails_with(&status("missing.pem", ""), "set tlsCAFile");
 }
 
+/// Metadata, a document, whether that dump can be restored, and a flag that makes it restorable.
+fn dumps() -> Vec<(Document, Option<Document>, bool, Option<&'static str>)> {
+    let options = |options: Document| doc! { "options": options };
+    let index = |key: Document| doc! { "indexes": [{ "name": "i", "key": key }] };
+    let view = |stage: Document| doc! { "type": "view", "options": { "viewOn": "a", "pipeline": [stage] } };
+    let french = doc! { "locale": "fr", "version": "57.1" };
+    let collated = doc! {
+        "options": { "collation": &french },
+        "indexes": [{ "name": "i", "key": { "a": 1 }, "collation": &french }],
+    };
+    let same_name = doc! { "indexes": [{ "name": "i", "key": { "a": 1 } }, { "name": "i", "key": { "b": 1 } }] };
+    let validated = options(doc! { "validator": { "a": 1 } });
+    let (skip, bypass) = (
+        Some("--skip-unsupported"),
+        Some("--bypass-document-validation"),
+    );
+    let no_index = Some("--no-index-restore");
+    vec![
+        (view(doc! { "$noSuchStage": {} }), None, false, skip),
+        (view(doc! { "$match": {} }), None, true, None),
+        (
+            options(doc! { "collation": { "locale": "no such" } }),
+            None,
+            false,
+            skip,
+        ),
+        (
+            options(doc! { "validationAction": "errorAndLog" }),
+            None,
+            false,
+            skip,
+        ),
+        (same_name, None, false, skip),
+        (collated, Some(doc! { "a": "é" }), true, None),
+        (
+            validated.clone(),
+            Some(doc! { "a": 1, "_id": 1 }),
+            true,
+            None,
+        ),
+        (validated, Some(doc! { "a": 2 }), false, bypass),
+        (
+            index(doc! { "a": 1 }),
+            Some(doc! { "a": "x".repeat(70_000) }),
+            false,
+            no_index,
+        ),
+        (
+            index(doc! { "a": 1, "b": 1 }),
+            Some(doc! { "a": [1], "b": [2] }),
+            false,
+            no_index,
+        ),
+        (doc! {}, Some(doc! { "_id": [1] }), false, None),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dry_run_agrees_with_the_real_restore() {
+    let cluster = Cluster::start(1).await;
+    for (metadata, document, is_valid, remedy) in dumps() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let write = |name, bytes: &[u8]| {
+            std::fs::write(directory.path().join(name), bytes).expect("written")
+        };
+        write("plain.bson", b"");
+        write(
+            "c.metadata.json",
+            &serde_json::to_vec(&metadata).expect("JSON"),
+        );
+        if let Some(document) = document {
+            write("c.bson", &document.to_vec().expect("BSON"));
+        }
+        let remedied = remedy.map(|flag| (Some(flag), true));
+        for (flag, succeeds) in [(None, is_valid)].into_iter().chain(remedied) {
+            for mode in [Some("--dry-run"), None] {
+                let mut arguments = vec!["restore", text(directory.path()), "--db=shop", "--drop"];
+                arguments.extend(flag.into_iter().chain(mode));
+                let output = cluster.run_cstore(&arguments).await;
+                assert_eq!(
+                    output.status.success(),
+                    succeeds,
+                    "{metadata} {arguments:?}: {output:?}"
+                );
+                if !succeeds {
+                    assert_fails_with(&output, "shop.c: ");
+                }
+            }
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_logs_a_step_down_as_a_leadership_transfer() {
     // A long timeout rules out unrelated elections on a busy machine.
@@ -200,4 +293,44 @@ async fn every_member_logs_a_step_down_as_a_leadership_transfer() {
             "{line}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn validation_action_warn_logs_invalid_documents() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    let shop = client.database("shop");
+    let many: Vec<_> = (100..125).map(|id| doc! { "_id": id }).collect();
+    for command in [
+        doc! { "create": "c", "validator": { "n": 1 }, "validationAction": "warn" },
+        doc! { "insert": "c", "documents": [{ "_id": 1, "n": 1 }, { "_id": 2, "n": 2 }] },
+        doc! { "insert": "c", "documents": [{ "_id": 3 }], "bypassDocumentValidation": true },
+        doc! { "update": "c", "updates": [{ "q": { "_id": 1 }, "u": { "$inc": { "n": 1 } } }] },
+        doc! { "insert": "c", "documents": many },
+    ] {
+        shop.run_command(command).await.expect("accepted");
+    }
+    log_line(&cluster, 0, "{ _id: 109 }, 15 not listed").await;
+    let collection = shop.collection::<Document>("c");
+    let mut session = client.start_session().await.expect("a session");
+    session.start_transaction().await.expect("started");
+    collection
+        .insert_one(doc! { "_id": 4 })
+        .session(&mut session)
+        .await
+        .expect("accepted");
+    session.commit_transaction().await.expect("committed");
+    for id in [2, 1, 4] {
+        log_line(
+            &cluster,
+            0,
+            &format!("would fail validation in shop.c: {{ _id: {id} }}\n"),
+        )
+        .await;
+    }
+    assert_eq!(cluster.log(0).matches("would fail validation").count(), 4);
+    assert_eq!(
+        collection.count_documents(doc! {}).await.expect("counted"),
+        29
+    );
 }

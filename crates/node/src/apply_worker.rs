@@ -24,6 +24,7 @@ use crate::entry_codec::encode_membership;
 use crate::error::{ExitReason, Fault};
 use crate::events::{ApplyWork, BackgroundWork, Event, StagedSnapshot};
 use crate::mailbox::Mailbox;
+use crate::notices::{Notices, Part};
 use crate::prefetch::LookAhead;
 use crate::replay::Replay;
 use crate::status::Gauges;
@@ -51,6 +52,7 @@ pub(crate) struct ApplyWorker<D: Disk> {
     pub waiters: Arc<AppliedWaiters>,
     pub core: Arc<Mailbox<Event>>,
     pub replay: Replay,
+    pub notices: Notices,
     pub gauges: Arc<Gauges>,
     /// What those read who watch.
     pub history: Arc<ChangeHistory<D>>,
@@ -117,6 +119,8 @@ impl<D: Disk> ApplyWorker<D> {
                     written.extend(self.machine.take_written().map(|it| (LogIndex(index), it)));
                     if is_of_others {
                         self.gauges.replicated.add(self.machine.change_counts());
+                    } else if let Some(warning) = self.machine.validation_warning() {
+                        self.notices.warn(Part::Command, warning.to_string());
                     }
                     let planned_ms = self.machine.planned_ms();
                     self.history

@@ -294,6 +294,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
     ) -> ApplySide<D> {
         let worker = ApplyWorker {
             machine: state.machine,
+            notices: self.config.notices.clone(),
             engine: state.engine,
             open_engine: state.open_engine,
             disk: self.disk.clone(),

@@ -32,7 +32,7 @@ mod program_log;
 mod running;
 mod settings;
 
-pub use mongo_wire::{RefusedOption, refused_options};
+pub use mongo_wire::{DryRunCollection, DryRunError, RefusedOption, refused_options};
 pub use program_log::{BadLevel, Level, LevelOption, Levels, LogFormat, ProgramLog};
 pub use running::RunningServer;
 pub use settings::Settings;

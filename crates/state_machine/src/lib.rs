@@ -31,6 +31,7 @@ mod tests;
 mod transaction;
 mod write_journal;
 
+pub use apply::ValidationWarning;
 pub use catalog::describe as describe_document;
 pub use catalog::{
     Catalog, CollectionEntry, IndexEntry, IndexKind, IndexState, Namespace, OWN_OPTIONS, Rules,

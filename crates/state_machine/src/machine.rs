@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use storage_engine::{Engine, StorageFault};
+use storage_engine::{Engine, MemoryEngine, StorageFault};
 
-use crate::apply::{self, Effect, SessionCache};
+use crate::apply::{self, Effect, SessionCache, ValidationWarning};
 use crate::catalog::{damaged, encode_counts, load};
 use crate::changes::ChangeCounts;
 use crate::command::{Command, DecodeError, Input, Output};
@@ -43,6 +43,7 @@ pub struct StateMachine {
     shared: Arc<Shared>,
     applied: PublishedState,
     sessions: SessionCache,
+    validation_warning: Option<ValidationWarning>,
     /// Collections whose counters changed since they were last written.
     dirty_counters: BTreeSet<u32>,
     /// The log index at which the applied record was last written.
@@ -86,12 +87,23 @@ impl StateMachine {
             meta_written_at: applied.index,
             applied,
             sessions: SessionCache::default(),
+            validation_warning: None,
             dirty_counters: BTreeSet::new(),
             changes: Vec::new(),
             change_counts: ChangeCounts::default(),
             planned_ms: 0,
             written: None,
         })
+    }
+
+    /// An empty state that is never persisted, for checking commands without a cluster.
+    pub fn in_memory() -> StateMachine {
+        StateMachine::open(Arc::new(MemoryEngine::default())).expect("an empty engine opens")
+    }
+
+    /// The documents of the last applied entry that failed a validator in `warn` mode.
+    pub fn validation_warning(&self) -> Option<&ValidationWarning> {
+        self.validation_warning.as_ref()
     }
 
     /// How far the log is applied.
@@ -128,6 +140,7 @@ impl StateMachine {
         )?;
         let Effect {
             reply,
+            validation_warning,
             batch,
             catalog,
             counts,
@@ -144,6 +157,7 @@ impl StateMachine {
             let keys = batch.iter().map(|(key, _)| key.as_slice());
             *written = WriteSet::of_applied(keys, before, catalog.as_ref().unwrap_or(before));
         }
+        self.validation_warning = validation_warning;
         if let Some(catalog) = catalog {
             self.applied.catalog = Arc::new(catalog);
             self.applied.catalog_since = index;
@@ -253,6 +267,7 @@ impl StateMachine {
         self.applied.index = index;
         self.applied.term = term;
         self.changes = Vec::new();
+        self.validation_warning = None;
         self.change_counts = ChangeCounts::default();
     }
 

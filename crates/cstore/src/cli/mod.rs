@@ -145,6 +145,8 @@ pub(crate) enum CliError {
     Client(#[from] ClientError),
     #[error(transparent)]
     Tls(#[from] tls::TlsError),
+    #[error(transparent)]
+    DryRun(#[from] server::DryRunError),
     #[error(
         "the reply from {0} lacks the field {1:?}; it may be running a different version of \
      cstore"

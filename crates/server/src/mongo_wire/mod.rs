@@ -63,6 +63,6 @@ mod write_path;
 pub(crate) mod tests;
 
 pub(crate) use cluster_status::answer_members;
-pub use commands::{RefusedOption, refused_options};
+pub use commands::{DryRunCollection, DryRunError, RefusedOption, refused_options};
 pub(crate) use read_point::read_index;
 pub(crate) use server::{Counters, Server};

@@ -16,6 +16,7 @@ mod overlay;
 mod reclaim;
 mod rules;
 mod sessions;
+mod validation_warning;
 mod write;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ use crate::reply::Reply;
 pub(crate) use reclaim::pending as reclaim_pending;
 pub(crate) use rules::{encode_next, read_next};
 pub(crate) use sessions::{SessionCache, latest_transaction};
+pub use validation_warning::ValidationWarning;
 
 pub(crate) use overlay::Base;
 use overlay::{AppliedEntries, Overlay};
@@ -40,6 +42,7 @@ use overlay::{AppliedEntries, Overlay};
 /// Everything a command does.
 pub(crate) struct Effect {
     pub(crate) reply: Reply,
+    pub(crate) validation_warning: Option<ValidationWarning>,
     /// In key order, each key once.
     pub(crate) batch: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     pub(crate) catalog: Option<Catalog>,

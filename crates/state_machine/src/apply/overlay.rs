@@ -9,8 +9,8 @@ use document::Edition;
 use query_language::filter::Filter;
 use storage_engine::{Engine, Slice, StorageFault};
 
-use super::Effect;
 use super::budget::Budget;
+use super::{Effect, ValidationWarning};
 use crate::catalog::{
     Catalog, CollectionEntry, CountsChange, Namespace, encode_collection, encode_next_ids,
 };
@@ -69,6 +69,7 @@ pub(super) struct Overlay<'a> {
     pub(super) changes: ChangeRecord,
     /// The validator of a collection, parsed for this command.
     pub(super) validator: Option<(u32, Filter)>,
+    pub(super) validation_warning: Option<ValidationWarning>,
 }
 
 impl<'a> Overlay<'a> {
@@ -90,6 +91,7 @@ impl<'a> Overlay<'a> {
             budget: Budget::new(edition),
             changes: ChangeRecord::default(),
             validator: None,
+            validation_warning: None,
         }
     }
 
@@ -198,6 +200,7 @@ impl<'a> Overlay<'a> {
         }
         Effect {
             reply,
+            validation_warning: self.validation_warning,
             batch: self.writes.into_iter().collect(),
             catalog: self.changed,
             counts: self.counts,

@@ -10,7 +10,7 @@ use query_language::filter::{Filter, why_not};
 use storage_engine::StorageFault;
 
 use super::overlay::Overlay;
-use super::{OrFault, Stop};
+use super::{OrFault, Stop, ValidationWarning};
 use crate::catalog::{
     CollectionEntry, Namespace, Sequence, Timestamps, ValidationLevel, Validator,
 };
@@ -262,11 +262,21 @@ fn check(
         }
     };
     let is_accepted = || Ok(filter.matches(document) || is_excused(validator, &filter, before));
-    if !validator.refuses
-        || overlay
-            .budget
-            .evaluate(document.as_bytes().len(), is_accepted)?
-    {
+    let accepted = overlay
+        .budget
+        .evaluate(document.as_bytes().len(), is_accepted);
+    if !validator.refuses {
+        // In `warn` mode, not even exceeding the work limit fails the write.
+        if !matches!(accepted, Ok(true)) {
+            ValidationWarning::record(
+                &mut overlay.validation_warning,
+                &collection.namespace,
+                document,
+            );
+        }
+        return Ok(());
+    }
+    if accepted? {
         return Ok(());
     }
     overlay

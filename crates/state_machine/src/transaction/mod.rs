@@ -61,6 +61,13 @@ pub struct Executed {
     pre_image_bytes: usize,
 }
 
+impl Executed {
+    /// The documents that failed a validator in `warn` mode.
+    pub fn validation_warning(&self) -> Option<&apply::ValidationWarning> {
+        self.effect.validation_warning.as_ref()
+    }
+}
+
 impl Transaction {
     /// One that has written nothing, and reads this.
     pub fn new(snapshot: Snapshot) -> Transaction {

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use bson::raw::cstr;
-use bson::{Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
+use bson::{RawArrayBuf, RawDocumentBuf, doc, rawdoc};
 use indicatif::HumanCount;
 
 use super::super::senders::{Destination, Senders};
@@ -21,7 +21,7 @@ use super::super::transfer_progress::{TransferProgress, Unit};
 use super::super::{CliError, print};
 use super::RestoreArgs;
 use super::deferred_indexes::DeferredIndexes;
-use super::plan::{Plan, Target};
+use super::plan::{Plan, Target, raw};
 use super::source::Source;
 use super::{access, oplog};
 use crate::client::{Access, Client, ClientError};
@@ -83,6 +83,18 @@ struct Restored {
 }
 
 impl Restored {
+    /// Counts one document of a dry run.
+    fn count(&mut self, target: &Target, verdict: Result<(), server::DryRunError>) {
+        let Err(error) = verdict else {
+            self.documents += 1;
+            return;
+        };
+        self.refused += 1;
+        if self.failures.len() < FAILURES_SHOWN {
+            self.failures.push(format!("{}: {error}", target.name()));
+        }
+    }
+
     fn report(&self, is_dry_run: bool, seconds: f64) -> Result<ExitCode, CliError> {
         let (collections, documents) = (self.collections, HumanCount(self.documents));
         let mut text = match is_dry_run {
@@ -135,15 +147,22 @@ fn restore(
         collections: plan.targets.len(),
         ..Restored::default()
     };
-    if dump.dry_run || !source.is_stream() {
-        progress.say("checking");
+    progress.say("checking");
+    if dump.dry_run {
+        let collections = plan.targets.iter().map(Target::dry_run);
+        let collections = collections.collect::<Result<Vec<_>, _>>()?;
         source.read(&is_wanted, progress, &mut |place, document| {
-            restored.documents += u64::from(document.is_some() && oplog != Some(place));
+            if let (Some(target), Some(document)) = (places[place], document) {
+                let verdict =
+                    collections[target].check_insert(document, dump.bypass_document_validation);
+                restored.count(&plan.targets[target], verdict);
+            }
             Ok(())
         })?;
-    }
-    if dump.dry_run {
         return Ok(restored);
+    }
+    if !source.is_stream() {
+        source.read(&is_wanted, progress, &mut |_, _| Ok(()))?;
     }
     let access = args.connection.cluster()?.access()?;
     let mut client = Client::new(&access);
@@ -179,7 +198,6 @@ fn restore(
     });
     senders.finish()?;
     sent?;
-    restored.documents = 0;
     let mut filled = Vec::new();
     for (target, destination) in plan.targets.iter().zip(&destinations) {
         let totals = destination.totals();
@@ -295,11 +313,6 @@ fn make(client: &mut Client, target: &Target, args: &RestoreArgs) -> Result<(), 
     let command = rawdoc! { "createIndexes": &*target.collection, "indexes": indexes };
     client.run(&target.database, &command).map_err(failed)?;
     Ok(())
-}
-
-fn raw(document: &Document) -> Result<RawDocumentBuf, CliError> {
-    RawDocumentBuf::try_from(document)
-        .map_err(|error| CliError::Failed(format!("invalid options or indexes: {error}")))
 }
 
 fn destination(target: &Target, args: &RestoreArgs) -> Arc<Destination> {

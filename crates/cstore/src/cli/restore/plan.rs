@@ -1,8 +1,9 @@
 //! What becomes of each part of a dump: decided before anything is changed.
 
 use bson::{Document, RawDocumentBuf};
+use server::DryRunCollection;
 use state_machine::Namespace;
-use state_machine::catalog::{check_index_specs, validate_namespace};
+use state_machine::catalog::validate_namespace;
 
 use super::super::CliError;
 use super::super::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION};
@@ -29,6 +30,16 @@ pub(super) struct Target {
 impl Target {
     pub fn name(&self) -> String {
         format!("{}.{}", self.database, self.collection)
+    }
+
+    /// Creates the collection and its indexes in memory; fails where the server would.
+    pub fn dry_run(&self) -> Result<DryRunCollection, CliError> {
+        let mut collection =
+            DryRunCollection::create(&self.database, &self.collection, &raw(&self.options)?)?;
+        for index in &self.indexes {
+            collection.create_index(&raw(index)?)?;
+        }
+        Ok(collection)
     }
 
     /// Whether these are users or roles on their way.
@@ -93,7 +104,11 @@ impl Plan {
                 problems.push(fault.to_string());
                 continue;
             }
-            let unsupported = describe(&mut target, entry.metadata.as_ref(), args)?;
+            let mut unsupported = Vec::new();
+            match describe(&mut target, entry.metadata.as_ref(), args, &mut unsupported) {
+                Ok(()) => plan.targets.push(target),
+                Err(error) => unsupported.push(error.to_string()),
+            }
             let unsupported = unsupported
                 .into_iter()
                 .map(|what| format!("{name}: {what}"));
@@ -101,7 +116,6 @@ impl Plan {
                 true => plan.left_out.extend(unsupported),
                 false => problems.extend(unsupported),
             }
-            plan.targets.push(target);
         }
         match problems.is_empty() {
             true => Ok(plan),
@@ -155,23 +169,16 @@ fn not_restored(entry: &Entry) -> Option<&'static str> {
     }
 }
 
-/// Fills in options and indexes; returns what this server does not have of them.
+/// Fills in the supported options and indexes, and adds the others to `unsupported`. Fails if the
+/// target cannot be created at all, such as a view with an unsupported stage.
 fn describe(
     target: &mut Target,
     metadata: Option<&Metadata>,
     args: &DumpArgs,
-) -> Result<Vec<String>, CliError> {
+    unsupported: &mut Vec<String>,
+) -> Result<(), CliError> {
     let Some(metadata) = metadata else {
-        return Ok(Vec::new());
-    };
-    let mut unsupported = Vec::new();
-    let raw = |document: &Document| {
-        RawDocumentBuf::try_from(document).map_err(|error| {
-            CliError::Failed(format!(
-                "invalid metadata for {}: {error}",
-                target.collection
-            ))
-        })
+        return Ok(());
     };
     if !args.no_options_restore || metadata.is_view() {
         target.options = metadata.options.clone();
@@ -180,8 +187,19 @@ fn describe(
             unsupported.extend(Some(refused.reason).filter(|reason| !reason.is_empty()));
         }
     }
+    if !target.is_view && target.dry_run().is_err() {
+        // Add the options one at a time to find those with an unsupported value.
+        for (name, value) in std::mem::take(&mut target.options) {
+            target.options.insert(&name, value);
+            if let Err(error) = target.dry_run() {
+                target.options.remove(&name);
+                unsupported.push(format!("the option {name}: {error}"));
+            }
+        }
+    }
+    let mut collection = target.dry_run()?;
     if args.no_index_restore {
-        return Ok(unsupported);
+        return Ok(());
     }
     for index in &metadata.indexes {
         let mut index = index.clone();
@@ -191,10 +209,15 @@ fn describe(
         if name == "_id_" {
             continue;
         }
-        match check_index_specs(&[&raw(&index)?], false) {
-            Ok(_) => target.indexes.push(index),
+        match collection.create_index(&raw(&index)?) {
+            Ok(()) => target.indexes.push(index),
             Err(error) => unsupported.push(format!("the index {name}: {error}")),
         }
     }
-    Ok(unsupported)
+    Ok(())
+}
+
+pub(super) fn raw(document: &Document) -> Result<RawDocumentBuf, CliError> {
+    RawDocumentBuf::try_from(document)
+        .map_err(|error| CliError::Failed(format!("invalid options or indexes: {error}")))
 }

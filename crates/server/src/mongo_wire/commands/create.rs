@@ -5,7 +5,7 @@ use bson::raw::{CStr, RawDocument, cstr};
 use document::Collation;
 use query_language::Context;
 use query_language::filter::Filter;
-use state_machine::{Command as Replicated, Namespace, OWN_OPTIONS, Reply};
+use state_machine::{Command as Replicated, Namespace, OWN_OPTIONS, Reply, Snapshot};
 
 use super::collection_options::{self, IMAGES};
 use super::storage_options::{self, CLUSTERED_INDEX};
@@ -72,23 +72,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             invocation.server.profiler.create(request.database, size)?;
             return Ok(DocumentWriter::new().into());
         }
-        refuse_capped(request, capped)?;
         let snapshot = invocation.server.node.reader().snapshot();
-        let mut options = collection_options::read(request, view, &snapshot, None)?;
-        let collation = match request.document("collation")? {
-            Some(given) if !given.is_empty() => Collation::parse(&adopted(given)?)?,
-            _ => None,
-        };
-        check(request, collation.as_ref())?;
-        if let Some(collation) = collation {
-            options.append(cstr!("collation"), collation.document());
-        }
-        storage_options::add(request, &mut options)?;
-        if options.get("validator")?.is_some() {
-            add_default(&mut options, cstr!("validationLevel"), "strict")?;
-            add_default(&mut options, cstr!("validationAction"), "error")?;
-        }
-        let command = Replicated::CreateCollection { namespace, options };
+        let command = plan(request, namespace, view, &snapshot)?;
         match write_path::propose_for(invocation, &command).await? {
             Reply::Catalog(_) => Ok(DocumentWriter::new().into()),
             Reply::Failed(error) => Err(error.into()),
@@ -97,8 +82,33 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     }))
 }
 
-fn refuse_capped(request: &Request<'_>, capped: bool) -> Result<(), Failure> {
-    if capped {
+/// Validates the request and builds the replicated command.
+pub(super) fn plan(
+    request: &Request<'_>,
+    namespace: Namespace,
+    view: Option<ViewDefinition<'_>>,
+    snapshot: &Snapshot,
+) -> Result<Replicated, Failure> {
+    refuse_capped(request)?;
+    let mut options = collection_options::read(request, view, snapshot, None)?;
+    let collation = match request.document("collation")? {
+        Some(given) if !given.is_empty() => Collation::parse(&adopted(given)?)?,
+        _ => None,
+    };
+    check(request, collation.as_ref())?;
+    if let Some(collation) = collation {
+        options.append(cstr!("collation"), collation.document());
+    }
+    storage_options::add(request, &mut options)?;
+    if options.get("validator")?.is_some() {
+        add_default(&mut options, cstr!("validationLevel"), "strict")?;
+        add_default(&mut options, cstr!("validationAction"), "error")?;
+    }
+    Ok(Replicated::CreateCollection { namespace, options })
+}
+
+fn refuse_capped(request: &Request<'_>) -> Result<(), Failure> {
+    if request.boolean("capped")? {
         return Err(Failure::not_supported(
             "option 'capped' of 'create' (capped collections)",
         ));

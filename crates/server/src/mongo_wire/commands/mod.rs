@@ -33,6 +33,7 @@ mod distinct;
 mod drop;
 mod drop_database;
 mod drop_indexes;
+mod dry_run;
 mod explain;
 mod find;
 mod find_and_modify;
@@ -81,6 +82,7 @@ mod view_definition;
 mod whats_my_uri;
 
 pub use create::{RefusedOption, refused_options};
+pub use dry_run::{DryRunCollection, DryRunError};
 pub(crate) use find::context;
 pub(crate) use repl_set_get_config::config as replica_set_config;
 

@@ -109,6 +109,11 @@ async fn write(
     let outcome = hold(server, transaction.id, Some(read_index), &written).await;
     match (outcome, restart) {
         (HoldOutcome::Held { .. }, _) => {
+            if let Some(warning) = executed.validation_warning() {
+                server
+                    .notices
+                    .warn(node::Part::Command, warning.to_string());
+            }
             let reply = executed.reply.clone();
             work.transaction.keep(executed);
             check_size(work)?;

@@ -1,0 +1,114 @@
+//! Checks a collection's options, indexes and documents without a cluster, for `cstore restore`.
+//!
+//! The commands run through the server's own validation and an empty in-memory state machine, so
+//! the verdicts follow the server's rules. Documents are evaluated one at a time and not retained:
+//! memory stays bounded, and duplicate keys are not detected.
+
+use bson::oid::ObjectId;
+use bson::raw::cstr;
+use bson::{RawDocument, RawDocumentBuf, rawdoc};
+use state_machine::{
+    Command, Edition, Namespace, Operation, Reply, StateMachine, Statement, StatementResult,
+    Transaction, WriteCommand, WriteTerms, check_index_specs,
+};
+
+use super::create;
+use super::foreign_collation::adopted_index;
+use super::view_definition::ViewDefinition;
+use crate::mongo_wire::failure::Failure;
+use crate::mongo_wire::request::Request;
+use crate::mongo_wire::server::wall_ms;
+
+/// An empty collection or view that exists only in memory.
+pub struct DryRunCollection {
+    machine: StateMachine,
+    namespace: Namespace,
+}
+
+/// The error message that the server would return.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct DryRunError(String);
+
+impl DryRunCollection {
+    /// Runs `create` with these options.
+    pub fn create(database: &str, name: &str, options: &RawDocument) -> Result<Self, DryRunError> {
+        let mut body = rawdoc! { "create": name, "$db": database };
+        for option in options {
+            let (name, value) = option.map_err(rejected)?;
+            body.append(name, value);
+        }
+        let mut collection = DryRunCollection {
+            machine: StateMachine::in_memory(),
+            namespace: Namespace::new(database, name),
+        };
+        let request = Request::parse(&body, &[], None, false).map_err(rejected)?;
+        let view = ViewDefinition::parse(&request).map_err(rejected)?;
+        let snapshot = collection.machine.reader().snapshot();
+        let command = create::plan(&request, collection.namespace.clone(), view, &snapshot);
+        collection.apply(&command.map_err(rejected)?)?;
+        Ok(collection)
+    }
+
+    /// Runs `createIndexes` with one specification.
+    pub fn create_index(&mut self, spec: &RawDocument) -> Result<(), DryRunError> {
+        let spec = adopted_index(spec).map_err(rejected)?;
+        self.apply(&Command::CreateIndexes {
+            namespace: self.namespace.clone(),
+            specs: check_index_specs(&[&spec], false).map_err(rejected)?,
+        })
+    }
+
+    /// Evaluates an insert and discards its effects.
+    pub fn check_insert(
+        &self,
+        mut document: RawDocumentBuf,
+        bypass_validation: bool,
+    ) -> Result<(), DryRunError> {
+        if document.get("_id").map_err(rejected)?.is_none() {
+            document.append(cstr!("_id"), ObjectId::new());
+        }
+        document::validate::document(&document).map_err(rejected)?;
+        let insert = Command::Write(WriteCommand {
+            namespace: self.namespace.clone(),
+            session: None,
+            ordered: true,
+            now_ms: wall_ms(),
+            terms: WriteTerms {
+                bypass_validation,
+                ..WriteTerms::default()
+            },
+            statements: vec![Statement {
+                statement_id: 0,
+                operation: Operation::Insert { document },
+            }],
+        });
+        let transaction = Transaction::new(self.machine.reader().snapshot());
+        let executed = transaction.execute(insert, Edition::default());
+        verdict(executed.map_err(rejected)?.reply)
+    }
+
+    fn apply(&mut self, command: &Command) -> Result<(), DryRunError> {
+        let index = self.machine.applied().index + 1;
+        verdict(
+            self.machine
+                .apply(index, 1, &command.encode())
+                .map_err(rejected)?,
+        )
+    }
+}
+
+fn verdict(reply: Reply) -> Result<(), DryRunError> {
+    match reply {
+        Reply::Failed(error) => Err(rejected(error)),
+        Reply::Write(mut write) => match write.results.pop() {
+            Some((_, StatementResult::Failed(error))) => Err(rejected(error)),
+            _ => Ok(()),
+        },
+        _ => Ok(()),
+    }
+}
+
+fn rejected(failure: impl Into<Failure>) -> DryRunError {
+    DryRunError(failure.into().message)
+}

@@ -46,7 +46,7 @@ pub enum ConnectionError {
 
 /// Dials `HOST:PORT`, trying each address the name stands for.
 pub fn dial(address: &PeerAddress, timeout: Duration) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve");
     for socket_address in address.0.to_socket_addrs()? {
         match dial_one(socket_address, timeout) {
             Ok(stream) => return Ok(stream),
@@ -330,5 +330,5 @@ pub fn timed_out(error: ConnectionError) -> ConnectionError {
 }
 
 pub fn no_answer() -> ConnectionError {
-    io::Error::new(io::ErrorKind::TimedOut, "no answer in time").into()
+    io::Error::new(io::ErrorKind::TimedOut, "timed out").into()
 }

@@ -142,7 +142,7 @@ async fn as_of(invocation: &Invocation<'_>, secondary_allowed: bool) -> Result<S
     server.node.reader().snapshot_at(index)?.ok_or_else(|| {
         Failure::new(
             Code::SnapshotTooOld,
-            "Read timestamp is older than the oldest one that is kept readable",
+            "Read timestamp is older than the oldest available timestamp",
         )
     })
 }
@@ -175,10 +175,9 @@ pub(crate) async fn leader_snapshot(server: &Server) -> Result<Snapshot, Failure
 fn not_readable(view: &View) -> Failure {
     let why = match view.kind {
         Kind::Recovering => {
-            "it has started and does not know yet that it holds all that was committed before; it will as soon as a majority \
-             of the members is up"
+            "it has not caught up since it started, which requires a majority of the members to be up"
         }
-        Kind::Learner => "it is still receiving the data",
+        Kind::Learner => "initial sync is in progress",
         _ => "it is not a member yet",
     };
     Failure::new(
@@ -228,7 +227,7 @@ pub(crate) async fn confirm(
                 if Instant::now() >= give_up {
                     return Err(Failure::new(
                         Code::ReadConcernMajorityNotAvailableYet,
-                        "no leader confirmed the read; the cluster has no majority that answers",
+                        "no leader confirmed the read; a majority of the members is unreachable",
                     ));
                 }
             }

@@ -134,7 +134,7 @@ pub(crate) async fn finish_late<T>(
         .unwrap_or_else(|_| {
             Err(Failure::new(
                 Code::MaxTimeMSExpired,
-                "operation exceeded time limit; whether it takes effect is not known yet",
+                "operation exceeded time limit; the write may still be applied",
             ))
         })
 }
@@ -159,7 +159,8 @@ async fn try_propose_for(
     if command.is_about_access() {
         return Err(Failure::new(
             Code::Unauthorized,
-            "users and roles are changed by createUser, updateUser, createRole and their like alone",
+            "users and roles can only be changed with user management commands such as \
+             createUser, updateUser and createRole",
         ));
     }
     if let Some(transaction) = &invocation.transaction {
@@ -417,8 +418,8 @@ pub(super) fn upgrade_first(FormatTooNew { needed, present }: FormatTooNew) -> F
     Failure::new(
         Code::CommandNotSupported,
         format!(
-            "this needs feature level {needed} and a member has {present}: upgrade every member first (cstore status \
-             --json shows whose is the lowest)"
+            "this operation needs feature level {needed} and a member has {present}: upgrade \
+             every member first (cstore status --json shows each member's level)"
         ),
     )
 }
@@ -492,7 +493,7 @@ pub(crate) async fn settle(topology: &Topology, asked_in: &View) {
 fn unexpected_outcome() -> Failure {
     Failure::new(
         Code::InternalError,
-        "a write outside transactions was refused as if it ended one",
+        "a non-transactional write was rejected as a transaction commit",
     )
 }
 
@@ -625,7 +626,7 @@ fn next_step(server: &Server, planner: &mut WritePlanner) -> Result<Step, Failur
 pub(crate) fn unexpected(reply: &Reply) -> Failure {
     Failure::new(
         Code::InternalError,
-        format!("the state machine answered with {reply:?}, which does not belong to this command"),
+        format!("unexpected reply from the state machine: {reply:?}"),
     )
 }
 

@@ -46,7 +46,7 @@ pub(super) async fn activity(server: &Arc<Server>, query: &str) -> Response {
     let mut fields = query.split('&');
     let since = fields.find_map(|field| field.strip_prefix("since="));
     let Ok(since) = since.map_or(Ok(0), str::parse) else {
-        return Response::text(400, "since must be a second since 1970, as a number\n");
+        return Response::text(400, "since must be a Unix timestamp in seconds\n");
     };
     match activity::document(server, since).await {
         Ok(document) => Response {
@@ -79,7 +79,7 @@ pub(super) fn names_this_machine(request: &[u8], advertised: &str) -> bool {
 pub(super) fn refusal() -> Response {
     Response::text(
         403,
-        "open the dashboard under this machine's address, as localhost, or with --admin-token-file under any name\n",
+        "host name not allowed; use localhost or an IP address, or set --admin-token-file\n",
     )
 }
 

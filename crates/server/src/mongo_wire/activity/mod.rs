@@ -112,7 +112,7 @@ fn take_sample(server: &Server, second: i64, shown: &mut Shown) {
 
 /// This member's answer to another's question.
 pub(super) fn answer(server: &Server, question: &[u8]) -> Result<Vec<u8>, String> {
-    let malformed = |error: bson::error::Error| format!("the question is malformed: {error}");
+    let malformed = |error: bson::error::Error| format!("malformed request: {error}");
     let question: Question = bson::deserialize_from_slice(question).map_err(malformed)?;
     let report = member_report::own(server, question);
     bson::serialize_to_vec(&report).map_err(|error| error.to_string())

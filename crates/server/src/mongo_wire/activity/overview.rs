@@ -114,14 +114,14 @@ pub(super) async fn ask_all(server: &Arc<Server>, in_full: bool) -> BTreeMap<u64
                     in_full,
                 };
                 let own = move || Some(member_report::own(&shared, question));
-                asked.push((id.0, blocking(&server.notices, "a report", own)));
+                asked.push((id.0, blocking(&server.notices, "a status report", own)));
             }
             continue;
         }
         let peer = status.member(id).unwrap_or_default().addresses.peer;
         asked.push((
             id.0,
-            blocking(&server.notices, "a question to a member", move || {
+            blocking(&server.notices, "a peer status request", move || {
                 ask(&shared, id.0, &peer, in_full)
             }),
         ));

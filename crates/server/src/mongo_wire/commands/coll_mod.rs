@@ -41,7 +41,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::parsed("collMod", "change a collection's options", prepare)
+    ..Command::parsed("collMod", "modify a collection's options", prepare)
 };
 
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {

@@ -15,7 +15,7 @@ pub(super) static COMMAND: Command = Command {
     admin_only: true,
     ..Command::new(
         "cstoreActivity",
-        "rates, latencies, slow and running commands, events",
+        "report rates, latencies, slow and running commands, and events",
         run,
     )
 };

@@ -24,7 +24,7 @@ use crate::mongo_wire::values;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::lenient("currentOp", "what connections run", run)
+    ..Command::lenient("currentOp", "list running operations", run)
 };
 
 /// Fields of the command that are no conditions on its rows.

@@ -16,7 +16,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::new("dropDatabase", "remove a database", run)
+    ..Command::new("dropDatabase", "drop a database", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

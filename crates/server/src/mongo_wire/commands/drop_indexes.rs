@@ -20,7 +20,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::new("dropIndexes", "remove indexes", run)
+    ..Command::new("dropIndexes", "drop indexes", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

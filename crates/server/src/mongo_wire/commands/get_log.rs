@@ -9,7 +9,7 @@ use crate::mongo_wire::failure::Failure;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::new("getLog", "recent log lines", run)
+    ..Command::new("getLog", "return recent server log lines", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -16,7 +16,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Free,
     in_api_1: true,
-    ..Command::new("getMore", "the next batch of a cursor", run)
+    ..Command::new("getMore", "read the next batch of a cursor", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -16,7 +16,7 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     admin_only: true,
-    ..Command::new("killOp", "stop a running command", run)
+    ..Command::new("killOp", "kill a running operation", run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

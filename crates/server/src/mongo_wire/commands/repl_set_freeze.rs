@@ -15,7 +15,7 @@ pub(super) static COMMAND: Command = Command {
     admin_only: true,
     ..Command::new(
         "replSetFreeze",
-        "let this member stand for election again",
+        "unfreeze this member (only 0 is supported)",
         run,
     )
 };

@@ -48,7 +48,7 @@ pub(super) static UPDATE: Command = change(
     Handler::Parsed(update),
 );
 pub(super) static DROP: Command =
-    change("dropRole", "remove a role", &[], Handler::Fixed(drop_one));
+    change("dropRole", "delete a role", &[], Handler::Fixed(drop_one));
 pub(super) static DROP_ALL: Command = change(
     "dropAllRolesFromDatabase",
     "remove all user-defined roles of a database",

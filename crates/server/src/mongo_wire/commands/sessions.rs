@@ -21,32 +21,32 @@ use crate::mongo_wire::{transactions, values};
 
 pub(super) static END: Command = Command {
     in_api_1: true,
-    ..Command::new("endSessions", "the client is done with sessions", close)
+    ..Command::new("endSessions", "end sessions", close)
 };
 
 pub(super) static KILL: Command =
-    Command::lenient("killSessions", "close sessions and their cursors", kill);
+    Command::lenient("killSessions", "kill sessions and their cursors", kill);
 
 pub(super) static KILL_ALL: Command = Command {
     admin_only: true,
-    ..Command::lenient("killAllSessions", "close all sessions", close_all)
+    ..Command::lenient("killAllSessions", "kill all sessions", close_all)
 };
 
 pub(super) static KILL_ALL_BY_PATTERN: Command = Command {
     admin_only: true,
     ..Command::lenient(
         "killAllSessionsByPattern",
-        "close the sessions of a list, or all",
+        "kill sessions that match a pattern",
         close_by_pattern,
     )
 };
 
 pub(super) static REFRESH: Command = Command {
     in_api_1: true,
-    ..Command::new("refreshSessions", "sessions are still in use", refresh)
+    ..Command::new("refreshSessions", "keep sessions alive", refresh)
 };
 
-pub(super) static START: Command = Command::lenient("startSession", "a new session id", start);
+pub(super) static START: Command = Command::lenient("startSession", "start a session", start);
 
 fn close<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {

@@ -18,11 +18,7 @@ pub(super) static COMMIT: Command = Command {
     access: Access::Write,
     admin_only: true,
     in_api_1: true,
-    ..Command::new(
-        "commitTransaction",
-        "all that a transaction wrote takes effect",
-        commit,
-    )
+    ..Command::new("commitTransaction", "commit a transaction", commit)
 };
 
 pub(super) static ABORT: Command = Command {
@@ -30,11 +26,7 @@ pub(super) static ABORT: Command = Command {
     access: Access::Write,
     admin_only: true,
     in_api_1: true,
-    ..Command::new(
-        "abortTransaction",
-        "nothing that a transaction wrote takes effect",
-        abort,
-    )
+    ..Command::new("abortTransaction", "abort a transaction", abort)
 };
 
 fn commit<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -56,10 +56,10 @@ pub(super) static UPDATE: Command = change(
     Handler::Parsed(update),
 );
 pub(super) static DROP: Command =
-    change("dropUser", "remove a user", NONE, Handler::Fixed(drop_one));
+    change("dropUser", "delete a user", NONE, Handler::Fixed(drop_one));
 pub(super) static DROP_ALL: Command = change(
     "dropAllUsersFromDatabase",
-    "remove all users of a database",
+    "delete all users of a database",
     NONE,
     Handler::Fixed(drop_all),
 );

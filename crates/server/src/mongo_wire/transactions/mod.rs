@@ -100,7 +100,8 @@ impl Transactions {
         if table.by_id.len() >= OPEN_TRANSACTIONS_MAX {
             return Err(Failure {
                 message: format!(
-                    "{OPEN_TRANSACTIONS_MAX} transactions are open, and no more may be: end some, or try again after a pause"
+                    "too many open transactions (limit {OPEN_TRANSACTIONS_MAX}): commit or abort \
+                     some, or try again later"
                 ),
                 ..Failure::overloaded()
             });
@@ -280,7 +281,7 @@ pub(crate) fn check(command: &Command, request: &Request<'_>) -> Result<(), Fail
     }
     if options.names_write_concern && !is_end {
         return invalid(
-            "writeConcern is not allowed within a multi-statement transaction: give it to commitTransaction",
+            "writeConcern is not allowed within a multi-statement transaction: set it on commitTransaction",
         );
     }
     if let Some(ReadLevel::Available) = options.read_level {

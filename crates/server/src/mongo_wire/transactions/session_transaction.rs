@@ -268,7 +268,7 @@ fn snapshot(
     if later.is_some_and(|time| index_of(time) > newest.as_of().max(start.read_index)) {
         return Err(Failure::new(
             Code::InvalidOptions,
-            "readConcern names a time that is greater than the current clusterTime",
+            "the readConcern timestamp is greater than the current clusterTime",
         ));
     }
     let Some(time) = options.at_cluster_time else {
@@ -277,7 +277,7 @@ fn snapshot(
     reader.snapshot_at(index_of(time))?.ok_or_else(|| {
         Failure::new(
             Code::SnapshotTooOld,
-            "Read timestamp is older than the oldest one that is kept readable",
+            "Read timestamp is older than the oldest available timestamp",
         )
     })
 }

@@ -133,8 +133,8 @@ fn overtaken(namespace: &Namespace) -> Failure {
     Failure::new(
         Code::WriteConflict,
         format!(
-            "Write conflict: another client has changed documents of {namespace} among those that this transaction has read; run \
-             the transaction again"
+            "Write conflict: another client has changed documents in {namespace} that this \
+             transaction read; run the transaction again"
         ),
     )
 }

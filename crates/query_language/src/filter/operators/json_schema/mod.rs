@@ -138,7 +138,7 @@ impl Schema {
         if place.depth == DEPTH_MAX {
             return Err(DocumentError::new(
                 ErrorKind::Overflow,
-                "$jsonSchema nests too deep",
+                "$jsonSchema is nested too deeply",
             ));
         }
         let get = |name: &str| schema.get(name).ok().flatten();

@@ -256,12 +256,13 @@ fn check_size(work: &mut Work) -> Result<(), Failure> {
     let (bytes, documents) = (work.transaction.bytes(), work.transaction.documents());
     if bytes > TRANSACTION_BYTES_MAX {
         return too_large(format!(
-            "Total size of all transaction operations must be less than {TRANSACTION_BYTES_MAX} bytes: write less in one transaction"
+            "Total size of all transaction operations must be less than {TRANSACTION_BYTES_MAX} \
+             bytes: split the transaction"
         ));
     }
     if documents > TRANSACTION_DOCUMENTS_MAX {
         return too_large(format!(
-            "a transaction changes at most {TRANSACTION_DOCUMENTS_MAX} documents: write less in one"
+            "a transaction can change at most {TRANSACTION_DOCUMENTS_MAX} documents: split the transaction"
         ));
     }
     if work.transaction.pre_image_bytes() > TRANSACTION_PRE_IMAGE_BYTES_MAX {
@@ -271,7 +272,9 @@ fn check_size(work: &mut Work) -> Result<(), Failure> {
     }
     if bytes > UNCOUNTED_BYTES && !work.memory.hold(bytes) {
         return Err(Failure {
-            message: "the open transactions hold all the memory that this node has for them: try again after a pause".to_owned(),
+            message:
+                "open transactions have exhausted this node's transaction memory: try again later"
+                    .to_owned(),
             ..Failure::overloaded()
         });
     }

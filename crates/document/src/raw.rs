@@ -277,6 +277,17 @@ pub fn members(array: &RawArray) -> impl Iterator<Item = RawBsonRef<'_>> {
     elements(array_as_document(array)).map(|element| element.value())
 }
 
+/// Like [`members`], and charges the [`work`] meter for the bytes that are read, which exclude the
+/// contents of embedded documents and arrays. The caller charges a step for each member.
+#[inline]
+pub fn metered_members(array: &RawArray) -> impl Iterator<Item = RawBsonRef<'_>> {
+    elements(array_as_document(array)).map_while(|element| {
+        let value = element.value();
+        let bytes = as_container(value).map_or(element.bytes.len(), |_| element.name.len());
+        work::charge_bytes(bytes).ok().map(|()| value)
+    })
+}
+
 /// Embedded document or array, as a document.
 #[inline]
 pub fn as_container(value: RawBsonRef<'_>) -> Option<&RawDocument> {

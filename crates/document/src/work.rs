@@ -94,6 +94,12 @@ pub fn charge(bytes: usize) -> Result<(), Exceeded> {
     charge_steps(1 + bytes / BYTES_PER_STEP)
 }
 
+/// Charges for `bytes` more in an operation that is charged separately.
+#[inline]
+pub fn charge_bytes(bytes: usize) -> Result<(), Exceeded> {
+    charge_steps(bytes / BYTES_PER_STEP)
+}
+
 /// Charges one operation on `value`.
 #[inline]
 pub fn charge_value(value: RawBsonRef<'_>) -> Result<(), Exceeded> {

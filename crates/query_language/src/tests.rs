@@ -244,5 +244,5 @@ fn work_charges_of_the_third_edition() {
         })
     });
     assert_eq!(filters, [968, 280, 280, 330, 558]);
-    assert_eq!(updates, [901, 801, 217, 12133, 530, 285]);
+    assert_eq!(updates, [901, 801, 217, 5833, 404, 260]);
 }

@@ -14,6 +14,7 @@ use crate::{DocumentError, raw};
 pub struct TextRules {
     /// Fields that are named, with their weights.
     weights: BTreeMap<String, f64>,
+    longest_path_bytes: usize,
     /// The weight of every other field; `None` when those named are all.
     others: Option<f64>,
     default_language: Language,
@@ -40,6 +41,7 @@ impl TextRules {
         language_field: String,
     ) -> TextRules {
         TextRules {
+            longest_path_bytes: weights.keys().map(String::len).max().unwrap_or(0),
             weights,
             others,
             default_language,
@@ -59,28 +61,16 @@ impl TextRules {
         Ok(scores)
     }
 
-    /// Rejects a document whose words together cost more to stem than one word of `word_bytes_max`.
-    /// The stemmers copy the word for each letter that they replace, which is quadratic.
-    pub fn check_word_lengths(
-        &self,
-        document: &RawDocument,
-        word_bytes_max: usize,
-    ) -> Result<(), DocumentError> {
-        if document.as_bytes().len() <= word_bytes_max {
-            return Ok(());
-        }
+    /// The sum of the squared lengths of the words that are stemmed. The stemmers copy the word for
+    /// each letter that they replace, which is quadratic.
+    pub fn stemming_cost(&self, document: &RawDocument) -> Result<u64, DocumentError> {
         let squared = |bytes: usize| (bytes as u64).pow(2);
         let mut cost = 0;
         self.each_text(document, &mut |Text { text, language, .. }| {
             let stemmed = tokens::words(text, language).filter(|word| language.stems(word));
             cost += stemmed.map(|word| squared(word.len())).sum::<u64>();
         })?;
-        if cost > squared(word_bytes_max) {
-            return Err(DocumentError::bad_value(
-                "the document has words that are too long to stem for a text index; set its language to \"none\"",
-            ));
-        }
-        Ok(())
+        Ok(cost)
     }
 
     /// Visits every string that is indexed.
@@ -147,12 +137,16 @@ impl TextRules {
 
     /// Whether some field below `path` is indexed.
     fn goes_below(&self, path: &str) -> bool {
-        let is_below = |named: &String| {
-            named
-                .strip_prefix(path)
-                .is_some_and(|rest| rest.starts_with('.'))
-        };
-        self.others.is_some() || self.weights.keys().any(is_below)
+        if self.others.is_some() {
+            return true;
+        }
+        // Bounds the copy below: one long path can be visited for each member of an array.
+        if path.len() >= self.longest_path_bytes {
+            return false;
+        }
+        let prefix = format!("{path}.");
+        let next = self.weights.range::<String, _>(&prefix..).next();
+        next.is_some_and(|(named, _)| named.starts_with(&prefix))
     }
 
     /// The language that a document names for itself.

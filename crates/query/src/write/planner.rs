@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bson::{RawBson, RawDocumentBuf, Timestamp, oid::ObjectId};
-use document::{DocumentError, ErrorKind, work};
+use document::{DocumentError, Edition, ErrorKind, work};
 use query_language::{filter::Filter, projection::Projection};
 use state_machine::{CommandError, Namespace, ReadableState, Reply, StatementResult, WriteCommand};
 
@@ -266,6 +266,13 @@ impl WritePlanner {
     /// Sets how many claims on the collection are in progress; more of them need more candidates.
     pub fn set_competing_claims(&mut self, count: usize) {
         self.competing_claims = count;
+    }
+
+    /// Sets the edition in which the next command will be applied. A search with other math
+    /// functions could propose, again and again, a candidate that apply does not match.
+    pub fn set_edition(&mut self, edition: Edition) {
+        // Index scans do not implement the first edition, whose math is that of the second.
+        self.options.edition = edition.max(Edition::Second);
     }
 
     /// Hands in the snapshot that was asked for.

@@ -1,7 +1,7 @@
 //! Writes as clients ask for them.
 
 use bson::{RawBson, RawDocumentBuf};
-use state_machine::{Namespace, SessionStamp, WriteTerms};
+use state_machine::{Edition, Namespace, SessionStamp, WriteTerms};
 
 use crate::{Hint, Interrupt};
 
@@ -23,6 +23,8 @@ pub struct WriteOptions {
     pub terms: WriteTerms,
     /// Asked while candidates are searched.
     pub interrupt: Interrupt,
+    /// The rules by which candidates are searched.
+    pub edition: Edition,
 }
 
 impl WriteOptions {
@@ -36,6 +38,7 @@ impl WriteOptions {
             keeps_empty_timestamps: false,
             terms: WriteTerms::default(),
             interrupt: Interrupt::never(),
+            edition: Edition::default(),
         }
     }
 }

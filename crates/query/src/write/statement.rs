@@ -365,6 +365,7 @@ impl Change {
         own: Option<&Collation>,
     ) -> Context {
         let context = Context::at(now_ms, 0)
+            .in_edition(options.edition)
             .with_constants(&options.terms.variables)
             .without_random();
         // It was parsed when the statement came.
@@ -382,6 +383,7 @@ impl Change {
         now_ms: i64,
     ) -> FindRequest {
         let mut context = Context::at(now_ms, 0)
+            .in_edition(options.edition)
             .with_constants(&options.terms.variables)
             .without_random();
         // It was parsed when the statement came.

@@ -3,7 +3,7 @@
 use bson::{Bson, Document, doc};
 use query::write::{InsertRequest, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner};
 use state_machine::limits::ENTRY_BYTES_MAX;
-use state_machine::{CommandError, Reply};
+use state_machine::{Command, CommandError, Edition, Reply, SessionStamp, Transaction};
 
 use super::support::{Database, delete, namespace, raw, update_one};
 use super::{Case, array, execute, fields, number, prepare, run, update, word};
@@ -100,6 +100,19 @@ fn intermediate_values_are_limited_together() {
         pipeline(doc! { "v": blob(MIB) }, set),
         "intermediate values",
     );
+}
+
+#[test]
+fn copies_in_unfinished_values_count_as_intermediate_values() {
+    let wrappers: [fn(Bson) -> Bson; 2] = [
+        |inner| vec!["$v".into(), inner].into(),
+        |inner| doc! { "a": "$v", "b": inner }.into(),
+    ];
+    for wrap in wrappers {
+        let nested = (0..40).fold(Bson::Null, |inner, _| wrap(inner));
+        let case = pipeline(doc! { "v": blob(4 * MIB) }, doc! { "x": [nested] });
+        assert_fails(case, "intermediate values");
+    }
 }
 
 #[test]
@@ -285,4 +298,168 @@ fn expiry_of_large_documents_is_split_over_entries() {
         let reply = database.apply(batch.expect("expired documents").command);
         assert_eq!(reply, Reply::DocumentsExpired { deleted });
     }
+}
+
+#[test]
+fn picking_from_a_large_value_is_not_charged_for_all_of_it() {
+    for pick in [
+        doc! { "$arrayElemAt": ["$large", 2] },
+        doc! { "$first": "$large" },
+        doc! { "$last": "$large" },
+        doc! { "$slice": ["$large", -1] },
+        doc! { "$size": { "$ifNull": ["$large", []] } },
+        doc! { "$isArray": "$large" },
+        doc! { "$type": "$large" },
+        doc! { "$getField": "n" },
+        doc! { "$sum": "$large.n" },
+        doc! { "$map": { "input": "$large", "in": "$$this.n" } },
+        doc! { "$filter": { "input": "$large", "cond": false } },
+        doc! { "$reduce": { "input": "$large", "initialValue": 0, "in": 1 } },
+        doc! { "$let": { "vars": { "root": "$$ROOT" }, "in": "$$root.n" } },
+    ] {
+        let before =
+            doc! { "n": 1, "a": array(2_000, number), "large": [1, { "n": 2, "v": blob(MIB) }, 3] };
+        let case = pipeline(
+            before,
+            doc! { "x": { "$map": { "input": "$a", "in": pick } } },
+        );
+        run(&case, &mut prepare(&case));
+    }
+}
+
+#[test]
+fn a_quadratic_partial_filter_exceeds_the_work_limit() {
+    let clauses = vec![doc! { "v": { "$type": "binData" } }; 3_000];
+    let options = doc! { "partialFilterExpression": { "$and": clauses } };
+    let case = Case {
+        index: Some((doc! { "k": 1 }, options)),
+        ..update(doc! { "k": 1 }, doc! { "$set": { "v": blob(MIB) } })
+    };
+    assert_fails(case, "work limit");
+}
+
+/// The system's math library and the pinned one differ in the last bit of some results.
+#[test]
+fn the_planner_and_apply_match_the_same_documents_in_every_edition() {
+    for feature_level in [6, 7] {
+        let mut database = Database::new();
+        database.feature_level = feature_level;
+        insert_all(
+            &mut database,
+            (0..200).map(|n| doc! { "x": f64::from(n) / 7.0 }),
+        );
+        let set = raw(&doc! { "$set": { "y": { "$exp": "$x" } } });
+        let statement = UpdateStatement {
+            multi: true,
+            ..update_one(&doc! {}, bson::rawbson!([set]))
+        };
+        let options = WriteOptions::new(namespace());
+        database
+            .write(WritePlanner::update(options, vec![statement]))
+            .expect("valid");
+        let filter = doc! { "$expr": { "$eq": ["$y", { "$exp": "$x" }] } };
+        assert_deletes(&mut database, &filter, 200);
+    }
+}
+
+#[track_caller]
+fn assert_deletes(database: &mut Database, filter: &Document, count: u64) {
+    let planner = WritePlanner::delete(WriteOptions::new(namespace()), vec![delete(filter, true)]);
+    let outcome = database.write(planner).expect("valid");
+    assert_eq!(outcome.statements, [StatementOutcome::Deleted { count }]);
+}
+
+/// The commit of a transaction that consists of one write.
+fn commit_of(database: &mut Database, planner: WritePlanner) -> Command {
+    let mut transaction = Transaction::new(database.reader().snapshot());
+    let outcome = database.write_through(planner, |_, command| {
+        let executed = transaction
+            .execute(Command::Write(command), Edition::Third)
+            .expect("readable");
+        let reply = executed.reply.clone();
+        transaction.keep(executed);
+        reply
+    });
+    outcome.expect("valid");
+    let session = SessionStamp {
+        lsid: vec![7; 16],
+        txn_number: 1,
+    };
+    let commit = transaction.commit(session, 1, 0).expect("readable");
+    Command::CommitTransaction(commit.expect("the write succeeded"))
+}
+
+/// Its entries in an index on `a` exceed the limit for one document.
+fn oversized() -> Document {
+    doc! { "_id": "n".repeat(2_000), "a": array(34_000, number) }
+}
+
+#[test]
+fn a_document_over_the_limits_from_an_earlier_edition_stays_writable() {
+    for (key, document) in [
+        (doc! { "a": 1 }, oversized()),
+        (doc! { "a": "text" }, doc! { "a": ["acgt".repeat(17_000)] }),
+    ] {
+        let mut database = Database::new();
+        database.feature_level = 6;
+        // With a unique index, a commit deletes the document and inserts it again.
+        let unique = doc! { "key": { "u": 1 }, "name": "u", "unique": true };
+        for index in [doc! { "key": key, "name": "a" }, unique] {
+            database.create_index(raw(&index)).expect("valid");
+        }
+        insert_all(&mut database, std::iter::once(document));
+        database.feature_level = 7;
+
+        let increment = doc! { "$inc": { "n": 1 } };
+        run(&update(doc! {}, increment.clone()), &mut database);
+        let statements = vec![update_one(&doc! {}, raw(&increment).into())];
+        let planner = WritePlanner::update(WriteOptions::new(namespace()), statements);
+        let commit = commit_of(&mut database, planner);
+        assert_eq!(database.apply(commit), Reply::Committed);
+        let grow = update(doc! {}, doc! { "$push": { "a": "longer" } });
+        let outcome = execute(&grow, &mut database);
+        assert!(
+            matches!(outcome, StatementOutcome::Failed(_)),
+            "{outcome:?}"
+        );
+        assert_deletes(&mut database, &doc! { "n": 2 }, 1);
+    }
+}
+
+#[test]
+fn deleting_an_oversized_document_during_a_build_writes_no_index_entries() {
+    let mut database = prepare(&update(oversized(), doc! {}));
+    database.apply(Command::CreateIndexes {
+        namespace: namespace(),
+        specs: vec![raw(&doc! { "key": { "a": 1 }, "name": "a" })],
+    });
+    let allocated = allocation_counter::measure(|| assert_deletes(&mut database, &doc! {}, 1));
+    assert!(allocated.bytes_max < 16 << 20, "{allocated:?}");
+    let build = database.reader().background_command().expect("a build");
+    let reply = database.apply(build);
+    assert!(!matches!(reply, Reply::Failed(_)), "{reply:?}");
+}
+
+#[test]
+fn a_commit_that_a_new_index_makes_too_large_is_a_conflict() {
+    let mut database = with_pre_images();
+    let document = |id| {
+        raw(
+            &doc! { "_id": format!("{id:2000}"), "k": "k".repeat(2_000), "a": array(8_000, number) },
+        )
+    };
+    let documents = (0..10).map(document).collect();
+    let insert = WritePlanner::insert(WriteOptions::new(namespace()), InsertRequest { documents });
+    let commit = commit_of(&mut database, insert);
+    let index = doc! { "key": { "a": 1, "k": 1 }, "name": "a" };
+    database.create_index(raw(&index)).expect("valid");
+    let namespace = namespace();
+    assert_eq!(
+        database.apply(commit),
+        Reply::Failed(CommandError::WriteConflict { namespace })
+    );
+    assert_deletes(&mut database, &doc! {}, 0);
+    // Each document alone is within the limits.
+    let first = Document::try_from(document(0)).expect("valid");
+    insert_all(&mut database, std::iter::once(first));
 }

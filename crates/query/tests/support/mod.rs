@@ -22,6 +22,8 @@ pub struct Database {
     pub commands: Vec<WriteCommand>,
     /// The size of the change record of each applied entry.
     pub history_bytes: Vec<usize>,
+    /// Decides the edition of the next entries.
+    pub feature_level: u32,
 }
 
 pub fn namespace() -> Namespace {
@@ -36,6 +38,7 @@ impl Database {
             next_increment: 1,
             commands: Vec::new(),
             history_bytes: Vec::new(),
+            feature_level: u32::MAX,
         }
     }
 
@@ -45,7 +48,10 @@ impl Database {
 
     pub fn apply(&mut self, command: Command) -> Reply {
         let index = self.machine.applied().index + 1;
-        let reply = self.machine.apply(index, 1, &command.encode()).unwrap();
+        let reply = self
+            .machine
+            .apply(index, 1, &command.encode_for(self.feature_level).unwrap())
+            .unwrap();
         self.history_bytes.push(self.machine.changes().len());
         reply
     }
@@ -98,6 +104,7 @@ impl Database {
                 increment: *next_increment - 1,
             }
         };
+        planner.set_edition(Command::edition_for(self.feature_level));
         planner.next(&mut Environment {
             now_ms: 1_000,
             generate_id: &mut generate_id,

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bson::raw::{RawArray, RawBson, RawBsonRef, RawDocument};
-use document::raw::{self, DocumentWriter, members};
+use document::raw::{self, DocumentWriter};
 use document::{DocumentError, work};
 
 use super::budget;
@@ -18,6 +18,16 @@ use crate::math::Math;
 
 /// What an operator looks at of its operands in one step, in [`interruption`]'s sense.
 const BYTES_PER_STEP: usize = 64;
+/// Operators that read only a part of their first operand, and charge the [`work`] meter for it.
+const SHALLOW_OPERATORS: [&str; 7] = [
+    "$arrayElemAt",
+    "$first",
+    "$isArray",
+    "$last",
+    "$size",
+    "$slice",
+    "$type",
+];
 
 /// A parsed expression.
 #[derive(Debug, Clone)]
@@ -132,19 +142,33 @@ impl Expression {
         Ok(value.is_some_and(|value| value.is_true()))
     }
 
-    /// The [`work`] meter counts the result as held until the enclosing expression has its own.
+    /// Charges the [`work`] meter for reading the whole result.
     pub(crate) fn evaluate_in<'a>(&'a self, environment: Environment<'a>) -> Evaluation<'a> {
         if !work::is_metered() {
             return self.evaluate_node(environment);
         }
+        let value = self.evaluate_shallow(environment)?;
+        if let Some(Value::Borrowed(container @ (RawBsonRef::Array(_) | RawBsonRef::Document(_)))) =
+            &value
+        {
+            work::charge_value(*container)?;
+        }
+        Ok(value)
+    }
+
+    /// Like [`Self::evaluate_in`], but the caller charges for what it reads of a borrowed array or
+    /// document. A computed result counts as held until the enclosing expression has its own.
+    pub(super) fn evaluate_shallow<'a>(&'a self, environment: Environment<'a>) -> Evaluation<'a> {
         let held = work::held();
         let value = self.evaluate_node(environment)?;
         work::release_to(held)?;
-        work::hold(
-            value
-                .as_ref()
-                .map_or(0, |value| work::value_bytes(value.as_ref())),
-        )?;
+        match &value {
+            None | Some(Value::Borrowed(RawBsonRef::Array(_) | RawBsonRef::Document(_))) => {
+                work::charge_steps(1)
+            }
+            Some(Value::Borrowed(value)) => work::charge_value(*value),
+            Some(Value::Owned(value)) => work::hold(work::value_bytes(value.as_raw_bson_ref())),
+        }?;
         Ok(value)
     }
 
@@ -173,13 +197,17 @@ impl Expression {
                     let mut values = Vec::with_capacity(operands.len());
                     let mut bytes = 0;
                     for (position, operand) in operands.iter().enumerate() {
-                        // A lookup in a constant array does not cost the array's size.
-                        let is_lookup = matches!(
-                            (*name, position, operands.len()),
-                            ("$in", 1, _) | ("$indexOfArray", 0, 2)
-                        );
-                        let value = if comparer.set(position).is_some() && is_lookup {
-                            operand.evaluate_node(environment)?
+                        let is_shallow = work::is_metered()
+                            && match (*name, position, operands.len()) {
+                                // A lookup in a constant array does not cost the array's size.
+                                ("$in", 1, _) | ("$indexOfArray", 0, 2) => {
+                                    comparer.set(position).is_some()
+                                }
+                                (name, 0, _) => SHALLOW_OPERATORS.contains(&name),
+                                _ => false,
+                            };
+                        let value = if is_shallow {
+                            operand.evaluate_shallow(environment)?
                         } else {
                             operand.evaluate_in(environment)?
                         };
@@ -222,7 +250,9 @@ impl From<Node> for Expression {
 
 fn object<'a>(fields: &'a [(String, Expression)], environment: Environment<'a>) -> Evaluation<'a> {
     let mut out = DocumentWriter::with_capacity(64);
+    let held = work::held();
     for (name, expression) in fields {
+        work::release_to(held + out.len())?;
         if let Some(value) = expression.evaluate_in(environment)? {
             out.append(name, value.as_ref());
             budget::check_bytes(out.len())?;
@@ -233,7 +263,9 @@ fn object<'a>(fields: &'a [(String, Expression)], environment: Environment<'a>) 
 
 fn array<'a>(items: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
     let mut values = bson::RawArrayBuf::new();
+    let held = work::held();
     for item in items {
+        work::release_to(held + values.as_bytes().len())?;
         let value = item.evaluate_in(environment)?;
         values.push(value.as_ref().map_or(RawBsonRef::Null, Value::as_ref));
         budget::check_bytes(values.as_bytes().len())?;
@@ -252,7 +284,7 @@ pub(crate) fn follow<'a>(value: RawBsonRef<'a>, names: &[String]) -> Option<Valu
             follow(found, below)
         }
         RawBsonRef::Array(array) => {
-            work::charge_value(value).ok()?;
+            work::charge_steps(1).ok()?;
             Some(Value::Owned(RawBson::Array(follow_members(array, names))))
         }
         _ => {
@@ -265,12 +297,14 @@ pub(crate) fn follow<'a>(value: RawBsonRef<'a>, names: &[String]) -> Option<Valu
 
 fn follow_members(array: &RawArray, names: &[String]) -> bson::RawArrayBuf {
     let mut found = bson::RawArrayBuf::new();
-    for member in members(array) {
+    for member in raw::metered_members(array) {
         // A member that is an array itself has no fields.
         if matches!(member, RawBsonRef::Array(_)) {
+            work::charge_steps(1).ok();
             continue;
         }
         if let Some(value) = follow(member, names) {
+            work::charge_bytes(work::value_bytes(value.as_ref())).ok();
             found.push(value.as_ref());
         }
     }

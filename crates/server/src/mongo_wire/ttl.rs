@@ -105,7 +105,7 @@ fn tell(server: &Server, failure: &Failure) {
 }
 
 /// Deletes what has expired, a batch of each index in turn.
-async fn pass(server: &Arc<Server>) -> Result<(), Failure> {
+pub(super) async fn pass(server: &Arc<Server>) -> Result<(), Failure> {
     let monitor = &server.ttl;
     // Where the search goes on: what was deleted need not be passed over again.
     let mut places: BTreeMap<u32, Option<Vec<u8>>> = indexes(server)

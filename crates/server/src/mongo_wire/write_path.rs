@@ -610,6 +610,7 @@ fn after_a_part(mut failure: Failure, at_most_once: bool) -> Failure {
 }
 
 fn next_step(server: &Server, planner: &mut WritePlanner) -> Result<Step, Failure> {
+    planner.set_edition(Command::edition_for(server.node.status().feature_level));
     let now_ms = wall_ms();
     let mut environment = Environment {
         now_ms,

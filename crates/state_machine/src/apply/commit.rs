@@ -107,7 +107,8 @@ fn write(
             }
             (old, new) => {
                 if let Some(old) = old {
-                    documents::remove(overlay, &collection, &key, old)?;
+                    let done = documents::remove(overlay, &collection, &key, old);
+                    not_hindered(&collection, done)?;
                 }
                 put_in.extend(new.map(|new| (collection, new)));
             }

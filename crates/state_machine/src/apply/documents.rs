@@ -145,7 +145,7 @@ fn change_entries(
 ) -> Result<(), Stop> {
     check_output(overlay)?;
     let id = keyspace::id_part(key);
-    let mut new_keys = new.map(|new| NewKeys::of(new, key));
+    let mut new_keys = new.map(|new| NewKeys::of(collection, new, key));
     let mut edits: Vec<Edit> = Vec::new();
     let mut newly_multikey = Vec::new();
     for index in collection.indexes.iter().filter(|index| !index.is_id()) {

@@ -143,7 +143,7 @@ fn scan(
         }
         let (key, stored) = entry.or_fault()?;
         let document = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
-        let (keys, multikey) = NewKeys::of(document, &key).for_build(overlay, collection, index)?;
+        let (keys, multikey) = NewKeys::of(collection, document, &key).for_build(overlay, index)?;
         for fields in &keys {
             let (entry, value) =
                 documents::entry_for(overlay, collection, index, fields, &key, Some(document))?;

@@ -2,9 +2,15 @@
 //!
 //! Every index entry repeats the document's `_id` and often a long path or value, so the entries can
 //! be hundreds of times larger than the document. Key generation stops soon after a limit is passed.
+//!
+//! A stored document can be over the limits, for example because an earlier edition wrote it. It can
+//! be deleted, and updated in any way that does not take it further over them.
+
+use std::ops::Bound;
 
 use bson::RawDocument;
-use document::{DocumentError, Edition};
+use document::{DocumentError, Edition, work};
+use storage_engine::Slice;
 
 use super::overlay::Overlay;
 use super::{OrFault, Stop};
@@ -15,23 +21,35 @@ use crate::limits::{
     KEY_BYTES_MAX, STEMMED_WORD_BYTES_MAX,
 };
 
+/// Up to this product of its bytes and the document's, a partial filter is far below the work limit.
+const UNMETERED_PRODUCT_MAX: u64 = 16 * work::BASE_STEPS;
+
 /// Sorted keys, and whether they make the index multikey.
 type Keys = (Vec<Vec<u8>>, bool);
 
 /// Generates the keys of one document, index by index, against one limit for all of them.
 pub(super) struct NewKeys<'d> {
     document: &'d RawDocument,
-    id_bytes: usize,
+    collection: &'d CollectionEntry,
+    key: &'d [u8],
     bytes: usize,
+    /// The bytes of the previous version's entries; computed only once the limit is exceeded.
+    previous_bytes: Option<usize>,
 }
 
 impl<'d> NewKeys<'d> {
     /// For `document`, which is stored at `key`.
-    pub(super) fn of(document: &'d RawDocument, key: &[u8]) -> Self {
+    pub(super) fn of(
+        collection: &'d CollectionEntry,
+        document: &'d RawDocument,
+        key: &'d [u8],
+    ) -> Self {
         NewKeys {
             document,
-            id_bytes: keyspace::id_part(key).len(),
+            collection,
+            key,
             bytes: 0,
+            previous_bytes: None,
         }
     }
 
@@ -40,35 +58,39 @@ impl<'d> NewKeys<'d> {
         &mut self,
         overlay: &Overlay<'_>,
         index: &IndexEntry,
-    ) -> Result<Keys, DocumentError> {
+    ) -> Result<Keys, Stop> {
         let edition = overlay.edition;
         let limits_bytes = edition >= Edition::Third;
         let limits_count = edition == Edition::First || !matches!(index.kind, IndexKind::Text(_));
+        let allowed = INDEX_BYTES_PER_DOCUMENT_MAX.max(self.previous_bytes.unwrap_or(0));
         let bytes_max = if limits_bytes {
-            INDEX_BYTES_PER_DOCUMENT_MAX.saturating_sub(self.bytes)
+            allowed.saturating_sub(self.bytes)
         } else if limits_count {
             INDEX_ENTRIES_PER_DOCUMENT_MAX * KEY_BYTES_MAX
         } else {
             usize::MAX
         };
-        if limits_bytes
-            && let IndexKind::Text(text) = &index.kind
-            && index
-                .partial
-                .as_ref()
-                .is_none_or(|partial| partial.holds(self.document))
-        {
-            text.rules()
-                .check_word_lengths(self.document, STEMMED_WORD_BYTES_MAX)?;
+        if limits_bytes {
+            self.check_work(overlay, index)?;
         }
         let (keys, multikey) = index.keys_within(self.document, edition, bytes_max)?;
-        self.bytes += entry_bytes(&keys, self.id_bytes);
+        let bytes = self.bytes + entry_bytes(&keys, keyspace::id_part(self.key).len());
+        if limits_bytes && bytes > allowed && self.previous_bytes.is_none() {
+            let previous_bytes = self.previous_entry_bytes(overlay)?;
+            self.previous_bytes = Some(previous_bytes);
+            if previous_bytes >= bytes {
+                // The keys may be incomplete.
+                drop(keys);
+                return self.for_write(overlay, index);
+            }
+        }
+        self.bytes = bytes;
         let limit = if limits_count && keys.len() > INDEX_ENTRIES_PER_DOCUMENT_MAX {
             format!(
                 "{INDEX_ENTRIES_PER_DOCUMENT_MAX} keys in index {}",
                 index.name
             )
-        } else if limits_bytes && self.bytes > INDEX_BYTES_PER_DOCUMENT_MAX {
+        } else if limits_bytes && bytes > allowed {
             format!(
                 "{INDEX_BYTES_PER_DOCUMENT_MAX} bytes of index entries; index {} exceeds that",
                 index.name
@@ -77,31 +99,97 @@ impl<'d> NewKeys<'d> {
             return Ok((keys, multikey));
         };
         overlay.budget.charge_input(INDEX_BYTES_PER_DOCUMENT_MAX);
-        Err(DocumentError::bad_value(format!(
-            "one document may have at most {limit}"
-        )))
+        Err(DocumentError::bad_value(format!("one document may have at most {limit}")).into())
     }
 
     /// The keys that the build of `index` gives the document.
     pub(super) fn for_build(
         mut self,
         overlay: &Overlay<'_>,
-        collection: &CollectionEntry,
         index: &IndexEntry,
-    ) -> Result<Keys, DocumentError> {
+    ) -> Result<Keys, Stop> {
         if overlay.edition < Edition::Third {
-            return index.keys_in(self.document, overlay.edition);
+            return Ok(index.keys_in(self.document, overlay.edition)?);
         }
         let keys = self.for_write(overlay, index)?;
         // The other indexes are only worth computing if this one takes more than an equal share.
         if self.bytes > INDEX_BYTES_PER_DOCUMENT_MAX / INDEXES_PER_COLLECTION_MAX {
-            for other in &collection.indexes {
+            for other in &self.collection.indexes {
                 if other.id != index.id && !other.is_id() {
                     self.for_write(overlay, other)?;
                 }
             }
         }
         Ok(keys)
+    }
+
+    /// Rejects a document whose partial filter or stemming would take too long.
+    fn check_work(&self, overlay: &Overlay<'_>, index: &IndexEntry) -> Result<(), Stop> {
+        let document = self.document;
+        let bytes = document.as_bytes().len();
+        let partial = index.partial.as_ref();
+        // Small filters and documents are not worth a second evaluation.
+        if let Some(partial) = partial
+            && partial.document().as_bytes().len() as u64 * bytes as u64 > UNMETERED_PRODUCT_MAX
+        {
+            overlay
+                .budget
+                .evaluate(bytes, || Ok(partial.holds(document)))?;
+        }
+        let IndexKind::Text(text) = &index.kind else {
+            return Ok(());
+        };
+        let cost_of = |document: &RawDocument| {
+            if document.as_bytes().len() > STEMMED_WORD_BYTES_MAX
+                && partial.is_none_or(|partial| partial.holds(document))
+            {
+                text.rules().stemming_cost(document)
+            } else {
+                Ok(0)
+            }
+        };
+        let cost = cost_of(document)?;
+        if cost <= (STEMMED_WORD_BYTES_MAX as u64).pow(2) {
+            return Ok(());
+        }
+        if index.is_ready()
+            && let Some(previous) = self.previous(overlay)?
+            && cost <= cost_of(RawDocument::from_bytes(&previous).map_err(DocumentError::from)?)?
+        {
+            return Ok(());
+        }
+        Err(DocumentError::bad_value(
+            "the document has words that are too long to stem for a text index; set its language to \"none\"",
+        ).into())
+    }
+
+    /// The document before this log entry, because a commit may update it by a delete and an insert.
+    fn previous(&self, overlay: &Overlay<'_>) -> Result<Option<Slice>, Stop> {
+        let key = Bound::Included(self.key);
+        let entry = overlay
+            .range_before(key, key)
+            .next()
+            .transpose()
+            .or_fault()?;
+        Ok(entry.map(|(_, document)| document))
+    }
+
+    fn previous_entry_bytes(&self, overlay: &Overlay<'_>) -> Result<usize, Stop> {
+        let Some(previous) = self.previous(overlay)? else {
+            return Ok(0);
+        };
+        let previous = RawDocument::from_bytes(&previous).map_err(DocumentError::from)?;
+        let id = keyspace::id_part(self.key);
+        let indexes = self.collection.indexes.iter();
+        indexes
+            .filter(|index| index.is_ready() && !index.is_id())
+            .map(|index| {
+                Ok(entry_bytes(
+                    &stored(overlay, index, previous, id)?,
+                    id.len(),
+                ))
+            })
+            .sum()
     }
 }
 
@@ -119,7 +207,7 @@ pub(super) fn stored(
             .keys_within(document, overlay.edition, bytes_max)
             .unwrap_or_default();
         keys.retain(|key| key.len() <= KEY_BYTES_MAX);
-        if entry_bytes(&keys, 0) <= bytes_max {
+        if entry_bytes(&keys, id.len()) <= bytes_max {
             return Ok(keys);
         }
         // Only an earlier edition can have indexed it, and then with all of its keys.

@@ -5,6 +5,7 @@
 //! The index has no entry for what is missing, and none for embedded documents other than empty
 //! ones: only conditions that hold for neither can use it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::raw::{CString, cstr};
@@ -26,7 +27,7 @@ pub struct Wildcard {
     prefix: String,
     /// `wildcardProjection`: paths, and whether they are those that are in it or those that are
     /// not.
-    projection: Option<(Vec<String>, bool)>,
+    projection: Option<(BTreeSet<String>, bool)>,
     /// Whether `_id` is in it where the projection does not name it.
     has_id: bool,
 }
@@ -96,7 +97,7 @@ impl Wildcard {
         let mut named = Vec::new();
         flatten(projection, "", PROJECTION_NESTING_MAX, &mut named)
             .ok_or_else(|| mixed(projection))?;
-        let mut paths = Vec::new();
+        let mut paths = BTreeSet::new();
         let (mut includes, mut includes_id) = (None, None);
         for (path, included) in named {
             if path == "_id" {
@@ -106,7 +107,7 @@ impl Wildcard {
             if *includes.get_or_insert(included) != included {
                 return Err(mixed(projection));
             }
-            paths.push(path);
+            paths.insert(path);
         }
         if projection.is_empty() {
             return Err(DocumentError::bad_value(format!(
@@ -130,7 +131,13 @@ impl Wildcard {
         match &self.projection {
             None => true,
             Some((paths, includes)) => {
-                let named = paths.iter().any(|named| lies_at(path, named));
+                // Takes the shorter search: the projection, or the prefixes of the path.
+                let named = if paths.len() <= path.len() {
+                    paths.iter().any(|named| lies_at(path, named))
+                } else {
+                    let parents = path.match_indices('.').map(|(end, _)| &path[..end]);
+                    parents.chain([path]).any(|prefix| paths.contains(prefix))
+                };
                 named == *includes
             }
         }
@@ -317,5 +324,27 @@ impl IndexEntry {
             },
             ..self.clone()
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::rawdoc;
+
+    use super::*;
+
+    #[test]
+    fn small_and_large_projections_select_the_same_paths() {
+        for others in [0, 20] {
+            let mut projection = rawdoc! { "a.b": 1, "c": 1 };
+            for other in 0..others {
+                projection.append(CString::try_from(format!("x{other}")).expect("no NUL"), 1);
+            }
+            let wildcard = Wildcard::parse(&rawdoc! { "$**": 1 }, Some((&*projection).into()));
+            let wildcard = wildcard.expect("valid").expect("a wildcard key");
+            let mut paths = vec!["a", "a.b", "a.b.c", "a.bc", "a.c", "c", "c.d", "cd"];
+            paths.retain(|path| wildcard.has(path));
+            assert_eq!(paths, ["a.b", "a.b.c", "c", "c.d"]);
+        }
     }
 }

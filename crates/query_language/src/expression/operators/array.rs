@@ -3,7 +3,7 @@
 use bson::RawArrayBuf;
 use bson::raw::{RawArray, RawBson, RawBsonRef};
 use document::number::Numeric;
-use document::{DocumentError, raw};
+use document::{DocumentError, raw, work};
 
 use crate::expression::operands::{Operands, boolean, count, fail, null};
 use crate::expression::value::Computation;
@@ -17,7 +17,7 @@ fn array_of(members: RawArrayBuf) -> Computation {
 
 pub(super) fn size(operands: &Operands<'_>) -> Computation {
     match operands.array(0) {
-        Some(array) => count(raw::members(array).count()),
+        Some(array) => count(length(array)),
         None => fail(
             17124,
             format!(
@@ -89,10 +89,36 @@ fn at(array: &RawArray, index: i64) -> Option<RawBsonRef<'_>> {
         Ok(position) => position,
         Err(_) => {
             let back = usize::try_from(index.unsigned_abs()).ok()?;
-            raw::members(array).count().checked_sub(back)?
+            length(array).checked_sub(back)?
         }
     };
-    raw::members(array).nth(position)
+    members_from(array, position).next()
+}
+
+fn length(array: &RawArray) -> usize {
+    skip(
+        &mut raw::elements(raw::array_as_document(array)),
+        usize::MAX,
+    )
+}
+
+fn members_from(array: &RawArray, position: usize) -> impl Iterator<Item = RawBsonRef<'_>> {
+    let mut elements = raw::elements(raw::array_as_document(array));
+    skip(&mut elements, position);
+    elements.map(|element| element.value())
+}
+
+/// Skips up to `limit` elements without reading their values, and returns their number.
+fn skip(elements: &mut raw::Elements<'_>, limit: usize) -> usize {
+    /// The charge to the [`work`] meter for an element, in addition to its name.
+    const ELEMENT_BYTES: usize = 6;
+    let (mut skipped, mut bytes) = (0, 0);
+    for element in elements.take(limit) {
+        skipped += 1;
+        bytes += ELEMENT_BYTES + element.name.len();
+    }
+    work::charge(bytes).ok();
+    skipped
 }
 
 pub(super) fn first(operands: &Operands<'_>) -> Computation {
@@ -258,7 +284,7 @@ pub(super) fn slice(operands: &Operands<'_>) -> Computation {
         );
     };
     let second = slice_number(operands, 1, "Second", (28725, 28726))?;
-    let length = raw::members(array).count() as i64;
+    let length = length(array) as i64;
     let (start, taken) = match operands.len() {
         2 if second >= 0 => (0, second),
         2 => ((length + second).max(0), length.min(-second)),
@@ -278,9 +304,7 @@ pub(super) fn slice(operands: &Operands<'_>) -> Computation {
             (start, third)
         }
     };
-    let kept = raw::members(array)
-        .skip(start as usize)
-        .take(taken as usize);
+    let kept = members_from(array, start as usize).take(taken as usize);
     array_of(raw::array_of(kept))
 }
 

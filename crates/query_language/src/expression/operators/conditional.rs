@@ -64,12 +64,12 @@ pub(super) fn if_null<'a>(
         .split_last()
         .expect("the registry asks for two operands at least");
     for operand in tried {
-        let value = operand.evaluate_in(environment)?;
+        let value = operand.evaluate_shallow(environment)?;
         if !is_nullish(&value) {
             return Ok(value);
         }
     }
-    replacement.evaluate_in(environment)
+    replacement.evaluate_shallow(environment)
 }
 
 const SWITCH: NamedParameters = NamedParameters {

@@ -91,13 +91,15 @@ pub(super) fn parse_map(
 
 impl Compute for Map {
     fn compute(&self, environment: Environment<'_>) -> Computation {
-        let input = self.input.evaluate_in(environment)?;
+        let input = self.input.evaluate_shallow(environment)?;
         let refusal = (16883, "input to $map must be an array not ");
         let Some(array) = members_of(&input, refusal)? else {
             return null();
         };
         let mut mapped = RawArrayBuf::new();
-        for member in raw::members(array) {
+        let held = work::held();
+        for member in raw::metered_members(array) {
+            work::release_to(held + mapped.as_bytes().len())?;
             budget::round()?;
             let frame = environment.bind(Some(Value::Borrowed(member)));
             let value = self.body.evaluate_in(environment.inside(&frame))?;
@@ -163,7 +165,7 @@ impl Filter {
 
 impl Compute for Filter {
     fn compute(&self, environment: Environment<'_>) -> Computation {
-        let input = self.input.evaluate_in(environment)?;
+        let input = self.input.evaluate_shallow(environment)?;
         let refusal = (28651, "input to $filter must be an array not ");
         let Some(array) = members_of(&input, refusal)? else {
             return null();
@@ -172,7 +174,7 @@ impl Compute for Filter {
         let mut kept = RawArrayBuf::new();
         let mut count = 0;
         let held = work::held();
-        for member in raw::members(array) {
+        for member in raw::metered_members(array) {
             if count == limit {
                 break;
             }

@@ -79,11 +79,11 @@ fn get<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluati
             ),
         );
     };
-    let input = operands[1].evaluate_in(environment)?;
-    let found = |object: &RawDocument| object.get(name).ok().flatten().map(raw::owned);
+    let input = operands[1].evaluate_shallow(environment)?;
+    let found = |object: &RawDocument| raw::metered_field(object, name).map(raw::owned);
     Ok(match &input {
         Some(Value::Borrowed(RawBsonRef::Document(object))) => {
-            object.get(name).ok().flatten().map(Value::Borrowed)
+            raw::metered_field(object, name).map(Value::Borrowed)
         }
         Some(Value::Owned(RawBson::Document(object))) => found(object).map(Value::Owned),
         Some(other) if is_nullish(&Some(other.clone())) => Some(Value::Borrowed(RawBsonRef::Null)),

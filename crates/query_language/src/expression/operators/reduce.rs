@@ -62,7 +62,7 @@ pub(super) fn parse(
 
 impl Compute for Reduce {
     fn compute(&self, environment: Environment<'_>) -> Computation {
-        let input = self.input.evaluate_in(environment)?;
+        let input = self.input.evaluate_shallow(environment)?;
         let refusal = (40080, "$reduce requires that 'input' be an array, found: ");
         let Some(array) = each::members_of(&input, refusal)? else {
             return null();
@@ -70,8 +70,9 @@ impl Compute for Reduce {
         let held = work::held();
         let initial = self.initial.evaluate_in(environment)?;
         let mut reduced = ReducedValue::new(initial.map(Value::into_owned));
-        for member in raw::members(array) {
+        for member in raw::metered_members(array) {
             budget::round()?;
+            work::charge_steps(1)?;
             work::release_to(held + reduced.bytes())?;
             let this = environment.bind(Some(Value::Borrowed(member)));
             reduced = reduced.next(&self.body, environment.inside(&this))?;
@@ -246,6 +247,7 @@ impl ReducedValue {
     ) -> Result<Vec<Option<Value<'static>>>, DocumentError> {
         let mut bytes = self.bytes();
         budget::check_bytes(bytes)?;
+        let held = work::held();
         let mut added = Vec::with_capacity(more.len());
         for expression in more {
             let value = self.with(expression, environment, |value| {
@@ -255,6 +257,8 @@ impl ReducedValue {
                 .as_ref()
                 .map_or(0, |value| budget::bytes_of(value.as_raw_bson_ref()));
             budget::check_bytes(bytes)?;
+            // Borrowed operands have been copied too.
+            work::release_to(held + bytes - self.bytes())?;
             added.push(value.map(Value::Owned));
         }
         Ok(added)

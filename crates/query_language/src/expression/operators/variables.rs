@@ -65,7 +65,7 @@ impl Compute for Let {
         let values = self
             .values
             .iter()
-            .map(|value| value.evaluate_in(environment));
+            .map(|value| value.evaluate_shallow(environment));
         let values = values.collect::<Result<Vec<_>, _>>()?;
         bind(&values, environment, &self.body)
     }

@@ -197,3 +197,20 @@ async fn a_ttl_deletion_aborts_only_the_strict_transactions_that_read_the_docume
     }
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_ttl_pass_deletes_more_than_fits_in_a_log_entry() {
+    let server = TestServer::start().await;
+    let mut client = Actor::seeding(&server, "test", 10).await;
+    let set = doc! {"$set": {"at": DateTime::from_millis(0), "text": "x".repeat(4 << 20)}};
+    client
+        .succeed(doc! {"update": "c", "updates": [{"q": {}, "u": set, "multi": true}]})
+        .await;
+    let index = doc! {"key": {"at": 1}, "name": "at", "expireAfterSeconds": 0};
+    client
+        .succeed(doc! {"createIndexes": "c", "indexes": [index]})
+        .await;
+    assert!(ttl::pass(&server.server).await.is_ok());
+    assert_eq!(client.run(doc! {"count": "c"}).await, "ok n=0");
+    server.stop().await;
+}

@@ -50,6 +50,15 @@ pub(crate) struct RetiredEngine {
     pub seen_closed: bool,
 }
 
+impl Drop for RetiredEngine {
+    /// A reader may still hold the engine when the node stops.
+    fn drop(&mut self) {
+        if let Some(engine) = self.engine.upgrade() {
+            engine.close();
+        }
+    }
+}
+
 impl<D: Disk> BackgroundWorker<D> {
     /// Carries out everything in `work`; `Err` is a fault of this machine's storage.
     pub fn round(&mut self, work: &mut Vec<BackgroundWork>) -> Result<(), Fault> {

@@ -472,3 +472,15 @@ fn a_command_that_only_a_newer_program_reads_ends_the_node_with_a_clear_message(
     let node = start(settings).expect("starts again");
     assert!(matches!(node.wait(), ExitReason::NewerFormat(_)));
 }
+
+#[test]
+fn a_stopped_node_no_longer_writes_to_its_directory() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let node = start(config(directory.path(), &[])).expect("starts");
+    let engine = node.reader().engine().clone();
+    node.stop();
+    let durable = engine.durable_version();
+    engine.write(1_000, &[(b"key".to_vec(), Some(Vec::new()))]);
+    assert!(engine.flush_all().is_err(), "the flush thread has exited");
+    assert_eq!(engine.durable_version(), durable);
+}

@@ -67,12 +67,15 @@ fn spawn_apply<D: Disk>(mut side: ApplySide<D>) -> std::io::Result<JoinHandle<()
         .spawn(move || {
             let inbox = side.inbox.clone();
             let mut items = Vec::new();
-            while inbox.drain(&mut items, None) {
-                if !side.work(&mut items) {
-                    return;
-                }
+            let mut is_healthy = true;
+            while is_healthy && inbox.drain(&mut items, None) {
+                is_healthy = side.work(&mut items);
             }
-            side.finish();
+            if is_healthy {
+                side.finish();
+            }
+            // Clones of the node keep the engine alive after the directory lock is released.
+            side.worker.engine.close();
         })
 }
 

@@ -66,6 +66,10 @@ pub trait Engine: Send + Sync + 'static {
     /// Goes on after [`Engine::hold_files`].
     fn release_files(&self) {}
 
+    /// Stops flushes and compactions and waits for their threads, so that the directory can be
+    /// opened again while readers still hold this engine. Does not flush; reads keep working.
+    fn close(&self) {}
+
     /// Asks for a compaction of all tables, in the background. It is done when
     /// [`EngineStats::full_compactions`] has come to the number returned.
     fn request_full_compaction(&self) -> u64 {

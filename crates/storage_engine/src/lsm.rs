@@ -121,7 +121,7 @@ impl Default for Options {
 /// without a flush: what was not durable must be replayed.
 pub struct LsmEngine {
     shared: Arc<Shared>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 /// What the engine and its threads share.
@@ -252,7 +252,10 @@ impl LsmEngine {
             true => Vec::new(),
             false => maintenance::start(&shared).map_err(|e| context.io("start threads", e))?,
         };
-        Ok(Arc::new(Self { shared, threads }))
+        Ok(Arc::new(Self {
+            shared,
+            threads: Mutex::new(threads),
+        }))
     }
 
     fn context(&self) -> FaultContext {
@@ -296,15 +299,7 @@ impl LsmEngine {
 
 impl Drop for LsmEngine {
     fn drop(&mut self) {
-        self.shared.maintenance.stop();
-        self.shared.compacting.stop();
-        self.shared.deletions.stop();
-        for thread in self.threads.drain(..) {
-            // A callback may hold the last reference: then this runs on the thread itself.
-            if thread.thread().id() != std::thread::current().id() {
-                let _ = thread.join();
-            }
-        }
+        self.close();
     }
 }
 
@@ -461,6 +456,18 @@ impl Engine for LsmEngine {
 
     fn set_oldest_reader(&self, version: Version) {
         self.shared.maintenance.raise_oldest_reader(version);
+    }
+
+    fn close(&self) {
+        self.shared.maintenance.stop();
+        self.shared.compacting.stop();
+        self.shared.deletions.stop();
+        for thread in self.threads.lock().drain(..) {
+            // A callback may hold the last reference: then this runs on the thread itself.
+            if thread.thread().id() != std::thread::current().id() {
+                let _ = thread.join();
+            }
+        }
     }
 
     fn hold_files(&self) {

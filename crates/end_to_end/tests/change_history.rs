@@ -48,12 +48,16 @@ async fn write_end_marker(client: &Client) {
 
 /// The number of events before the end marker, or the server's error code.
 async fn count_events(client: &Client) -> Result<usize, i32> {
+    count_events_from(client, BEGINNING).await
+}
+
+async fn count_events_from(client: &Client, start: Timestamp) -> Result<usize, i32> {
     let counting = async {
         let things = things(client);
         let watch = things
             .watch()
             .pipeline([doc! { "$project": { "fullDocument": 0 } }]);
-        let mut stream = watch.start_at_operation_time(BEGINNING).await?;
+        let mut stream = watch.start_at_operation_time(start).await?;
         let mut count = 0;
         while stream
             .try_next()
@@ -149,6 +153,31 @@ async fn a_stream_waits_for_a_backfill_that_a_restart_interrupted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_wall_clock_start_includes_the_writes_in_a_snapshot() {
+    let mut cluster = Cluster::start_with(3, &SHORT_LOG).await;
+    write(&cluster.client().await, 1).await;
+    cluster.wait_until_whole().await;
+    cluster.stop(LATE);
+    // The stream starts after the last write that the late member has applied.
+    let seconds = || (bson::DateTime::now().timestamp_millis() / 1_000) as u32;
+    let start = Timestamp {
+        time: seconds() + 1,
+        increment: 0,
+    };
+    wait_for("the next second", async || seconds() >= start.time).await;
+    let client = cluster.client().await;
+    things(&client)
+        .delete_many(doc! {})
+        .await
+        .expect("the write succeeds");
+    write(&client, WRITES).await;
+    write_end_marker(&client).await;
+    cluster.start_member(LATE);
+    let counted = count_events_from(&late_client(&cluster).await, start).await;
+    assert_eq!(counted, Ok(1 + WRITES));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_record_larger_than_a_peer_frame_is_fetched() {
     let mut cluster = Cluster::start_with(2, &SHORT_LOG).await;
     let client = cluster.client().await;
@@ -237,4 +266,28 @@ async fn readers_do_not_load_the_history_into_memory() {
         growth_mib.iter().all(|(_, mib)| *mib < 70),
         "{growth_mib:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_do_not_all_copy_a_large_event_at_once() {
+    let cluster = Cluster::start_with(1, &["--memory=512"]).await;
+    let mut readers = Vec::new();
+    for _ in 0..40 {
+        let things = things(&cluster.direct(0).await);
+        let inserts = doc! { "$match": { "operationType": "insert" } };
+        let mut stream = things.watch().pipeline([inserts]).await.expect("it opens");
+        readers.push(tokio::spawn(async move {
+            stream.try_next().await.expect("it stays open").is_some()
+        }));
+    }
+    let document = doc! { "x": "x".repeat(12 << 20) };
+    things(&cluster.client().await)
+        .insert_one(document)
+        .await
+        .expect("the write succeeds");
+    for reader in readers {
+        assert!(reader.await.expect("it does not panic"));
+    }
+    let peak = peak_mib(&cluster);
+    assert!(peak < 512, "{peak} MiB");
 }

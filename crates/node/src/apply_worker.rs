@@ -140,6 +140,9 @@ impl<D: Disk> ApplyWorker<D> {
                     done(index);
                 }
                 ApplyWork::Install { staged, done } => {
+                    // The snapshot contains later writes, whose times are unknown.
+                    last_command = None;
+                    self.gauges.written_ms.store(0, Ordering::Release);
                     last = Some(self.install(staged)?);
                     // The core thread waits for this answer, or has ended.
                     done.try_send(()).ok();

@@ -259,6 +259,11 @@ async fn await_rows(
         if control.reason() == Some(InterruptReason::Killed) {
             return Err(QueryError::Interrupted(InterruptReason::Killed).into());
         }
+        match (look, tail.gate()) {
+            (Look::Throttled, Some(gate)) => gate.acquire().await?,
+            (Look::ReadOn | Look::UpToDate, Some(gate)) => drop(gate.take()),
+            _ => {}
+        }
         if look == Look::Ended || Instant::now() >= give_up {
             return Ok(());
         }

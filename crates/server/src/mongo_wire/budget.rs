@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::change_streams::LargeEventPermit;
 use super::clients::Client;
 use super::limits::{BATCH_BYTES_MAX, BATCH_STEP_BYTES, MESSAGE_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 
@@ -30,7 +31,11 @@ pub(crate) struct Budget {
 
 /// Memory of the transfer pool; released when dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Reservation(Option<OwnedSemaphorePermit>);
+pub(crate) struct Reservation {
+    bytes: Option<OwnedSemaphorePermit>,
+    /// Covers a reply that the pool may have had no room for. Must be released before any wait.
+    pub large_event: Option<LargeEventPermit>,
+}
 
 /// Memory of the execution pool; released when dropped.
 #[derive(Debug)]
@@ -68,7 +73,7 @@ impl Budget {
     #[must_use]
     pub(crate) fn try_grow(&self, reservation: &mut Reservation, bytes: usize) -> bool {
         let held = reservation
-            .0
+            .bytes
             .as_ref()
             .map_or(0, OwnedSemaphorePermit::num_permits);
         if bytes <= held.max(UNCOUNTED_BYTES_MAX) {
@@ -78,8 +83,13 @@ impl Budget {
             .transfer
             .clone()
             .try_acquire_many_owned(permits(bytes - held));
-        more.map(|more| reservation.merge(Reservation(Some(more))))
-            .is_ok()
+        more.map(|more| {
+            reservation.merge(Reservation {
+                bytes: Some(more),
+                large_event: None,
+            })
+        })
+        .is_ok()
     }
 
     /// Waits for memory of the execution pool. The caller must hold none, or it could deadlock.
@@ -129,10 +139,11 @@ impl Budget {
 
 impl Reservation {
     pub(crate) fn merge(&mut self, other: Reservation) {
-        match (&mut self.0, other.0) {
+        self.large_event = self.large_event.take().or(other.large_event);
+        match (&mut self.bytes, other.bytes) {
             (Some(own), Some(other)) => own.merge(other),
             (Some(_), None) => {}
-            (None, other) => self.0 = other,
+            (None, other) => self.bytes = other,
         }
     }
 }

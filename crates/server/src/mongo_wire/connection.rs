@@ -180,6 +180,8 @@ impl Connection<'_> {
             if self.io.output.len() >= REPLY_BATCH_BYTES_MAX {
                 self.io.flush().await?;
             }
+            // A small reply may stay queued while the next command waits.
+            self.io.output_memory.large_event = None;
         }
     }
 

@@ -68,7 +68,7 @@ impl Source {
         loop {
             match tail.look()? {
                 Look::Ended => return Ok(tail.take()),
-                Look::UpToDate => return Ok(None),
+                Look::UpToDate | Look::Throttled => return Ok(None),
                 // One that comes to an end may be read by a client that wants a single batch.
                 Look::ReadOn if tail.awaits() && began.elapsed() >= SEARCH_TIME => return Ok(None),
                 Look::ReadOn => {}
@@ -202,6 +202,9 @@ impl OpenCursor {
         let (more, change) =
             MemoryPool::measure(|| self.write_rows(writer, documents_max, capacity));
         self.footprint.pooled_bytes = self.footprint.pooled_bytes.saturating_add_signed(change);
+        if let Source::Tail(tail) = &mut self.source {
+            capacity.reservation.large_event = tail.gate().and_then(|gate| gate.take());
+        }
         more
     }
 

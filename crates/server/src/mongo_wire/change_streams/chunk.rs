@@ -103,6 +103,14 @@ impl Chunk {
         at == self.start || (at.offset == 0 && self.start < at && at < self.next.at)
     }
 
+    /// The size of the record that this chunk ends within, or else of the chunk.
+    pub(crate) fn record_bytes(&self) -> usize {
+        self.next
+            .record
+            .as_ref()
+            .map_or(self.bytes, |record| record.record_bytes as usize)
+    }
+
     /// The entries after log index `index`.
     pub(crate) fn after(&self, index: u64) -> &[FedEntry] {
         &self.entries[self.entries.partition_point(|entry| entry.index <= index)..]

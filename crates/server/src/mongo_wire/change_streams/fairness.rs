@@ -23,6 +23,8 @@ const THREADS_MAX: usize = 32;
 const _: () = assert!(2 * THREADS_MAX < CLIENT_THREADS_MAX);
 /// Chunks that one client's lagging readers scan in parallel.
 const TURNS_MAX: usize = 2;
+/// Batches with large events that are built in parallel, one per client.
+const LARGE_BATCHES_MAX: usize = 3;
 /// How often a waiting command checks whether it was killed or timed out.
 const INTERRUPT_PERIOD: Duration = Duration::from_millis(100);
 
@@ -31,6 +33,8 @@ pub(crate) struct Quotas {
     clients: Mutex<HashMap<ClientId, Weak<Quota>>>,
     /// Shared by all clients: held while an oplog entry over the document limit is in memory.
     pub oversized_entry: Limiter,
+    /// Shared by all clients; see [`super::large_events`].
+    pub large_events: Limiter,
 }
 
 /// The quota of one client.
@@ -39,6 +43,7 @@ pub(crate) struct Quota {
     pub live_threads: Limiter,
     /// Held per chunk, so that a short read does not wait for the end of a long one.
     pub turns: Limiter,
+    pub large_events: Limiter,
 }
 
 /// A semaphore whose waiters can be interrupted.
@@ -50,6 +55,7 @@ impl Default for Quotas {
         Quotas {
             clients: Mutex::default(),
             oversized_entry: Limiter::new(1),
+            large_events: Limiter::new(LARGE_BATCHES_MAX),
         }
     }
 }
@@ -67,6 +73,7 @@ impl Quotas {
             lagging_threads: Limiter::new(THREADS_MAX),
             live_threads: Limiter::new(THREADS_MAX),
             turns: Limiter::new(TURNS_MAX),
+            large_events: Limiter::new(1),
         });
         clients.insert(client, Arc::downgrade(&quota));
         quota

@@ -1,5 +1,6 @@
 //! One client's stream: its place in the log, and the events that wait for its next batch.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 use bson::RawDocumentBuf;
@@ -12,6 +13,7 @@ use tokio::sync::watch;
 
 use super::chunk::{CHUNK_BYTES, Chunk, FedEntry, history_lost};
 use super::fairness::Limiter;
+use super::large_events::LargeEventGate;
 use super::options::{Scope, Start, StreamOptions};
 use super::reader::{HistoryReader, await_backfill};
 use super::subscriptions::Interest;
@@ -41,6 +43,7 @@ const STAGES: [&str; 8] = [
 /// A stream that a cursor reads.
 pub(crate) struct ChangeStream {
     reader: HistoryReader,
+    gate: LargeEventGate,
     cluster_id: [u8; 16],
     options: StreamOptions,
     pipeline: Option<Pipeline>,
@@ -111,6 +114,7 @@ impl ChangeStream {
         reader.check_retained(server)?;
         Ok(ChangeStream {
             reader,
+            gate: LargeEventGate::new(invocation),
             cluster_id,
             options,
             pipeline,
@@ -138,7 +142,7 @@ impl ChangeStream {
     }
 
     /// Advances to the next event, or to the end of the chunk.
-    fn scan(&mut self, server: &Server, chunk: &Chunk) -> Result<(), Failure> {
+    fn scan(&mut self, server: &Server, chunk: &Chunk) -> Result<Look, Failure> {
         for entry in chunk.after(self.read_up_to.entry_before()) {
             let Position { index, event, .. } = self.read_up_to;
             let current = if index == entry.index {
@@ -148,14 +152,17 @@ impl ChangeStream {
             };
             let changes = entry.changed.changes.iter().enumerate();
             for (offset, change) in changes.skip(current.saturating_sub(entry.first_place)) {
-                self.tell(server, entry, entry.first_place + offset, change)?;
+                if !self.tell(server, entry, entry.first_place + offset, change)? {
+                    return Ok(Look::Throttled);
+                }
                 if self.has_result() {
-                    return Ok(());
+                    return Ok(Look::Ended);
                 }
             }
         }
         self.reader.advance(chunk);
-        Ok(())
+        self.skip(server);
+        Ok(Look::ReadOn)
     }
 
     /// Brings the reader and the stream's position up to whichever is further.
@@ -164,21 +171,31 @@ impl ChangeStream {
         self.read_up_to = self.read_up_to.max(Position::after(self.reader.after()));
     }
 
+    /// Emits the events of one change. Returns false, without advancing, if that needs a permit.
     fn tell(
         &mut self,
         server: &Server,
         entry: &FedEntry,
         place: usize,
         change: &Change,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
         // An event that ends the stream has the number after that of its cause.
         let event = u32::try_from(2 * place).unwrap_or(Position::ALL - 2);
         let position = Position::after_event(entry.index, event);
         if position > self.read_up_to && self.is_about(change) {
             let token = token(self.cluster_id, position);
-            let lookup = |change: &Change, id: RawBsonRef<'_>| find(server, change, id);
+            // An event with a lookup is not shared, so an incomplete one can be discarded.
+            let is_complete = Cell::new(true);
+            let admits = |bytes| {
+                is_complete.set(self.gate.admits(bytes));
+                is_complete.get()
+            };
+            let lookup = |change: &Change, id: RawBsonRef<'_>| find(server, change, id, admits);
             let make = || event::of_change(&self.options, &token, entry, change, &lookup);
             let event = entry.event(place, self.options.shape_of(change), make)?;
+            if !is_complete.get() || !self.gate.admits(event.as_bytes().len()) {
+                return Ok(false);
+            }
             self.pass(event, &token)?;
         }
         let end = Position::after_event(entry.index, event + 1);
@@ -191,7 +208,7 @@ impl ChangeStream {
             self.invalidation = Some(token);
         }
         self.read_up_to = self.read_up_to.max(position);
-        Ok(())
+        Ok(true)
     }
 
     fn is_about(&self, change: &Change) -> bool {
@@ -262,12 +279,11 @@ impl Tail for ChangeStream {
         let Some(scan) = self.reader.read(&server)? else {
             return Ok(Look::UpToDate);
         };
-        self.scan(&server, &scan.chunk)?;
-        if self.has_result() {
-            return Ok(Look::Ended);
-        }
-        self.skip(&server);
-        Ok(Look::ReadOn)
+        self.scan(&server, &scan.chunk)
+    }
+
+    fn gate(&mut self) -> Option<&mut LargeEventGate> {
+        Some(&mut self.gate)
     }
 
     fn take(&mut self) -> Option<Row> {
@@ -315,9 +331,12 @@ impl Tail for ChangeStream {
 /// The log index after which all changes from `time_ms` on lie, by the leaders' clocks.
 async fn index_at(invocation: &Invocation<'_>, time_ms: i64) -> Result<u64, Failure> {
     let server = invocation.server;
-    // An empty history covers the time since the last write, or else the current second.
+    // An empty history covers the time since the last write. If that is unknown, it covers the
+    // current second, unless a snapshot from another member may contain writes of that second.
+    let is_alone = server.node.status().membership.members.len() == 1;
+    let margin_ms = if is_alone { 1_000 } else { 0 };
     let start_ms = |history: &HistorySize| match history.since_ms {
-        0 => server.node.written_ms().unwrap_or(wall_ms() - 1_000),
+        0 => server.node.written_ms().unwrap_or(wall_ms() - margin_ms),
         known => known,
     };
     let covers = |history: &HistorySize| history.since == 0 || start_ms(history) < time_ms;
@@ -398,11 +417,13 @@ fn pipeline(
     Ok((!stages.is_empty()).then_some(pipeline))
 }
 
-/// The document as it is now; `None` also if its collection has made way for another.
+/// The document as it is now; `None` also if its collection was replaced or `admits` rejects its
+/// size.
 fn find(
     server: &Server,
     change: &Change,
     id: RawBsonRef<'_>,
+    admits: impl Fn(usize) -> bool,
 ) -> Result<Option<RawDocumentBuf>, Failure> {
     let snapshot = server.node.reader().snapshot();
     let collection = snapshot.collection(&change.namespace);
@@ -410,7 +431,7 @@ fn find(
         return Ok(None);
     };
     let found = snapshot.get(collection.id, id)?;
-    Ok(match found {
+    Ok(match found.filter(|stored| admits(stored.len())) {
         Some(stored) => Some(RawDocumentBuf::from_bytes(stored.to_vec())?),
         None => None,
     })

@@ -5,7 +5,7 @@ use bson::raw::RawDocument;
 use query::Row;
 use tokio::sync::watch;
 
-use super::Limiter;
+use super::{LargeEventGate, Limiter};
 use crate::mongo_wire::failure::Failure;
 
 /// How far a look for the next row has come.
@@ -17,6 +17,8 @@ pub(crate) enum Look {
     ReadOn,
     /// None in all that there is by now.
     UpToDate,
+    /// The next row needs a permit from [`Tail::gate`].
+    Throttled,
 }
 
 /// Rows that go on as long as somebody writes.
@@ -43,6 +45,11 @@ pub(crate) trait Tail: Send {
 
     /// A counter, and the value that it exceeds once another look may find a row.
     fn news(&mut self) -> (&mut watch::Receiver<u64>, u64);
+
+    /// The limit on large rows, if the source has one.
+    fn gate(&mut self) -> Option<&mut LargeEventGate> {
+        None
+    }
 
     /// The client gets this row.
     fn give(&mut self, _row: &RawDocument) {}

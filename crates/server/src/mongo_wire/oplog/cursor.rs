@@ -7,7 +7,9 @@ use tokio::sync::watch;
 
 use super::entry::{self, EntryWriter};
 use crate::mongo_wire::batches;
-use crate::mongo_wire::change_streams::{FedEntry, HistoryReader, Limiter, Look, Scan, Tail};
+use crate::mongo_wire::change_streams::{
+    FedEntry, HistoryReader, LargeEventGate, Limiter, Look, Scan, Tail,
+};
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::limits::DOCUMENT_BYTES_MAX;
 use crate::mongo_wire::server::Server;
@@ -24,6 +26,8 @@ pub(super) struct OplogCursor {
     /// The log index of the no-op entry that precedes the history, while that entry is due.
     pub beginning: Option<u64>,
     pub output: Output,
+    /// Used only with `awaitData`, where a batch may be empty.
+    pub gate: LargeEventGate,
 }
 
 pub(super) enum Direction {
@@ -107,28 +111,36 @@ impl Output {
 }
 
 impl OplogCursor {
-    /// Does a bounded amount of work; false if there is none to do.
-    fn step(&mut self, server: &Server) -> Result<bool, Failure> {
-        match &mut self.direction {
+    /// Does a bounded amount of work.
+    fn step(&mut self, server: &Server) -> Result<Look, Failure> {
+        let has_advanced = match &mut self.direction {
             Direction::Forward { end } => {
                 let end = *end;
-                Ok(self.push_beginning()? || self.scan_up_to(server, end)?)
+                self.push_beginning()? || self.scan_up_to(server, end)?
             }
             Direction::Tailing { .. } => {
                 self.reader.skip(server, 0);
-                Ok(self.push_beginning()? || self.scan(server, u64::MAX)?)
+                if !self.push_beginning()? {
+                    return self.scan(server, u64::MAX);
+                }
+                true
             }
             Direction::Backward(window) if window.listed < window.end => {
-                window.list(server, &mut self.reader).map(|()| true)
+                window.list(server, &mut self.reader).map(|()| true)?
             }
             Direction::Backward(window) => match window.indexes.pop() {
                 Some(index) => {
                     self.reader.seek(index - 1);
-                    self.scan_up_to(server, index)
+                    self.scan_up_to(server, index)?
                 }
-                None => Ok(window.move_back() || self.push_beginning()?),
+                None => window.move_back() || self.push_beginning()?,
             },
-        }
+        };
+        Ok(if has_advanced {
+            Look::ReadOn
+        } else {
+            Look::UpToDate
+        })
     }
 
     fn push_beginning(&mut self) -> Result<bool, Failure> {
@@ -142,18 +154,21 @@ impl OplogCursor {
     /// Like [`Self::scan`] for a cursor that cannot wait: missing history is an error, not its end.
     fn scan_up_to(&mut self, server: &Server, end: u64) -> Result<bool, Failure> {
         let has_more = self.reader.after() < end;
-        if has_more && !self.scan(server, end)? {
+        if has_more && self.scan(server, end)? == Look::UpToDate {
             return Err(self.reader.lost(server));
         }
         Ok(has_more)
     }
 
-    /// Scans one chunk until an entry matches or `end` is passed; false if there is no chunk yet.
-    fn scan(&mut self, server: &Server, end: u64) -> Result<bool, Failure> {
+    /// Scans one chunk until an entry matches or `end` is passed.
+    fn scan(&mut self, server: &Server, end: u64) -> Result<Look, Failure> {
         let Some(mut scan) = self.reader.read(server)? else {
-            return Ok(false);
+            return Ok(Look::UpToDate);
         };
         if scan.chunk.is_fragment {
+            if self.awaits() && !self.gate.admits(scan.chunk.record_bytes()) {
+                return Ok(Look::Throttled);
+            }
             self.reader.take_turn(&mut scan)?;
         }
         let entries = scan.chunk.after(self.reader.after()).iter();
@@ -161,11 +176,11 @@ impl OplogCursor {
             batches::long(true, || self.push_entry(server, &scan, fed))?;
             if self.output.ready.is_some() || scan.chunk.is_fragment {
                 self.reader.seek(fed.index);
-                return Ok(true);
+                return Ok(Look::ReadOn);
             }
         }
         self.reader.advance(&scan.chunk);
-        Ok(true)
+        Ok(Look::ReadOn)
     }
 
     /// Builds the entry that starts with `fed`, reading the rest of its record if it is large.
@@ -197,14 +212,19 @@ impl OplogCursor {
 impl Tail for OplogCursor {
     fn look(&mut self) -> Result<Look, Failure> {
         let server = self.reader.server()?;
-        if self.output.ready.is_none() && !self.step(&server)? {
-            return Ok(Look::UpToDate);
+        if self.output.ready.is_some() {
+            return Ok(Look::Ended);
         }
+        let look = self.step(&server)?;
         Ok(if self.output.ready.is_some() {
             Look::Ended
         } else {
-            Look::ReadOn
+            look
         })
+    }
+
+    fn gate(&mut self) -> Option<&mut LargeEventGate> {
+        Some(&mut self.gate)
     }
 
     fn take(&mut self) -> Option<Row> {

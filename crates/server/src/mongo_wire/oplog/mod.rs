@@ -16,7 +16,7 @@ use query_language::aggregation::Pipeline;
 use state_machine::Namespace;
 
 use super::batches::{self, Shape};
-use super::change_streams::{HistoryReader, Interest, Tail, admit, await_backfill};
+use super::change_streams::{HistoryReader, Interest, LargeEventGate, Tail, admit, await_backfill};
 use super::commands::context;
 use super::cursors::Source;
 use super::dispatch::{Answer, Invocation};
@@ -82,6 +82,7 @@ pub(crate) async fn find(
         },
         beginning: (bound < since.max(1)).then_some(since.max(1)),
         output,
+        gate: LargeEventGate::new(invocation),
     };
     shape.may_be_long = true;
     let namespace = Namespace::new("local", COLLECTION);

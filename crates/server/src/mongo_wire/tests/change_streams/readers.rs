@@ -188,3 +188,66 @@ async fn a_client_at_its_quota_delays_only_its_own_lagging_reads() {
     }
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_event_waits_for_a_permit_and_is_not_skipped() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    let permits = &server.server.changes.quotas.large_events;
+    let insert_large =
+        doc! { "insert": "c", "documents": [{ "_id": 9, "x": "x".repeat(600_000) }] };
+    let update_large =
+        doc! { "update": "c", "updates": [{ "q": { "_id": 9 }, "u": { "$set": { "n": 1 } } }] };
+    let resume = |token: &Document| {
+        watch(
+            "c",
+            doc! { "resumeAfter": token, "fullDocument": "updateLookup" },
+            10,
+        )
+    };
+    for (id, write) in [(0, insert_large), (1, update_large)] {
+        let start = open(&mut client, watch("c", doc! {}, 0)).await.token;
+        insert(&mut client, "c", id..id + 1, 0).await;
+        run(&mut client, write).await;
+        insert(&mut client, "other", id..id + 1, 0).await;
+
+        let held: Vec<_> = std::iter::from_fn(|| permits.try_acquire()).collect();
+        let first = open(&mut client, resume(&start)).await;
+        assert_eq!(ids(&first.events), [id]);
+        let empty = open(&mut client, resume(&first.token)).await;
+        assert!(empty.events.is_empty());
+        let resumed = open(&mut client, resume(&empty.token)).await;
+        drop(held);
+
+        // The client has one permit, so each idle stream must have released it.
+        for stream in [first, empty, resumed] {
+            let events = open(&mut client, more(&stream, FOREVER_MS)).await.events;
+            assert_eq!(ids(&events), [9]);
+            assert!(events[0].get_document("fullDocument").is_ok());
+        }
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_an_awaiting_oplog_cursor_defers_a_large_entry() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    run(&mut client, doc! { "create": "c" }).await;
+    insert(&mut client, "c", 0..1, 600_000).await;
+    let permits = &server.server.changes.quotas.large_events;
+    let held: Vec<_> = std::iter::from_fn(|| permits.try_acquire()).collect();
+    let filter = doc! { "op": "i" };
+    let entries = read_oplog(&mut client, doc! { "filter": &filter }).await;
+    assert_eq!(entries.len(), 1);
+    let find = doc! { "find": "oplog.rs", "filter": filter, "tailable": true, "awaitData": true, "$db": "local" };
+    let reply = run(&mut client, find).await;
+    let cursor = reply.get_document("cursor").expect("a cursor");
+    assert!(cursor.get_array("firstBatch").expect("a batch").is_empty());
+    drop(held);
+    let get_more = doc! { "getMore": cursor.get("id"), "collection": "oplog.rs", "$db": "local" };
+    let reply = run(&mut client, get_more).await;
+    let cursor = reply.get_document("cursor").expect("a cursor");
+    assert!(cursor.get_array("nextBatch").ok() == Some(&entries));
+    server.stop().await;
+}

@@ -333,6 +333,7 @@ impl WritePlanner {
         // Whether it has to put a document in is known only when the command was applied.
         draft.is_closed |=
             self.options.ordered && change.multi && change.upsert && !found.ids.is_empty();
+        draft.has_direct_upsert |= change.upserts_by_id();
         let bytes = change.bytes() + found.ids.len() * CANDIDATE_BYTES;
         let taken = if change.multi { found.ids.len() } else { 1 };
         let documents = found.documents.iter().take(taken);

@@ -275,6 +275,19 @@ impl WritePlanner {
         self.options.edition = edition.max(Edition::Second);
     }
 
+    /// For a blocked statement, at `position` in the proposed command, of which nothing is applied.
+    /// Returns true if it names every `_id` of its filter and will now be searched for, to name
+    /// only matches. The reply must then end before this statement.
+    pub fn require_search(&mut self, position: usize) -> bool {
+        let InFlight::Statements(places) = &self.in_flight else {
+            return false;
+        };
+        match &mut self.work[places[position]] {
+            Work::Change(change) => change.require_search(),
+            Work::Insert(_) | Work::Refused(_) => false,
+        }
+    }
+
     /// Hands in the snapshot that was asked for.
     pub fn snapshot(&mut self, snapshot: &dyn ReadableState) {
         self.snapshot = Some(snapshot.pin());

@@ -55,6 +55,8 @@ pub(super) struct Change {
     /// The filter names its `_id`s: the command needs no candidates, and nothing has to be
     /// searched.
     direct: bool,
+    /// How many `_id`s the filter lists; 0 if it can match any.
+    listed_ids: usize,
     /// Paths the filter fixes by equality; if there are none, those it fixes to one of several
     /// values.
     pub fixed_paths: Vec<String>,
@@ -129,6 +131,7 @@ impl Change {
         let sort = statement.sort.filter(|sort| !sort.is_empty());
         Ok(Change {
             direct: is_direct(&filter, &statement.hint, statement.multi, &sort),
+            listed_ids: listed_ids(&filter),
             fixed_paths: fixed_paths(&filter),
             races: 0,
             filter: statement.filter,
@@ -155,6 +158,7 @@ impl Change {
         let filter = Filter::parse_in(&statement.filter, &context.clone().without_random())?;
         Ok(Change {
             direct: is_direct(&filter, &statement.hint, statement.multi, &None),
+            listed_ids: listed_ids(&filter),
             fixed_paths: fixed_paths(&filter),
             races: 0,
             filter: statement.filter,
@@ -180,6 +184,7 @@ impl Change {
         let sort = request.sort.filter(|sort| !sort.is_empty());
         let mut change = Change {
             direct: is_direct(&filter, &request.hint, false, &sort),
+            listed_ids: listed_ids(&filter),
             fixed_paths: fixed_paths(&filter),
             races: 0,
             filter: request.filter,
@@ -221,6 +226,17 @@ impl Change {
     /// Whether no search is needed.
     pub(super) fn is_direct(&self) -> bool {
         self.direct
+    }
+
+    /// Turns a direct statement on several `_id`s into a searched one. False for any other.
+    pub(super) fn require_search(&mut self) -> bool {
+        self.listed_ids > 1 && std::mem::take(&mut self.direct)
+    }
+
+    /// Whether it is an upsert that may insert although it has candidates. If those are all the
+    /// `_id`s that the filter lists, apply takes a miss as final and does not report it as stale.
+    pub(super) fn upserts_by_id(&self) -> bool {
+        self.upsert && self.listed_ids > 0 && !self.multi && !self.is_claim()
     }
 
     /// Whether it changes the first of several possible matches in a sort order.
@@ -271,13 +287,13 @@ impl Change {
 
     /// The replicated operation over `candidates`; none for a direct one. An upsert is armed only
     /// when none are named, so that vanished candidates are searched again before anything is
-    /// inserted.
+    /// inserted. The exception is [`Change::upserts_by_id`].
     pub(super) fn operation(
         &mut self,
         candidates: Vec<RawBson>,
         environment: &mut Environment<'_>,
     ) -> Operation {
-        let armed = self.upsert && candidates.is_empty();
+        let armed = (self.upsert && candidates.is_empty()) || self.upserts_by_id();
         let upsert = armed.then(|| Upsert {
             generated_id: Some(self.id_to_insert(environment)),
         });
@@ -488,6 +504,10 @@ fn is_direct(
     };
     let one_of_several_sorted = ids.len() > 1 && !multi && sort.is_some();
     hint.is_none() && ids.len() <= DIRECT_IDS_MAX && !one_of_several_sorted
+}
+
+fn listed_ids(filter: &Filter) -> usize {
+    filter.exact_ids().map_or(0, |ids| ids.len())
 }
 
 fn fixed_paths(filter: &Filter) -> Vec<String> {

@@ -189,8 +189,12 @@ async fn propose_blocked(
     invocation: Option<&Invocation<'_>>,
 ) -> Result<Reply, Failure> {
     let _queued = server.queue.writer();
+    let mut command = command.clone();
     loop {
-        if let Some(reply) = propose_noting(server, command, invocation, OnLock::Wait).await? {
+        if let Command::Write(write) = &mut command {
+            parts::refresh_current_date(write);
+        }
+        if let Some(reply) = propose_noting(server, &command, invocation, OnLock::Wait).await? {
             return Ok(reply);
         }
     }
@@ -572,11 +576,10 @@ async fn run_steps(
             }
             Ok(Step::Propose(command)) => {
                 let mut parts = Parts::default();
-                let proposed = parts.propose(invocation, command).await;
-                if let Some(reply) = parts.into_reply() {
-                    anything_applied |= lasts;
-                    planner.applied(reply)?;
-                }
+                let proposed = parts.propose(invocation, &mut planner, command).await;
+                let reply = parts.into_reply();
+                anything_applied |= lasts && reply.is_some();
+                planner.applied(Reply::Write(reply.unwrap_or_default()))?;
                 proposed
             }
             Err(failure) => Err(failure),

@@ -118,7 +118,7 @@ pub struct NoOp {
 }
 
 impl NoOp {
-    /// Evaluates a write of one statement on one document. `None` if it may change anything.
+    /// Evaluates a write of one statement. `None` if it may change anything.
     pub fn prove(
         command: &Command,
         snapshot: Snapshot,
@@ -128,11 +128,10 @@ impl NoOp {
             return Ok(None);
         };
         let mut inputs = write_set::documents(write);
-        inputs.dedup();
         // `$text` depends on an index, and changes of indexes are not tracked.
         let collection = snapshot.collection(&write.namespace);
         let has_text_index = collection.is_some_and(|it| it.text_rules().is_some());
-        if write.statements.len() != 1 || inputs.len() != 1 || has_text_index {
+        if write.statements.len() != 1 || has_text_index {
             return Ok(None);
         }
         let read_index = snapshot.as_of();

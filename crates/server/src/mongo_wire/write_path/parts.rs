@@ -7,11 +7,13 @@
 use std::sync::atomic::Ordering;
 
 use bson::RawBson;
+use query::write::WritePlanner;
 use state_machine::{Command, Operation, Reply, Split, StatementResult, WriteCommand, WriteReply};
 
 use super::{propose_blocked, try_propose_for, unexpected};
 use crate::mongo_wire::dispatch::Invocation;
 use crate::mongo_wire::failure::Failure;
+use crate::mongo_wire::server::wall_ms;
 
 /// The progress of one command.
 #[derive(Default)]
@@ -27,13 +29,18 @@ impl Parts {
     pub(super) async fn propose(
         &mut self,
         invocation: &Invocation<'_>,
+        planner: &mut WritePlanner,
         mut part: WriteCommand,
     ) -> Result<(), Failure> {
         let (ordered, mut now_ms) = (part.ordered, part.now_ms);
         // The counts so far of a statement whose documents are spread over several parts.
         let mut earlier = None;
         loop {
-            let (statements, mut results) = self.propose_prefix(invocation, part).await?;
+            let Some((statements, WriteReply { mut results })) =
+                self.propose_prefix(invocation, planner, part).await?
+            else {
+                return Ok(());
+            };
             if invocation.transaction.is_none() {
                 invocation.write.owes_answer.store(true, Ordering::Relaxed);
             }
@@ -66,6 +73,8 @@ impl Parts {
             // The time also seeds `$rand`, which must not repeat its numbers in every part.
             now_ms += 1;
             part = WriteCommand { now_ms, ..next };
+            refresh_current_date(&mut part);
+            now_ms = part.now_ms;
         }
     }
 
@@ -82,17 +91,19 @@ impl Parts {
     }
 
     /// The results so far; `None` if nothing was applied.
-    pub(super) fn into_reply(self) -> Option<Reply> {
-        self.reply.map(Reply::Write)
+    pub(super) fn into_reply(self) -> Option<WriteReply> {
+        self.reply
     }
 
     /// Halves `part` until it is not blocked or cannot be split, and applies that much. Returns
-    /// the number of statements proposed, and their results.
+    /// the number of statements proposed, and their results; `None` if the planner takes the
+    /// rest of the command back.
     async fn propose_prefix(
         &mut self,
         invocation: &Invocation<'_>,
+        planner: &mut WritePlanner,
         part: WriteCommand,
-    ) -> Result<(usize, Vec<(i32, StatementResult)>), Failure> {
+    ) -> Result<Option<(usize, WriteReply)>, Failure> {
         let mut statements = part.statements.len();
         let mut command = Command::Write(part);
         let reply = loop {
@@ -104,6 +115,13 @@ impl Parts {
             };
             match part.split() {
                 None => {
+                    let position = self.reply.as_ref().map_or(0, |it| it.results.len());
+                    // With candidates it may be a later part of its statement.
+                    if !has_candidates(&part.statements[0].operation)
+                        && planner.require_search(position)
+                    {
+                        return Ok(None);
+                    }
                     break propose_blocked(invocation.server, &command, Some(invocation)).await?;
                 }
                 Some(Split::Narrowed) => {}
@@ -112,9 +130,41 @@ impl Parts {
             statements = part.statements.len();
         };
         match reply {
-            Reply::Write(reply) => Ok((statements, reply.results)),
+            Reply::Write(reply) => Ok(Some((statements, reply))),
             Reply::Failed(error) => Err(error.into()),
             other => Err(unexpected(&other)),
+        }
+    }
+}
+
+/// Keeps `$currentDate` from storing the time before a wait. A command has only one time, so one
+/// that may read `$$NOW` keeps the time for which its candidates were chosen.
+pub(super) fn refresh_current_date(write: &mut WriteCommand) {
+    const NOW: &[u8] = b"$$NOW";
+    let reads_now = |bytes: &[u8]| bytes.windows(NOW.len()).any(|window| window == NOW);
+    let mut operations = write.statements.iter().map(|it| &it.operation);
+    let sets_date = operations.clone().any(|operation| {
+        matches!(operation, Operation::Update { update: RawBson::Document(update), .. }
+            if update.get_document("$currentDate").is_ok())
+    });
+    let needs_old_time = |operation: &Operation| match operation {
+        Operation::Insert { .. } => false,
+        Operation::Delete { filter, .. } => reads_now(filter.as_bytes()),
+        Operation::Update { filter, update, .. } => {
+            reads_now(filter.as_bytes())
+                || update.as_array().is_some_and(|it| reads_now(it.as_bytes()))
+        }
+    };
+    if sets_date && !operations.any(needs_old_time) {
+        write.now_ms = write.now_ms.max(wall_ms());
+    }
+}
+
+fn has_candidates(operation: &Operation) -> bool {
+    match operation {
+        Operation::Insert { .. } => false,
+        Operation::Update { candidates, .. } | Operation::Delete { candidates, .. } => {
+            !candidates.is_empty()
         }
     }
 }

@@ -152,6 +152,35 @@ async fn play(script: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_over_the_pre_image_limit_is_aborted() {
+    const DOCUMENT_BYTES: usize = 13 << 20;
+    let count =
+        (state_machine::limits::TRANSACTION_PRE_IMAGE_BYTES_MAX / DOCUMENT_BYTES + 1) as i32;
+    let server = TestServer::start().await;
+    let mut outside = Actor::new(&server, "-", "test").await;
+    outside
+        .succeed(doc! {"create": "c", "changeStreamPreAndPostImages": {"enabled": true}})
+        .await;
+    for id in 1..=count {
+        let large = doc! {"_id": id, "text": "x".repeat(DOCUMENT_BYTES)};
+        outside
+            .succeed(doc! {"insert": "c", "documents": [large]})
+            .await;
+    }
+    let delete =
+        |last: i32| doc! {"delete": "c", "deletes": [{"q": {"_id": {"$lte": last}}, "limit": 0}]};
+    let mut transaction = Actor::new(&server, "A", "test").await;
+    transaction.succeed(delete(count - 1)).await;
+    assert_eq!(transaction.run(delete(count)).await, "error 257");
+    assert_eq!(transaction.run(commit()).await, "error 251");
+    assert_eq!(
+        outside.run(doc! {"count": "c"}).await,
+        format!("ok n={count}")
+    );
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interleavings_have_the_results_of_mongodb() {
     play(include_str!("interleavings.txt")).await;
 }

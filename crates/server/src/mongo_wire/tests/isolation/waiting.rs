@@ -21,10 +21,13 @@ async fn a_write_of_many_documents_never_needs_them_all_unlocked() {
         .iter()
         .map(|id| doc! {"q": {"_id": id}, "u": [&own], "c": {"id": id}})
         .collect();
+    let collated = doc! {"q": {"_id": {"$in": &ids}}, "u": &mark, "multi": true, "collation": {"locale": "en"}};
     for (database, command) in [
         ("searched", many(doc! {}, false)),
         ("upsert", many(doc! {}, true)),
         ("named", many(doc! {"_id": {"$in": &ids}}, false)),
+        ("named_upsert", many(doc! {"_id": {"$in": &ids}}, true)),
+        ("collated", doc! {"update": "c", "updates": [collated]}),
         ("bulk", doc! {"update": "c", "updates": each}),
     ] {
         let mut writer = Actor::seeding(&server, database, 20).await;
@@ -114,5 +117,51 @@ async fn a_split_write_that_apply_suspends_updates_each_document_once() {
     holder.succeed(commit()).await;
     assert_eq!(writer.result().await, "ok n=20 nModified=20");
     assert_eq!(reader.run(marked).await, "ok n=20");
+    server.stop().await;
+}
+
+async fn await_blocked_writer(server: &TestServer) {
+    let mut client = server.connect().await;
+    until(async || {
+        let status = client
+            .command(&doc! {"serverStatus": 1, "$db": "admin"})
+            .await;
+        Bson::from(status).into_relaxed_extjson()["globalLock"]["currentQueue"]["writers"] == 1
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hinted_upsert_inserts_if_its_document_is_deleted_meanwhile() {
+    let server = TestServer::start().await;
+    let mut writer = Actor::seeding(&server, "test", 1).await;
+    let mut holder = Actor::new(&server, "A", "test").await;
+    holder
+        .succeed(doc! {"delete": "c", "deletes": [{"q": {"_id": 1}, "limit": 1}]})
+        .await;
+    let upsert = doc! {"q": {"_id": 1}, "u": {"$inc": {"n": 5}}, "upsert": true, "hint": "_id_"};
+    writer.send(doc! {"update": "c", "updates": [upsert]}).await;
+    await_blocked_writer(&server).await;
+    holder.succeed(commit()).await;
+    assert_eq!(writer.result().await, "ok n=1 nModified=0");
+    assert_eq!(writer.run(doc! {"find": "c"}).await, r#"[{"_id":1,"n":5}]"#);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn current_date_advances_while_a_write_waits() {
+    let server = TestServer::start().await;
+    let mut writer = Actor::seeding(&server, "test", 2).await;
+    let mut holder = locking(&server, "test", 1).await;
+    let stamp = doc! {"q": {}, "u": {"$currentDate": {"at": true}}, "multi": true};
+    writer.send(doc! {"update": "c", "updates": [stamp]}).await;
+    await_blocked_writer(&server).await;
+    // Beyond the millisecond that each part adds.
+    let later = DateTime::from_millis(DateTime::now().timestamp_millis() + 5);
+    until(async || DateTime::now() > later).await;
+    holder.succeed(commit()).await;
+    assert_eq!(writer.result().await, "ok n=2 nModified=2");
+    let recent = doc! {"count": "c", "query": {"_id": 2, "at": {"$gt": later}}};
+    assert_eq!(writer.run(recent).await, "ok n=1");
     server.stop().await;
 }

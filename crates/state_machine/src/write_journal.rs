@@ -12,13 +12,14 @@
 //! ```
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
 use storage_engine::{Slice, StorageFault};
 
 use crate::catalog::{CollectionEntry, damaged};
 use crate::command::{DecodeError, Input, Output};
-use crate::keyspace;
-use crate::reader::ReadableState;
+use crate::keyspace::{self, DroppedSpace, KeySpace};
+use crate::reader::{ReadableState, Snapshot};
 
 const VERSION: u8 = 1;
 /// Slots in the ring. Part of the stored format.
@@ -58,6 +59,20 @@ impl JournalPosition {
     ) -> Result<Option<BTreeSet<Vec<u8>>>, StorageFault> {
         let read: ReadKey<'_> = &|key| state.get_key(key);
         WriteJournal::read(read, collection)?.written_since(read, self, writes_max)
+    }
+}
+
+impl Snapshot {
+    /// Whether the state holds a journal, or a dropped one that is not reclaimed yet. Releases
+    /// before feature level 7 take either for corruption.
+    pub fn has_write_journals(&self) -> Result<bool, StorageFault> {
+        let (from, to) = ([KeySpace::Dropped as u8], [KeySpace::Dropped as u8 + 1]);
+        for entry in self.range(Bound::Included(&from), Bound::Excluded(&to)) {
+            if let Some(DroppedSpace::WriteJournal(_)) = keyspace::dropped_of_key(&entry?.0) {
+                return Ok(true);
+            }
+        }
+        Ok(self.catalog().collections().any(|it| it.has_write_journal))
     }
 }
 

@@ -16,6 +16,7 @@ use write_ahead_log::{WalError, WriteAheadLog};
 
 use super::{BackupError, BackupReader, BackupSummary};
 use crate::archive::{Archive, ArchiveError, Plan, Until};
+use crate::config::FEATURE_LEVEL_FLOOR;
 use crate::engine_dirs;
 use crate::entry_codec::{decode_entry, encode_hard_state};
 use crate::error::StartError;
@@ -224,6 +225,8 @@ impl<D: Disk> Work<'_, D> {
             index: LogIndex(applied.index),
             term: Term(applied.term),
         };
+        // A backup does not record its cluster's level, so the formats in the state decide.
+        let has_journals = machine.reader().snapshot().has_write_journals()?;
         drop(machine);
         drop(engine);
         self.begin_log(position)?;
@@ -233,7 +236,7 @@ impl<D: Disk> Work<'_, D> {
             node_id: NodeId(1),
             directory: random_id(self.entropy),
             founder: true,
-            feature_floor: None,
+            feature_floor: has_journals.then_some(FEATURE_LEVEL_FLOOR),
         };
         identity.store(self.disk, self.data_dir)?;
         self.remove(RESTORING)?;

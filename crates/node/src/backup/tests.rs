@@ -4,7 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use platform::{OsDisk, OsEntropy};
-use state_machine::{Command, Export, Namespace, Operation, StateMachine, Statement, WriteCommand};
+use state_machine::{
+    ClaimOrder, Claims, Command, Export, Image, Namespace, Operation, StateMachine, Statement,
+    WriteCommand,
+};
 use storage_engine::MemoryEngine;
 
 use super::*;
@@ -133,6 +136,47 @@ fn damage_and_cuts_are_named_with_chunk_and_offset() {
     let checksum = crc32c::crc32c_append(crc32c::crc32c(&newer[..12]), &newer[16..64]);
     newer[12..16].copy_from_slice(&checksum.to_le_bytes());
     assert!(matches!(verify(&newer), Err(BackupError::Newer { .. })));
+}
+
+#[test]
+fn a_restored_directory_with_level_7_formats_cannot_be_held_at_level_6() {
+    let opens_at_level_6 = |machine: &StateMachine| {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let data_dir = directory.path().join("new");
+        restore_into(&data_dir, &backup(machine), None).expect("restored");
+        let identity = Identity::read(&OsDisk, &data_dir).expect("readable");
+        identity.expect("present").check_floor(&data_dir, 6).is_ok()
+    };
+    let mut machine = machine(2);
+    assert!(opens_at_level_6(&machine));
+
+    // A claim that overlaps another entry starts the write journal.
+    let Command::Write(mut claim) = insert(0) else {
+        unreachable!("an insert is a write");
+    };
+    claim.statements[0].operation = Operation::Delete {
+        filter: bson::rawdoc! {},
+        candidates: vec![0.into()],
+        multi: false,
+        image: Image::None,
+    };
+    claim.terms.claims = Some(Claims {
+        planned_at: 1,
+        journal: None,
+        orders: vec![Some(ClaimOrder {
+            sort: bson::rawdoc! { "_id": 1 },
+            is_complete: true,
+            needs_match: false,
+        })],
+        may_pick_unnamed: true,
+    });
+    let namespace = claim.namespace.clone();
+    for command in [Command::Write(claim), Command::DropCollection { namespace }] {
+        let index = machine.applied().index + 1;
+        let encoded = command.encode_for(7).expect("a level 7 command");
+        machine.apply(index, 3, &encoded).expect("applied");
+        assert!(!opens_at_level_6(&machine), "{command:?}");
+    }
 }
 
 #[test]

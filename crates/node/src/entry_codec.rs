@@ -24,7 +24,7 @@ pub enum CodecError {
     #[error("the record is truncated")]
     Short,
     /// Written by a newer version.
-    #[error("record version {0} is newer than this program")]
+    #[error("record version {0} requires a newer version of cstore")]
     Version(u8),
     /// A kind this version does not know.
     #[error("unknown record kind {0}")]

@@ -124,7 +124,7 @@ pub enum FrameError {
     },
     /// A layout this build does not know.
     #[error(
-        "frame layout version {found} is unknown to this build (it knows {FRAME_VERSION}); upgrade the older side"
+        "frame layout version {found} is unknown to this build (expected {FRAME_VERSION}); upgrade the older side"
     )]
     UnknownVersion {
         /// The version found.

@@ -4,6 +4,7 @@
 //! back-references, atomic groups, recursion) is refused by name. Matching is on UTF-8 text: a dot
 //! is a character, `\d \w \s` and `\b` are about ASCII only, as MongoDB has it.
 
+mod cost;
 mod prefix;
 mod rewrite;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use document::work;
 
 use crate::interruption;
 use crate::intervals::{self, IndexBounds, Interval};
+use cost::Cost;
 use prefix::Prefix;
 
 /// Text that is searched in one step, in [`interruption`]'s sense.
@@ -38,6 +40,7 @@ const PROGRAM_AND_GROUPS_MAX: usize = (64 << 20) / 32 * 28;
 pub(crate) struct Pattern {
     source: Regex,
     compiled: regex::bytes::Regex,
+    cost: Cost,
     prefix: Option<Prefix>,
 }
 
@@ -98,6 +101,8 @@ impl Pattern {
                 .map_err(|error| invalid(explained(error)))
         };
         let compiled = build(PROGRAM_BYTES_MAX)?;
+        let cost = Cost::of(&rewritten);
+        work::charge_steps(cost.compile_steps())?;
         let groups = compiled.captures_len();
         if groups > GROUPS_FREE && interruption::is_for_client() {
             build(PROGRAM_AND_GROUPS_MAX / groups)?;
@@ -110,6 +115,7 @@ impl Pattern {
         Ok(Pattern {
             source,
             compiled,
+            cost,
             prefix,
         })
     }
@@ -119,7 +125,9 @@ impl Pattern {
         match value {
             RawBsonRef::String(text) | RawBsonRef::Symbol(text) => {
                 interruption::note(text.len() / BYTES_PER_STEP);
-                work::charge(text.len()).is_ok() && self.compiled.is_match(text.as_bytes())
+                work::charge(text.len()).is_ok()
+                    && self.charge_search(text)
+                    && self.compiled.is_match(text.as_bytes())
             }
             RawBsonRef::RegularExpression(regex) => {
                 regex.pattern.as_str() == self.source.pattern.as_str()
@@ -136,7 +144,13 @@ impl Pattern {
 
     /// The places in `text` where the pattern is found, one behind the other.
     pub fn captures<'t>(&self, text: &'t str) -> impl Iterator<Item = regex::bytes::Captures<'t>> {
-        self.compiled.captures_iter(text.as_bytes())
+        let search = || self.compiled.captures_iter(text.as_bytes());
+        self.charge_search(text).then(search).into_iter().flatten()
+    }
+
+    /// False if the search would exceed the work limit; the metered scope then fails.
+    fn charge_search(&self, text: &str) -> bool {
+        work::charge_steps(self.cost.search_steps(text)).is_ok()
     }
 
     /// The strings with the pattern's literal prefix, or all; and the pattern as a value.

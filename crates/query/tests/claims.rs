@@ -1,5 +1,6 @@
 //! A sorted write takes the document that is first when it is applied, whatever was written after
 //! it was planned.
+#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

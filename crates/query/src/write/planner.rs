@@ -38,6 +38,10 @@ pub struct Environment<'a> {
 
 /// What the driver of a planner has to do next.
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "returned once per command and never stored"
+)]
 pub enum Step {
     /// Hand in a linearizable snapshot taken after this was asked, then ask again.
     NeedSnapshot,

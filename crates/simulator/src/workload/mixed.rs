@@ -337,6 +337,10 @@ impl Workload for Mixed {
 }
 
 /// How planning a write goes on.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "returned once per command and never stored"
+)]
 pub(super) enum PlanStep {
     Command(Command),
     Finished,

@@ -291,3 +291,29 @@ async fn streams_do_not_all_copy_a_large_event_at_once() {
     let peak = peak_mib(&cluster);
     assert!(peak < 512, "{peak} MiB");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queries_do_not_all_copy_a_large_document_at_once() {
+    let cluster = Cluster::start_with(1, &["--memory=512"]).await;
+    things(&cluster.client().await)
+        .insert_one(doc! { "x": "x".repeat(12 << 20) })
+        .await
+        .expect("the write succeeds");
+    let mut readers = Vec::new();
+    for _ in 0..60 {
+        let things = things(&cluster.direct(0).await);
+        things
+            .estimated_document_count()
+            .await
+            .expect("it connects");
+        readers.push(async move {
+            let found = things.find_one(doc! {}).projection(doc! { "x": 1 }).await;
+            let found = found.expect("the read succeeds").expect("a document");
+            found.get_str("x").expect("a string").len()
+        });
+    }
+    let readers = tokio::task::JoinSet::from_iter(readers);
+    assert_eq!(readers.join_all().await, [12 << 20; 60]);
+    let peak = peak_mib(&cluster);
+    assert!(peak < 512, "{peak} MiB");
+}

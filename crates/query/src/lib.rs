@@ -31,6 +31,7 @@ mod distinct;
 mod explain;
 mod find;
 mod interrupt;
+pub mod large_rows;
 mod pipeline_rows;
 mod planner;
 mod read_source;

@@ -20,6 +20,7 @@ impl Row {
     /// A document straight from the engine. Its length was checked by whoever read it.
     pub(crate) fn stored(bytes: Slice) -> Result<Row, document::DocumentError> {
         RawDocument::from_bytes(&bytes[..])?;
+        crate::large_rows::admit(bytes.len())?;
         Ok(Row(Content::Stored(bytes)))
     }
 

@@ -36,6 +36,7 @@ const STEPS_PER_CHECK: u32 = 64;
 pub(crate) struct Scan {
     state: Arc<dyn ReadableState>,
     collection_id: u32,
+    average_document_bytes: usize,
     /// `None` when every document found matches.
     filter: Option<Filter>,
     /// Set where entries give rows, which then match.
@@ -86,9 +87,11 @@ impl Scan {
             Access::Union(scan) => Source::Union(Union::new(scan, sort)),
             Access::Intersection(scan) => Source::Intersection(Box::new(Intersection::new(scan))),
         };
+        let collection = state.catalog().collection_by_id(collection_id);
         Scan {
             state: state.pin(),
             collection_id,
+            average_document_bytes: collection.map_or(0, |it| it.average_document_bytes()),
             filter: (!filter.is_always_true()).then_some(filter),
             covering: None,
             source,
@@ -191,6 +194,10 @@ impl Scan {
     }
 
     fn try_advance(&mut self) -> Result<ScanStep<Row>, QueryError> {
+        if self.covering.is_none() {
+            // Reading a block already allocates, before the document's size is known.
+            crate::large_rows::admit(self.average_document_bytes)?;
+        }
         let document = match self.step()? {
             ScanStep::Item(RowContent::Document(document)) => document,
             ScanStep::Item(RowContent::OfEntry(row)) => {

@@ -137,7 +137,15 @@ pub(crate) fn first_of(
             ..Answer::from(fields)
         })
     };
-    long(shape.may_be_long, run)
+    if !shape.may_be_long {
+        // The number of worker threads already limits these reads.
+        return run();
+    }
+    let large_reads = &invocation.server.budget.large_reads;
+    let (answer, lease) = large_reads.run(invocation.session.client_id(), || long(true, run));
+    let mut answer = answer?;
+    answer.reservation.get_or_insert_default().copying.read = lease;
+    Ok(answer)
 }
 
 /// A command that has written, or has consumed rows of its cursor, must not be retried.
@@ -206,7 +214,11 @@ pub(crate) async fn next(
             Err(Failure::max_time_expired())
         }
         _ => long(cursor.may_be_long(), || {
-            cursor.fill(&mut fields, batch_size, &mut capacity)
+            let large_reads = &invocation.server.budget.large_reads;
+            let fill = || cursor.fill(&mut fields, batch_size, &mut capacity);
+            let (more, lease) = large_reads.run(invocation.session.client_id(), fill);
+            capacity.reservation.copying.read = lease;
+            more
         }),
     };
     cursor.time_left = cursor

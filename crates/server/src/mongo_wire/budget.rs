@@ -16,6 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::change_streams::LargeEventPermit;
 use super::clients::Client;
+use super::large_reads::{LargeReads, Lease};
 use super::limits::{BATCH_BYTES_MAX, BATCH_STEP_BYTES, MESSAGE_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 
 /// One client's allowance, and a remainder for the others.
@@ -27,14 +28,21 @@ pub(crate) struct Budget {
     transfer: Arc<Semaphore>,
     execution: Arc<Semaphore>,
     bytes: usize,
+    pub large_reads: LargeReads,
 }
 
 /// Memory of the transfer pool; released when dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Reservation {
     bytes: Option<OwnedSemaphorePermit>,
-    /// Covers a reply that the pool may have had no room for. Must be released before any wait.
-    pub large_event: Option<LargeEventPermit>,
+    pub copying: CopyPermits,
+}
+
+/// Covers a reply that the pool may have had no room for. Must be released before any wait.
+#[derive(Debug, Default)]
+pub(crate) struct CopyPermits {
+    pub event: Option<LargeEventPermit>,
+    pub read: Option<Lease>,
 }
 
 /// Memory of the execution pool; released when dropped.
@@ -61,6 +69,7 @@ impl Budget {
             transfer: Arc::new(Semaphore::new(bytes - execution)),
             execution: Arc::new(Semaphore::new(execution)),
             bytes,
+            large_reads: LargeReads::default(),
         }
     }
 
@@ -72,10 +81,7 @@ impl Budget {
     /// Extends `reservation` to cover a buffer of `bytes`, if the transfer pool has room.
     #[must_use]
     pub(crate) fn try_grow(&self, reservation: &mut Reservation, bytes: usize) -> bool {
-        let held = reservation
-            .bytes
-            .as_ref()
-            .map_or(0, OwnedSemaphorePermit::num_permits);
+        let held = reservation.held_bytes();
         if bytes <= held.max(UNCOUNTED_BYTES_MAX) {
             return true;
         }
@@ -86,7 +92,7 @@ impl Budget {
         more.map(|more| {
             reservation.merge(Reservation {
                 bytes: Some(more),
-                large_event: None,
+                copying: CopyPermits::default(),
             })
         })
         .is_ok()
@@ -138,8 +144,15 @@ impl Budget {
 }
 
 impl Reservation {
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.bytes
+            .as_ref()
+            .map_or(0, OwnedSemaphorePermit::num_permits)
+    }
+
     pub(crate) fn merge(&mut self, other: Reservation) {
-        self.large_event = self.large_event.take().or(other.large_event);
+        self.copying.event = self.copying.event.take().or(other.copying.event);
+        self.copying.read = self.copying.read.take().or(other.copying.read);
         match (&mut self.bytes, other.bytes) {
             (Some(own), Some(other)) => own.merge(other),
             (Some(_), None) => {}

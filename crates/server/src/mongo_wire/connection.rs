@@ -14,6 +14,7 @@ use node::{Notice, Part, Severity};
 use platform::panics;
 use tokio::net::TcpStream;
 
+use super::budget::CopyPermits;
 use super::clients::ClientId;
 use super::commands::hello::Watch;
 use super::compression;
@@ -181,7 +182,7 @@ impl Connection<'_> {
                 self.io.flush().await?;
             }
             // A small reply may stay queued while the next command waits.
-            self.io.output_memory.large_event = None;
+            self.io.output_memory.copying = CopyPermits::default();
         }
     }
 

@@ -15,7 +15,7 @@ use bson::{Bson, RawDocumentBuf};
 use document::validate;
 use node::MemoryBudget;
 use parking_lot::Mutex;
-use query::{Owner, QueryError, Row};
+use query::{Owner, QueryError, Row, large_rows};
 use query_language::resources::MemoryPool;
 use tokio::sync::Semaphore;
 
@@ -91,6 +91,7 @@ impl PendingRow {
         match self {
             PendingRow::InMemory(row) => Ok(row),
             PendingRow::Spooled(file) => {
+                large_rows::admit(file.bytes())?;
                 let failed =
                     |error: std::io::Error| Failure::new(Code::InternalError, error.to_string());
                 Ok(RawDocumentBuf::from_bytes(file.read_all().map_err(failed)?)?.into())
@@ -203,7 +204,7 @@ impl OpenCursor {
             MemoryPool::measure(|| self.write_rows(writer, documents_max, capacity));
         self.footprint.pooled_bytes = self.footprint.pooled_bytes.saturating_add_signed(change);
         if let Source::Tail(tail) = &mut self.source {
-            capacity.reservation.large_event = tail.gate().and_then(|gate| gate.take());
+            capacity.reservation.copying.event = tail.gate().and_then(|gate| gate.take());
         }
         more
     }
@@ -239,11 +240,16 @@ impl OpenCursor {
                     ),
                 ));
             }
+            let bytes = writer.len() - start + row.as_bytes().len();
             // The first row always fits: a document is smaller than a message.
-            if !capacity.admits(writer.len() - start + row.as_bytes().len()) && given > 0 {
+            if !capacity.admits(bytes) && given > 0 {
                 // A copy, because a stored row pins its whole block.
                 self.pending = Some(PendingRow::InMemory(row.into_document().into()));
                 return Ok(true);
+            }
+            // A first row or a single batch can exceed its reservation. Streams have their own gate.
+            if !matches!(&self.source, Source::Tail(tail) if tail.awaits()) {
+                large_rows::admit(bytes.saturating_sub(capacity.reservation.held_bytes()))?;
             }
             writer.push_document(&row);
             if let Source::Tail(tail) = &mut self.source {

@@ -280,12 +280,12 @@ impl<'s> MessageIo<'s> {
         let server = self.server;
         let output = std::mem::take(&mut self.output);
         let unsent = &output[written..];
-        let large_event = self.output_memory.large_event.take();
+        let copying = std::mem::take(&mut self.output_memory.copying);
         if server
             .budget
             .try_grow(&mut self.output_memory, output.len())
         {
-            drop(large_event);
+            drop(copying);
             return self.write_all(unsent).await;
         }
         self.require_login()?;
@@ -295,10 +295,10 @@ impl<'s> MessageIo<'s> {
         let Some(mut spooled) = spooled else {
             let memory = server.budget.try_reserve(&self.client, output.len());
             let _memory = memory.ok_or(Ending::Overloaded)?;
-            drop(large_event);
+            drop(copying);
             return self.write_all(unsent).await;
         };
-        drop((output, large_event));
+        drop((output, copying));
         while let Some(chunk) = spooled.next_chunk()? {
             self.write_all(&chunk).await?;
             // A fast reader never makes the write wait.

@@ -33,6 +33,7 @@ mod fail_point;
 mod failure;
 mod frame;
 mod fsync_lock;
+mod large_reads;
 mod latencies;
 mod limits;
 mod member_collections;

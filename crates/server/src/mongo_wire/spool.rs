@@ -4,8 +4,9 @@
 //! The files are anonymous and bounded like those of sorts ([`super::spill`]), under a separate
 //! quota. Each holds a permit, which bounds the number of file descriptors.
 //!
-//! Short reads and writes go to the page cache on the connection's own thread. Handing each one off
-//! would let many slow connections start hundreds of threads, each with its own allocator cache.
+//! Writes and short reads go to the page cache on the connection's own thread. Handing each one off
+//! would let many slow connections start hundreds of threads, each with its own allocator cache,
+//! and would let the worker build further large replies while this one is still in memory.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use super::batches::long;
 use super::limits::UNCOUNTED_BYTES_MAX;
 use super::spill::Spill;
 
-/// A longer read or write moves other tasks off the thread.
+/// A longer read moves other tasks off the thread.
 const INLINE_BYTES_MAX: usize = 4 << 20;
 
 /// A spool file that is being written.
@@ -55,10 +56,9 @@ impl SpoolWriter {
     pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.bytes += bytes.len();
         let mut chunks = bytes.chunks(UNCOUNTED_BYTES_MAX);
-        long(bytes.len() > INLINE_BYTES_MAX, || {
-            chunks.try_for_each(|chunk| self.run.append(chunk))
-        })
-        .map_err(no_space)
+        chunks
+            .try_for_each(|chunk| self.run.append(chunk))
+            .map_err(no_space)
     }
 
     pub(crate) fn finish(self) -> io::Result<Spooled> {
@@ -87,6 +87,10 @@ impl Spooled {
         bytes: &[u8],
     ) -> io::Result<Spooled> {
         SpoolWriter::new(space, permit, bytes)?.finish()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// The next piece, of at most [`UNCOUNTED_BYTES_MAX`].

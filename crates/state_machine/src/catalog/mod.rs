@@ -169,6 +169,12 @@ pub struct CollectionEntry {
 }
 
 impl CollectionEntry {
+    /// An estimate from the live counters, so it must not affect the result of a command.
+    pub fn average_document_bytes(&self) -> usize {
+        let counts = self.counters.get();
+        (counts.bytes / counts.documents.max(1)) as usize
+    }
+
     /// The index of this name.
     pub fn index(&self, name: &str) -> Option<&Arc<IndexEntry>> {
         self.indexes.iter().find(|index| index.name == name)

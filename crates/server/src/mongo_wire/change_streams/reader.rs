@@ -32,7 +32,7 @@ pub(crate) struct HistoryReader {
 /// A chunk and, for a lagging reader, its client's turn to scan it.
 pub(crate) struct Scan {
     pub chunk: Arc<Chunk>,
-    turn: Option<OwnedSemaphorePermit>,
+    pub turn: Option<OwnedSemaphorePermit>,
 }
 
 impl HistoryReader {

@@ -1,7 +1,7 @@
 //! The source of an oplog cursor. It builds one entry at a time in either direction.
 
 use bson::RawDocumentBuf;
-use query::Row;
+use query::{Row, large_rows};
 use query_language::aggregation::Pipeline;
 use tokio::sync::watch;
 
@@ -168,6 +168,11 @@ impl OplogCursor {
         if scan.chunk.is_fragment {
             if self.awaits() && !self.gate.admits(scan.chunk.record_bytes()) {
                 return Ok(Look::Throttled);
+            }
+            if !self.awaits() && scan.chunk.record_bytes() > large_rows::SMALL_BYTES_MAX {
+                // The holder of a lease may need this turn.
+                scan.turn = None;
+                large_rows::admit(scan.chunk.record_bytes())?;
             }
             self.reader.take_turn(&mut scan)?;
         }

@@ -1,0 +1,42 @@
+//! Lets the caller of a query delay it before a large document is copied. Without a gate on the
+//! current thread, as during apply, nothing waits.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use document::DocumentError;
+
+/// A row up to this size bypasses the gate.
+pub const SMALL_BYTES_MAX: usize = 512 << 10;
+
+/// Decides when a query may copy large rows.
+pub trait Gate {
+    /// Blocks until it may. Fails if the query is interrupted.
+    fn enter(&self) -> Result<(), DocumentError>;
+}
+
+thread_local! {
+    static GATE: RefCell<Option<Rc<dyn Gate>>> = const { RefCell::new(None) };
+}
+
+/// Runs `work` with `gate` installed on this thread.
+pub fn during<T>(gate: Rc<dyn Gate>, work: impl FnOnce() -> T) -> T {
+    struct Restore(Option<Rc<dyn Gate>>);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            GATE.set(self.0.take());
+        }
+    }
+    let _restore = Restore(GATE.replace(Some(gate)));
+    work()
+}
+
+/// Blocks until this thread may copy `bytes`. Fails if the query is interrupted.
+#[inline]
+pub fn admit(bytes: usize) -> Result<(), DocumentError> {
+    if bytes <= SMALL_BYTES_MAX {
+        return Ok(());
+    }
+    GATE.with_borrow(Clone::clone)
+        .map_or(Ok(()), |gate| gate.enter())
+}

@@ -266,7 +266,11 @@ fn a_subject_is_written_as_mongodb_writes_it() {
         let credentials = files
             .load(&ca.issue(owner, HOSTS), &ca.pem())
             .expect("right");
-        assert_eq!(credentials.current().subject.as_str(), owner);
+        let escaped = owner.replace('ë', r"\C3\AB");
+        assert_eq!(
+            credentials.current().subject.user_names(),
+            [&escaped, owner]
+        );
     }
     let subject = |owner: &str| {
         let credentials = files

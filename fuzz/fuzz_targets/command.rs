@@ -1,4 +1,4 @@
-//! `command` of crates/fuzz_targets, guided by coverage.
+//! `command` of testing/fuzz_targets, guided by coverage.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz_targets::run("command", data));

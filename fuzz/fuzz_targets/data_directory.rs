@@ -1,4 +1,4 @@
-//! `data_directory` of crates/fuzz_targets, guided by coverage.
+//! `data_directory` of testing/fuzz_targets, guided by coverage.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz_targets::run("data_directory", data));

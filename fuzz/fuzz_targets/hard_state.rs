@@ -1,4 +1,4 @@
-//! `hard_state` of crates/fuzz_targets, guided by coverage.
+//! `hard_state` of testing/fuzz_targets, guided by coverage.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz_targets::run("hard_state", data));

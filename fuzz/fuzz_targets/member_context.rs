@@ -1,4 +1,4 @@
-//! `member_context` of crates/fuzz_targets, guided by coverage.
+//! `member_context` of testing/fuzz_targets, guided by coverage.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz_targets::run("member_context", data));

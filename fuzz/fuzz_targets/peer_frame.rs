@@ -1,4 +1,4 @@
-//! `peer_frame` of crates/fuzz_targets, guided by coverage.
+//! `peer_frame` of testing/fuzz_targets, guided by coverage.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz_targets::run("peer_frame", data));

@@ -1,4 +1,4 @@
-//! `stored_records` of crates/fuzz_targets, guided by coverage.
+//! `stored_records` of testing/fuzz_targets, guided by coverage.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz_targets::run("stored_records", data));

@@ -1,4 +1,4 @@
-//! `wire_message` of crates/fuzz_targets, guided by coverage.
+//! `wire_message` of testing/fuzz_targets, guided by coverage.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz_targets::run("wire_message", data));

@@ -32,6 +32,7 @@ pub mod types;
 pub mod validate;
 pub mod value_order;
 pub mod work;
+mod writer;
 
 pub use collation::Collation;
 pub use edition::Edition;

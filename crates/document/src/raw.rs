@@ -1,15 +1,13 @@
-//! Reading and writing BSON bytes element by element, without trees.
-//!
-//! A writer trusts its caller: documents and arrays are ended in the reverse order of their
-//! beginning, and field names come from BSON, hence hold no NUL.
+//! Reading BSON bytes element by element, without trees.
 //!
 //! Small functions are marked for inlining: filters and expressions, in another crate, call them
 //! for every element.
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawArray, RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawElement, RawIter};
-use bson::spec::ElementType;
+use bson::spec::{BinarySubtype, ElementType};
 
+pub use crate::writer::{ContainerStart, DocumentWriter};
 use crate::{steps, work};
 
 /// One element and the bytes it stands in.
@@ -326,122 +324,6 @@ pub fn identical(left: RawBsonRef<'_>, right: RawBsonRef<'_>) -> bool {
     left_bytes == right_bytes
 }
 
-/// Builds one document.
-#[derive(Debug)]
-pub struct DocumentWriter {
-    bytes: Vec<u8>,
-}
-
-/// Where an embedded document began.
-#[must_use]
-#[derive(Debug, Clone, Copy)]
-pub struct ContainerStart {
-    element: usize,
-    length: usize,
-}
-
-impl DocumentWriter {
-    /// An empty document, with memory for so many bytes.
-    pub fn with_capacity(capacity: usize) -> DocumentWriter {
-        let mut bytes = Vec::with_capacity(capacity.max(5));
-        bytes.extend([0; 4]);
-        DocumentWriter { bytes }
-    }
-
-    /// Bytes so far.
-    #[inline]
-    pub fn len(&self) -> usize {
-        self.bytes.len()
-    }
-
-    /// Whether nothing was written.
-    pub fn is_empty(&self) -> bool {
-        self.bytes.len() == 4
-    }
-
-    /// Forgets all from `len` on.
-    pub fn truncate(&mut self, len: usize) {
-        self.bytes.truncate(len);
-    }
-
-    /// Copies a whole element.
-    #[inline]
-    pub fn copy(&mut self, element: &Element<'_>) {
-        self.bytes.extend_from_slice(element.bytes);
-    }
-
-    /// Copies an element under another name.
-    pub fn copy_as(&mut self, name: &str, element: &Element<'_>) {
-        self.header(element.kind(), name);
-        self.bytes.extend_from_slice(element.value_bytes());
-    }
-
-    /// Writes one element.
-    #[inline]
-    pub fn append(&mut self, name: &str, value: RawBsonRef<'_>) {
-        self.header(value.element_type(), name);
-        append_value(value, &mut self.bytes);
-    }
-
-    /// Begins an embedded document.
-    pub fn begin_document(&mut self, name: &str) -> ContainerStart {
-        self.begin(ElementType::EmbeddedDocument, name)
-    }
-
-    /// Begins an array; its members are named by their positions.
-    pub fn begin_array(&mut self, name: &str) -> ContainerStart {
-        self.begin(ElementType::Array, name)
-    }
-
-    /// Begins a container of either kind.
-    #[inline]
-    pub fn begin(&mut self, kind: ElementType, name: &str) -> ContainerStart {
-        let element = self.bytes.len();
-        self.header(kind, name);
-        let length = self.bytes.len();
-        self.bytes.extend([0; 4]);
-        ContainerStart { element, length }
-    }
-
-    /// Whether nothing was written since `begun`.
-    pub fn nothing_since(&self, begun: ContainerStart) -> bool {
-        self.bytes.len() == begun.length + 4
-    }
-
-    /// Ends what was begun.
-    #[inline]
-    pub fn end(&mut self, begun: ContainerStart) {
-        self.bytes.push(0);
-        self.set_length(begun.length);
-    }
-
-    /// Takes the begun element back.
-    pub fn undo(&mut self, begun: ContainerStart) {
-        self.bytes.truncate(begun.element);
-    }
-
-    /// The document.
-    pub fn finish(mut self) -> RawDocumentBuf {
-        self.bytes.push(0);
-        steps::add(self.bytes.len());
-        self.set_length(0);
-        RawDocumentBuf::from_bytes(self.bytes).expect("length and terminator were just written")
-    }
-
-    fn set_length(&mut self, start: usize) {
-        let length = i32::try_from(self.bytes.len() - start)
-            .expect("inputs are bounded far below 2 GiB")
-            .to_le_bytes();
-        self.bytes[start..start + 4].copy_from_slice(&length);
-    }
-
-    fn header(&mut self, kind: ElementType, name: &str) {
-        self.bytes.push(kind as u8);
-        self.bytes.extend_from_slice(name.as_bytes());
-        self.bytes.push(0);
-    }
-}
-
 /// An array of `members`.
 pub fn array_of<'a>(members: impl IntoIterator<Item = RawBsonRef<'a>>) -> RawArrayBuf {
     let mut array = RawArrayBuf::new();
@@ -470,7 +352,7 @@ fn append_cstring(text: &str, bytes: &mut Vec<u8>) {
 }
 
 /// Appends a value as it stands behind the name of an element.
-fn append_value(value: RawBsonRef<'_>, bytes: &mut Vec<u8>) {
+pub(crate) fn append_value(value: RawBsonRef<'_>, bytes: &mut Vec<u8>) {
     match value {
         RawBsonRef::Double(double) => bytes.extend(double.to_le_bytes()),
         RawBsonRef::String(text) | RawBsonRef::Symbol(text) | RawBsonRef::JavaScriptCode(text) => {
@@ -492,6 +374,16 @@ fn append_value(value: RawBsonRef<'_>, bytes: &mut Vec<u8>) {
         RawBsonRef::ObjectId(id) => bytes.extend(id.bytes()),
         RawBsonRef::DateTime(date) => bytes.extend(date.timestamp_millis().to_le_bytes()),
         RawBsonRef::Decimal128(decimal) => bytes.extend(decimal.bytes()),
+        RawBsonRef::Binary(binary) if binary.subtype != BinarySubtype::BinaryOld => {
+            let length = i32::try_from(binary.bytes.len());
+            bytes.extend(
+                length
+                    .expect("inputs are bounded far below 2 GiB")
+                    .to_le_bytes(),
+            );
+            bytes.push(binary.subtype.into());
+            bytes.extend(binary.bytes);
+        }
         // Rare, and framed by lengths inside lengths: the library's writer knows them.
         RawBsonRef::Binary(_)
         | RawBsonRef::DbPointer(_)

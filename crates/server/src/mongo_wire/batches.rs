@@ -12,12 +12,12 @@ use super::control::Control;
 use super::cursor_budget::Opener;
 use super::cursors::{OpenCursor, Rows, Source};
 use super::dispatch::{Answer, Invocation};
-use super::document_writer::DocumentWriter;
 use super::failure::{Code, Failure};
 use super::limits::FIRST_BATCH_DOCUMENTS_DEFAULT;
 use super::request::{Request, unknown_field};
 use super::security::Ownership;
 use super::values;
+use document::raw::DocumentWriter;
 
 /// Room for a small document and what stands around it.
 const FIRST_BATCH_BYTES_USUAL: usize = 1_024;
@@ -104,10 +104,10 @@ pub(crate) fn first_of(
             .unwrap_or(FIRST_BATCH_DOCUMENTS_DEFAULT as u64);
         let mut capacity = invocation.server.budget.batch(!shape.single_batch);
         let mut fields = DocumentWriter::with_capacity(FIRST_BATCH_BYTES_USUAL);
-        fields.begin_document("cursor");
-        fields.begin_array("firstBatch");
+        fields.open_document("cursor");
+        fields.open_array("firstBatch");
         let more = cursor.fill(&mut fields, Some(size), &mut capacity)?;
-        fields.end();
+        fields.close();
         if let Some(token) = cursor.resume_token() {
             fields.document("postBatchResumeToken", &token);
         }
@@ -130,7 +130,7 @@ pub(crate) fn first_of(
         if let Some(time) = shape.at_cluster_time {
             fields.timestamp("atClusterTime", time);
         }
-        fields.end();
+        fields.close();
         let reservation = Some(capacity.reservation);
         Ok(Answer {
             reservation,
@@ -207,8 +207,8 @@ pub(crate) async fn next(
     let _admitted = admit(limiter).await?;
     let mut capacity = invocation.server.budget.batch(true);
     let mut fields = DocumentWriter::new();
-    fields.begin_document("cursor");
-    fields.begin_array("nextBatch");
+    fields.open_document("cursor");
+    fields.open_array("nextBatch");
     let filled = match &invocation.server.fail_points {
         Some(fail_points) if limit.is_some() && fail_points.time_is_always_out() => {
             Err(Failure::max_time_expired())
@@ -225,13 +225,13 @@ pub(crate) async fn next(
         .time_left
         .map(|left| left.saturating_sub(started.elapsed()));
     let more = filled?;
-    fields.end();
+    fields.close();
     if let Some(token) = cursor.resume_token() {
         fields.document("postBatchResumeToken", &token);
     }
     fields.i64("id", if more { id } else { 0 });
     fields.string("ns", &cursor.namespace);
-    fields.end();
+    fields.close();
     if more {
         cursor.control.limit(None);
         if !cursor.suspend(invocation.server) {

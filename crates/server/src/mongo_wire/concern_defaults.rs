@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use state_machine::{Namespace, Snapshot};
 
 use super::commands::{Access, Command};
-use super::document_writer::DocumentWriter;
 use super::failure::Failure;
 use super::request::{Acknowledgement, ReadLevel, Request, WriteConcern, write_concern};
 use super::server::{Server, wall_ms};
+use document::raw::DocumentWriter;
 
 /// The `_id` of the document.
 pub(crate) const ID: &str = "ReadWriteConcernDefaults";
@@ -107,7 +107,7 @@ impl Concerns {
             write.write_to(&mut fields);
         }
         self.write_update(&mut fields);
-        Ok(RawDocumentBuf::from_bytes(fields.finish())?)
+        Ok(fields.finish())
     }
 
     /// When they were set.
@@ -121,15 +121,15 @@ impl Concerns {
 
 /// Writes `defaultReadConcern`.
 pub(crate) fn write_level(level: ReadLevel, fields: &mut DocumentWriter) {
-    fields.begin_document("defaultReadConcern");
+    fields.open_document("defaultReadConcern");
     fields.string("level", level_name(level));
-    fields.end();
+    fields.close();
 }
 
 impl DefaultWriteConcern {
     /// Writes `defaultWriteConcern`.
     pub(crate) fn write_to(&self, fields: &mut DocumentWriter) {
-        fields.begin_document("defaultWriteConcern");
+        fields.open_document("defaultWriteConcern");
         match &self.meant.w {
             Acknowledgement::Majority => fields.string("w", "majority"),
             Acknowledgement::Tagged(name) => fields.string("w", name),
@@ -143,7 +143,7 @@ impl DefaultWriteConcern {
         }
         let timeout_ms = self.meant.timeout_ms.unwrap_or(0);
         fields.i64("wtimeout", i64::try_from(timeout_ms).unwrap_or(i64::MAX));
-        fields.end();
+        fields.close();
     }
 }
 

@@ -17,16 +17,16 @@ use tokio::net::TcpStream;
 use super::budget::CopyPermits;
 use super::clients::ClientId;
 use super::commands::hello::Watch;
-use super::compression;
 use super::containment;
 use super::dispatch::{self, NextStep, Reply};
 use super::encryption::{self, TlsClient};
-use super::frame::{self, FrameError, OP_MSG, OP_QUERY};
 use super::limits::{REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 use super::message_io::{Ending, Incoming, MessageIo};
 use super::operation::Operation;
 use super::security::{self, CachedGrants, Login, LoginState};
 use super::server::{Counters, Server};
+use wire_protocol::compression;
+use wire_protocol::frame::{self, FrameError, OP_MSG, OP_QUERY};
 
 /// What a command may know of the connection it came on.
 #[derive(Debug)]

@@ -23,12 +23,12 @@ use super::budget::BatchCapacity;
 use super::change_streams::{Look, Tail};
 use super::control::Control;
 use super::cursor_budget::{Charge, CursorBudget, Footprint, Opener};
-use super::document_writer::DocumentWriter;
 use super::failure::{Code, Failure};
 use super::limits::{CURSOR_TIMEOUT, DOCUMENT_BYTES_MAX, DOCUMENT_OVERHEAD_BYTES};
 use super::security::{Login, Ownership};
 use super::server::Server;
 use super::spool::Spooled;
+use document::raw::DocumentWriter;
 
 /// How long a batch looks through changes for one that a client of a tail wants. It then gets an
 /// empty batch, and the next one goes on from there.

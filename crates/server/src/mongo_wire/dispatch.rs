@@ -19,14 +19,12 @@ use super::commands::hello::Watch;
 use super::commands::{self, Access, Command};
 use super::connection::Session;
 use super::containment;
-use super::document_writer::DocumentWriter;
 use super::ended_command::EndedCommand;
 use super::fail_point::{FailPointEffect, WriteCut};
 use super::failure::{
     Code, Failure, NO_WRITES_PERFORMED, NON_RESUMABLE_CHANGE_STREAM, RESUMABLE_CHANGE_STREAM,
     RETRYABLE_WRITE, TRANSIENT_TRANSACTION,
 };
-use super::frame::{Message, Query};
 use super::member_collections;
 use super::operation::Operation;
 use super::request::{COMMAND_NESTING_MAX, ReadLevel, Request};
@@ -35,6 +33,8 @@ use super::server::{Counters, Server, timestamp_of};
 use super::transactions::{self, SessionTransaction};
 use super::write_concern::{self, WriteConcernError};
 use super::write_path::{self, WriteProgress};
+use document::raw::DocumentWriter;
+use wire_protocol::frame::{Message, Query};
 
 /// What the connection does after the reply.
 pub(crate) enum NextStep {
@@ -443,7 +443,7 @@ pub(crate) fn nested<'a>(
         if invocation.write.has_proposed() {
             outer.write.note_proposed();
         }
-        Ok(RawDocumentBuf::from_bytes(outcome?.fields.finish())?)
+        Ok(outcome?.fields.finish())
     })
 }
 
@@ -671,28 +671,28 @@ fn write_labels(fields: &mut DocumentWriter, labels: &[impl AsRef<str>]) {
     if labels.is_empty() {
         return;
     }
-    fields.begin_array("errorLabels");
+    fields.open_array("errorLabels");
     for label in labels {
         fields.push_string(label.as_ref());
     }
-    fields.end();
+    fields.close();
 }
 
 /// Adds the cluster time and closes the document.
 fn finish(server: &Server, mut fields: DocumentWriter, context: &Context) -> Reply {
     let time = timestamp_of(server.node.reader().applied_index());
-    fields.begin_document("$clusterTime");
+    fields.open_document("$clusterTime");
     fields.timestamp("clusterTime", time);
-    fields.begin_document("signature");
+    fields.open_document("signature");
     fields.binary("hash", &[0; 20]);
     fields.i64("keyId", 0);
-    fields.end();
-    fields.end();
+    fields.close();
+    fields.close();
     if !context.is_handshake {
         fields.timestamp("operationTime", time);
     }
     Reply {
-        body: fields.finish(),
+        body: fields.finish().into_bytes(),
         then: NextStep::Continue,
         may_compress: context.may_compress,
         reservation: None,

@@ -14,8 +14,8 @@ use tls::{Encryption, Session};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::frame::{HEADER_BYTES, Header};
 use super::limits::{IDLE_BUFFER_BYTES_MAX, TLS_HANDSHAKE_TIMEOUT};
+use wire_protocol::frame::{HEADER_BYTES, Header};
 
 /// Refusals are told this often at most: anybody can cause them.
 const REFUSALS_TOLD_EVERY: Duration = Duration::from_secs(10);

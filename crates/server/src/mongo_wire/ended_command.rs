@@ -10,9 +10,9 @@ use super::commands::{Access, Command};
 use super::dispatch::Invocation;
 use super::excerpt::{self, Excerpt};
 use super::failure::Failure;
-use super::frame::HEADER_BYTES;
 use super::operation::write_namespace;
 use super::server::Server;
+use wire_protocol::frame::HEADER_BYTES;
 
 /// One command with its outcome.
 pub(crate) struct EndedCommand<'a> {

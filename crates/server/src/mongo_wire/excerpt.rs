@@ -4,8 +4,8 @@
 use bson::Document;
 use bson::raw::RawDocument;
 
-use super::document_writer::DocumentWriter;
 use super::request::Request;
+use document::raw::DocumentWriter;
 
 /// What is kept of a command.
 pub(crate) const EXCERPT_BYTES_MAX: usize = 1024;
@@ -39,7 +39,7 @@ impl Excerpt {
             true => {
                 let mut fields = DocumentWriter::new();
                 fields.value(request.name, request.target);
-                named = fields.finish();
+                named = fields.finish().into_bytes();
                 &named[..]
             }
             false => request.body.as_bytes(),

@@ -13,9 +13,9 @@ use bson::raw::RawBsonRef;
 use parking_lot::RwLock;
 
 use super::commands::{Access, Command};
-use super::document_writer::DocumentWriter;
 use super::request::Request;
 use super::security::needs::{self, Needs};
+use document::raw::DocumentWriter;
 
 /// Collections that are counted one by one: their histograms take 5 MB at most. More than that
 /// share no histogram; they are in the sum only.
@@ -200,9 +200,9 @@ impl Latencies {
         let collections = self.collections.read().clone();
         for (database, of_database) in &collections {
             for (collection, histograms) in of_database {
-                fields.begin_document(&format!("{database}.{collection}"));
+                fields.open_document(&format!("{database}.{collection}"));
                 histograms.write_top(fields);
-                fields.end();
+                fields.close();
             }
         }
     }
@@ -269,10 +269,10 @@ impl Histograms {
                     .map(|usage| number(&self.usage[*usage as usize]).load(Ordering::Relaxed));
                 i64::try_from(numbers.sum::<u64>()).unwrap_or(i64::MAX)
             };
-            fields.begin_document(name);
+            fields.open_document(name);
             fields.i64("time", sum(|total| &total.micros));
             fields.i64("count", sum(|total| &total.count));
-            fields.end();
+            fields.close();
         }
     }
 
@@ -294,9 +294,9 @@ impl Histograms {
             ("commands", &self.commands),
             ("transactions", &self.transactions),
         ] {
-            fields.begin_document(name);
+            fields.open_document(name);
             histogram.write_to(fields, with_classes);
-            fields.end();
+            fields.close();
         }
     }
 }
@@ -324,14 +324,14 @@ impl Histogram {
             .map(|class| class.load(Ordering::Relaxed))
             .collect();
         if with_classes {
-            fields.begin_array("histogram");
+            fields.open_array("histogram");
             for (class, count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
-                fields.push_begin_document();
+                fields.push_open_document();
                 fields.i64("micros", number(least_of(class)));
                 fields.i64("count", number(*count));
-                fields.end();
+                fields.close();
             }
-            fields.end();
+            fields.close();
         }
         fields.i64("latency", number(self.micros.load(Ordering::Relaxed)));
         fields.i64("ops", number(counts.iter().sum()));

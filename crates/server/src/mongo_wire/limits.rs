@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use state_machine::limits::TRANSACTION_BYTES_MAX;
+pub(crate) use wire_protocol::frame::MESSAGE_BYTES_MAX;
 
 /// Largest stored document; a driver reads it from `hello`.
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Room that a command may take around one largest document (MongoDB's own allowance).
 pub(crate) const DOCUMENT_OVERHEAD_BYTES: usize = 16 * 1024;
-/// Largest message in either direction.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 48_000_000;
 /// Statements in one write command.
 pub(crate) const WRITE_BATCH_MAX: usize = 100_000;
 /// Documents in a first batch when the client names no size.

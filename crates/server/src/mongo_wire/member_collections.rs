@@ -6,11 +6,11 @@ use bson::{RawDocumentBuf, rawdoc};
 use state_machine::{ExtendedSnapshot, Namespace, Snapshot};
 
 use super::commands::{Access, Command, replica_set_config};
-use super::document_writer::DocumentWriter;
 use super::failure::{Code, Failure};
 use super::oplog;
 use super::request::Request;
 use super::server::Server;
+use document::raw::DocumentWriter;
 
 const LOCAL: &str = "local";
 pub(crate) const PROFILE: &str = "system.profile";
@@ -52,7 +52,7 @@ pub(crate) fn size(
     if is_configuration(database, collection) {
         return Some(MemberCollectionSize {
             documents: Some(1),
-            bytes: replica_set_config(server).len() as u64,
+            bytes: replica_set_config(server).as_bytes().len() as u64,
             bytes_max: None,
         });
     }
@@ -77,7 +77,7 @@ pub(crate) fn extend(
     let documents = match collection {
         PROFILE => server.profiler.operations(database),
         _ if is_configuration(database, collection) => {
-            vec![RawDocumentBuf::from_bytes(replica_set_config(server))?]
+            vec![replica_set_config(server)]
         }
         _ => return Ok(None),
     };
@@ -112,15 +112,15 @@ pub(crate) fn rows(
         row.string("name", name);
         row.string("type", "collection");
         if !name_only {
-            row.begin_document("options");
+            row.open_document("options");
             if let Some(bytes_max) = size.bytes_max {
                 row.bool("capped", true);
                 row.i64("size", i64::try_from(bytes_max).unwrap_or(i64::MAX));
             }
-            row.end();
+            row.close();
             row.document("info", &rawdoc! { "readOnly": false });
         }
-        rows.push((name, RawDocumentBuf::from_bytes(row.finish())?));
+        rows.push((name, row.finish()));
     }
     Ok(rows)
 }

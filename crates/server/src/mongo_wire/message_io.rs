@@ -13,12 +13,12 @@ use tokio::time::timeout;
 
 use super::budget::{ExecutionReservation, Reservation};
 use super::clients::Client;
-use super::compression;
 use super::encryption::Encrypted;
-use super::frame::{self, FrameError, HEADER_BYTES, Header, OP_COMPRESSED};
 use super::limits::{IDLE_BUFFER_BYTES_MAX, READ_BYTES_MIN, STALL_TIMEOUT, UNCOUNTED_BYTES_MAX};
 use super::server::{Counters, Server};
 use super::spool::{SpoolWriter, Spooled};
+use wire_protocol::compression;
+use wire_protocol::frame::{self, FrameError, HEADER_BYTES, Header, OP_COMPRESSED};
 
 /// The buffer of a large message grows by this factor whenever it is full.
 const GROWTH_FACTOR: usize = 4;

@@ -9,8 +9,8 @@ use bson::{RawDocumentBuf, Timestamp};
 use state_machine::SessionStamp;
 
 use super::failure::{Code, Failure};
-use super::frame::Sequence;
 use super::values;
+use wire_protocol::frame::Sequence;
 
 /// The nesting a command may have: a stored document's, and the command around it.
 pub(crate) const COMMAND_NESTING_MAX: usize = 180;

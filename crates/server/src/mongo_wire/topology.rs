@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::document_writer::DocumentWriter;
+use document::raw::DocumentWriter;
 
 /// The year 2020: seconds since then fit an `i32` until 2088.
 const SET_VERSIONS_SINCE_S: u64 = 1_577_836_800;
@@ -198,10 +198,10 @@ impl Topology {
 
     /// Writes `topologyVersion`.
     pub(crate) fn write_version(&self, writer: &mut DocumentWriter, view: &View) {
-        writer.begin_document("topologyVersion");
+        writer.open_document("topologyVersion");
         writer.object_id("processId", self.process_id);
         writer.i64("counter", view.counter);
-        writer.end();
+        writer.close();
     }
 }
 

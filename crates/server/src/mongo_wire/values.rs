@@ -2,8 +2,8 @@
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 
-use super::document_writer::DocumentWriter;
 use super::failure::{Code, Failure};
+use document::raw::DocumentWriter;
 
 /// MongoDB's name of a value's type.
 pub(crate) fn type_name(value: RawBsonRef<'_>) -> &'static str {

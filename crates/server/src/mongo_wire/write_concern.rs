@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep_until};
 
 use super::cluster_status;
 use super::dispatch::Invocation;
-use super::document_writer::DocumentWriter;
 use super::failure::Code;
 use super::request::{Acknowledgement, WriteConcern};
 use super::server::Server;
+use document::raw::DocumentWriter;
 
 /// How often the members' progress is looked at while waiting for more than a majority.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(20);
@@ -50,14 +50,14 @@ impl WriteConcernError {
             fields.document("writeConcernError", injected);
             return;
         }
-        fields.begin_document("writeConcernError");
+        fields.open_document("writeConcernError");
         fields.i32("code", self.code.number());
         fields.string("codeName", &self.code.name());
         fields.string("errmsg", &self.message);
         if let Some(info) = &self.info {
             fields.document("errInfo", info);
         }
-        fields.end();
+        fields.close();
     }
 }
 
@@ -67,7 +67,7 @@ fn info(concern: &WriteConcern, code: Code) -> Option<RawDocumentBuf> {
     if code == Code::WriteConcernTimeout {
         info.bool("wtimeout", true);
     }
-    info.begin_document("writeConcern");
+    info.open_document("writeConcern");
     match &concern.w {
         Acknowledgement::Majority => info.string("w", "majority"),
         Acknowledgement::Tagged(name) => info.string("w", name),
@@ -78,8 +78,8 @@ fn info(concern: &WriteConcern, code: Code) -> Option<RawDocumentBuf> {
     }
     let timeout_ms = concern.timeout_ms.unwrap_or(0);
     info.i64("wtimeout", i64::try_from(timeout_ms).unwrap_or(i64::MAX));
-    info.end();
-    RawDocumentBuf::from_bytes(info.finish()).ok()
+    info.close();
+    Some(info.finish())
 }
 
 /// Waits until the request's write concern is met; the error if it cannot be or its time is up.

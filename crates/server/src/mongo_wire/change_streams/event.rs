@@ -8,9 +8,9 @@ use state_machine::{Change, ChangeKind, ChangedEntry, Namespace};
 use super::chunk::FedEntry;
 use super::options::{Image, StreamOptions};
 use super::token::Token;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::server::timestamp_of;
+use document::raw::DocumentWriter;
 
 /// Finds the document of an `_id` as it is now.
 pub(super) type Lookup<'a> =
@@ -62,14 +62,14 @@ pub(super) fn of_change(
     }
     write_namespace(&mut event, "ns", &change.namespace);
     write_rest(&mut event, options, change)?;
-    Ok(RawDocumentBuf::from_bytes(event.finish())?)
+    Ok(event.finish())
 }
 
 /// The event after which a stream has nothing more to tell.
 pub(super) fn invalidate(token: &Token, entry: &FedEntry) -> Result<RawDocumentBuf, Failure> {
     let mut event = DocumentWriter::new();
     begin(&mut event, token, "invalidate", entry.index, &entry.changed);
-    Ok(RawDocumentBuf::from_bytes(event.finish())?)
+    Ok(event.finish())
 }
 
 fn begin(
@@ -90,20 +90,20 @@ fn write_transaction(event: &mut DocumentWriter, changed: &ChangedEntry) {
         return;
     };
     event.i64("txnNumber", session.txn_number);
-    event.begin_document("lsid");
+    event.open_document("lsid");
     if let Ok(id) = session.lsid.as_slice().try_into() {
         event.uuid("id", id);
     }
-    event.end();
+    event.close();
 }
 
 fn write_namespace(event: &mut DocumentWriter, field: &str, namespace: &Namespace) {
-    event.begin_document(field);
+    event.open_document(field);
     event.string("db", &namespace.database);
     if !namespace.collection.is_empty() {
         event.string("coll", &namespace.collection);
     }
-    event.end();
+    event.close();
 }
 
 /// `fullDocument` of an update.
@@ -168,12 +168,12 @@ fn write_rest(
         ChangeKind::Rename { to, dropped } => {
             write_namespace(event, "to", to);
             if is_expanded {
-                event.begin_document("operationDescription");
+                event.open_document("operationDescription");
                 write_namespace(event, "to", to);
                 if let Some(dropped) = dropped {
                     event.uuid("dropTarget", dropped);
                 }
-                event.end();
+                event.close();
             }
         }
         ChangeKind::Create { options } => {
@@ -185,26 +185,26 @@ fn write_rest(
                     "collection"
                 },
             );
-            event.begin_document("operationDescription");
+            event.open_document("operationDescription");
             for option in options {
                 let (name, value) = option?;
                 event.value(name.as_str(), value);
             }
             write_id_index(event);
-            event.end();
+            event.close();
         }
         ChangeKind::Modify { options, before } => {
             event.document("operationDescription", options);
-            event.begin_document("stateBeforeChange");
+            event.open_document("stateBeforeChange");
             event.document("collectionOptions", before);
-            event.end();
+            event.close();
         }
         ChangeKind::CreateIndexes { indexes } | ChangeKind::DropIndexes { indexes } => {
-            event.begin_document("operationDescription");
-            event.begin_array("indexes");
+            event.open_document("operationDescription");
+            event.open_array("indexes");
             indexes.iter().for_each(|index| event.push_document(index));
-            event.end();
-            event.end();
+            event.close();
+            event.close();
         }
         ChangeKind::Drop | ChangeKind::DropDatabase => {}
     }
@@ -212,13 +212,13 @@ fn write_rest(
 }
 
 fn write_id_index(event: &mut DocumentWriter) {
-    event.begin_document("idIndex");
+    event.open_document("idIndex");
     event.i32("v", 2);
-    event.begin_document("key");
+    event.open_document("key");
     event.i32("_id", 1);
-    event.end();
+    event.close();
     event.string("name", "_id_");
-    event.end();
+    event.close();
 }
 
 fn id_of(document: &RawDocument) -> RawBsonRef<'_> {
@@ -227,9 +227,9 @@ fn id_of(document: &RawDocument) -> RawBsonRef<'_> {
 }
 
 fn write_key(event: &mut DocumentWriter, id: RawBsonRef<'_>) {
-    event.begin_document("documentKey");
+    event.open_document("documentKey");
     event.value("_id", id);
-    event.end();
+    event.close();
 }
 
 /// `fullDocumentBeforeChange`.
@@ -249,24 +249,24 @@ fn write_before(
 }
 
 fn write_difference(event: &mut DocumentWriter, difference: &Difference, is_expanded: bool) {
-    event.begin_document("updateDescription");
+    event.open_document("updateDescription");
     event.document("updatedFields", &difference.updated);
-    event.begin_array("removedFields");
+    event.open_array("removedFields");
     difference
         .removed
         .iter()
         .for_each(|path| event.push_string(path));
-    event.end();
-    event.begin_array("truncatedArrays");
+    event.close();
+    event.open_array("truncatedArrays");
     for (path, length) in &difference.truncated {
-        event.push_begin_document();
+        event.push_open_document();
         event.string("field", path);
         event.i32("newSize", *length);
-        event.end();
+        event.close();
     }
-    event.end();
+    event.close();
     if is_expanded {
         event.document("disambiguatedPaths", &difference.ambiguous);
     }
-    event.end();
+    event.close();
 }

@@ -5,9 +5,9 @@ use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 
 use super::token::{Position, Token};
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_OVERHEAD_BYTES};
+use document::raw::DocumentWriter;
 
 pub(super) const STAGE: &str = "$changeStreamSplitLargeEvent";
 
@@ -116,12 +116,12 @@ fn write(
 ) -> Result<RawDocumentBuf, Failure> {
     let mut fragment = DocumentWriter::with_capacity(bytes);
     fragment.document("_id", &token.document());
-    fragment.begin_document("splitEvent");
+    fragment.open_document("splitEvent");
     fragment.i32("fragment", place as i32);
     fragment.i32("of", count as i32);
-    fragment.end();
+    fragment.close();
     for (_, name, value) in fields {
         fragment.value(name, *value);
     }
-    Ok(RawDocumentBuf::from_bytes(fragment.finish())?)
+    Ok(fragment.finish())
 }

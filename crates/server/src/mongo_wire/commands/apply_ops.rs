@@ -10,11 +10,11 @@ use state_machine::Namespace;
 
 use super::{Access, Command, Prepared};
 use crate::mongo_wire::dispatch::{self, Invocation};
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::unknown_field;
 use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::{oplog, values};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     access: Access::Write,
@@ -92,9 +92,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
 fn with_report(failure: Failure, results: &[bool]) -> Failure {
     let mut report = DocumentWriter::new();
     write_report(&mut report, results);
-    let report = RawDocumentBuf::from_bytes(report.finish()).ok();
     Failure {
-        report: report.map(Box::new),
+        report: Some(Box::new(report.finish())),
         ..failure
     }
 }

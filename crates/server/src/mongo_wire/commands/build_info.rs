@@ -2,8 +2,8 @@
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::limits::{DOCUMENT_BYTES_MAX, MONGODB_VERSION};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["buildinfo"],
@@ -20,28 +20,28 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let mut fields = DocumentWriter::new();
         fields.string("version", &version());
-        fields.begin_array("versionArray");
+        fields.open_array("versionArray");
         for part in MONGODB_VERSION {
             fields.push_i32(part);
         }
-        fields.end();
+        fields.close();
         fields.string("gitVersion", "unknown");
         fields.string("cstoreVersion", env!("CARGO_PKG_VERSION"));
-        fields.begin_array("modules");
-        fields.end();
+        fields.open_array("modules");
+        fields.close();
         fields.string("allocator", "system");
         fields.string("javascriptEngine", "none");
         fields.string("sysInfo", "deprecated");
         fields.i32("bits", 64);
         fields.bool("debug", cfg!(debug_assertions));
         fields.i32("maxBsonObjectSize", DOCUMENT_BYTES_MAX as i32);
-        fields.begin_array("storageEngines");
+        fields.open_array("storageEngines");
         fields.push_string("cstore");
-        fields.end();
-        fields.begin_document("buildEnvironment");
+        fields.close();
+        fields.open_document("buildEnvironment");
         fields.string("target_arch", std::env::consts::ARCH);
         fields.string("target_os", std::env::consts::OS);
-        fields.end();
+        fields.close();
         fields.bool(
             "testCommandsEnabled",
             invocation.server.settings.enable_test_commands,

@@ -17,13 +17,13 @@ use state_machine::Namespace;
 use super::count::write_count;
 use super::{Access, Command, Prepared, insert, update};
 use crate::mongo_wire::dispatch::{Answer, Invocation};
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request, unknown_field};
 use crate::mongo_wire::security::actions::Actions;
 use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::server::Counters;
 use crate::mongo_wire::{batches, values, write_path};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -352,10 +352,10 @@ impl Totals {
                 self.modified += modified;
                 if let Some(id) = upserted {
                     self.upserted += 1;
-                    row.begin_document("upserted");
+                    row.open_document("upserted");
                     row.i32("index", 0);
                     values::write_bson(&mut row, "_id", &id)?;
-                    row.end();
+                    row.close();
                 }
             }
             StatementOutcome::Deleted { count } => {
@@ -372,7 +372,7 @@ impl Totals {
             }
         }
         if !ok || !errors_only {
-            self.rows.push(RawDocumentBuf::from_bytes(row.finish())?);
+            self.rows.push(row.finish());
         }
         Ok(())
     }

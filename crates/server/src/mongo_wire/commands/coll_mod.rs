@@ -11,11 +11,11 @@ use super::index_by_key::name_by_key;
 use super::view_definition::ViewDefinition;
 use super::{Access, Command, Prepared};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, unknown_field};
 use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::{read_point, values, write_path};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {

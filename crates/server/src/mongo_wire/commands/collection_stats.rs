@@ -9,11 +9,11 @@ use super::count::write_count;
 use super::{Access, Command, CommandFuture, member_collection_stats};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::request::{Fields, unknown_field};
 use crate::mongo_wire::server::wall_ms;
 use crate::mongo_wire::{read_point, values};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["collstats"],
@@ -82,11 +82,11 @@ pub(super) async fn row(
         match option {
             "storageStats" => {
                 let scale = scale(value.get("scale")?)?;
-                fields.begin_document("storageStats");
+                fields.open_document("storageStats");
                 long(true, || {
                     write_storage(&snapshot, &namespace, scale, &mut fields)
                 })?;
-                fields.end();
+                fields.close();
             }
             "count" => {
                 let counts = snapshot.counts(&namespace).unwrap_or_default();
@@ -95,18 +95,18 @@ pub(super) async fn row(
             "latencyStats" => write_latencies(invocation, &namespace, value, &mut fields)?,
             "queryExecStats" => {
                 let scans = i64::try_from(query::collection_scans(collection)).unwrap_or(i64::MAX);
-                fields.begin_document("queryExecStats");
-                fields.begin_document("collectionScans");
+                fields.open_document("queryExecStats");
+                fields.open_document("collectionScans");
                 fields.i64("total", scans);
                 // There are no tailable cursors.
                 fields.i64("nonTailable", scans);
-                fields.end();
-                fields.end();
+                fields.close();
+                fields.close();
             }
             other => return Err(unknown_field("$collStats", other)),
         }
     }
-    Ok(RawDocumentBuf::from_bytes(fields.finish())?)
+    Ok(fields.finish())
 }
 
 fn write_latencies(
@@ -124,9 +124,9 @@ fn write_latencies(
     }
     let latencies = &invocation.server.latencies;
     let known = latencies.of(&namespace.database, &namespace.collection);
-    fields.begin_document("latencyStats");
+    fields.open_document("latencyStats");
     known.unwrap_or_default().write_to(fields, with_classes);
-    fields.end();
+    fields.close();
     Ok(())
 }
 
@@ -154,11 +154,11 @@ fn write_storage(
     };
     let index_bytes: u64 = sizes.iter().sum();
     write_count(fields, "nindexes", sizes.len() as u64);
-    fields.begin_document("indexSizes");
+    fields.open_document("indexSizes");
     for (index, bytes) in names.iter().zip(&sizes) {
         write_count(fields, &index.name, bytes / scale);
     }
-    fields.end();
+    fields.close();
     write_count(fields, "totalIndexSize", index_bytes / scale);
     write_count(fields, "totalSize", (counts.bytes + index_bytes) / scale);
     write_count(fields, "scaleFactor", scale);

@@ -9,12 +9,12 @@ use tokio::time::sleep;
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::fsync_lock::flush;
 use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 /// How often it is looked whether the engine is done.
 const LOOK_PERIOD: Duration = Duration::from_millis(50);

@@ -3,8 +3,8 @@
 use super::count::write_count;
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::server::Server;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command =
     Command::lenient("connPoolStats", "report peer connection statistics", run);
@@ -26,25 +26,25 @@ pub(super) fn write(server: &Server, fields: &mut DocumentWriter) {
     write_count(fields, "totalInUse", connected);
     write_count(fields, "totalAvailable", 0);
     write_count(fields, "totalRefreshing", peers.len() as u64 - connected);
-    fields.begin_document("hosts");
+    fields.open_document("hosts");
     for peer in peers.values() {
-        fields.begin_document(&peer.address.0);
+        fields.open_document(&peer.address.0);
         write_count(fields, "inUse", peer.connected.into());
         write_count(fields, "available", 0);
         write_count(fields, "refreshing", (!peer.connected).into());
-        fields.end();
+        fields.close();
     }
-    fields.end();
+    fields.close();
     let status = server.node.status();
-    fields.begin_document("replicaSets");
-    fields.begin_document(&server.settings.replica_set);
-    fields.begin_array("hosts");
+    fields.open_document("replicaSets");
+    fields.open_document(&server.settings.replica_set);
+    fields.open_array("hosts");
     for (id, peer) in &peers {
         let Some(member) = status.member(*id) else {
             continue;
         };
         let leads = status.leader == Some(*id);
-        fields.push_begin_document();
+        fields.push_open_document();
         fields.string("addr", &member.addresses.client);
         fields.bool("ok", peer.connected);
         fields.bool("ismaster", leads);
@@ -54,9 +54,9 @@ pub(super) fn write(server: &Server, fields: &mut DocumentWriter) {
             let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             write_count(fields, "pingTimeMillis", millis);
         }
-        fields.end();
+        fields.close();
     }
-    fields.end();
-    fields.end();
-    fields.end();
+    fields.close();
+    fields.close();
+    fields.close();
 }

@@ -3,10 +3,10 @@
 use super::roles::write_privileges;
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::security;
 use crate::mongo_wire::security::roles::{resolve, write_names};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -31,21 +31,21 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             None => Vec::new(),
         };
         let mut fields = DocumentWriter::new();
-        fields.begin_document("authInfo");
-        fields.begin_array("authenticatedUsers");
+        fields.open_document("authInfo");
+        fields.open_array("authenticatedUsers");
         if let Some(user) = &user {
-            fields.push_begin_document();
+            fields.push_open_document();
             fields.string("user", &user.name.user);
             fields.string("db", &user.name.database);
-            fields.end();
+            fields.close();
         }
-        fields.end();
+        fields.close();
         write_names(&mut fields, "authenticatedUserRoles", &roles);
         if invocation.request.boolean("showPrivileges")? {
             let privileges = grants.as_ref().map_or(&[][..], |grants| &grants.0);
             write_privileges(&mut fields, "authenticatedUserPrivileges", privileges);
         }
-        fields.end();
+        fields.close();
         Ok(fields.into())
     })
 }

@@ -12,11 +12,11 @@ use super::storage_options::{self, CLUSTERED_INDEX};
 use super::view_definition::ViewDefinition;
 use super::{Access, Command, Prepared};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request, says_nothing};
 use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::{member_collections, values, write_path};
+use document::raw::DocumentWriter;
 
 use super::foreign_collation::adopted;
 

@@ -16,12 +16,12 @@ use super::count::write_count;
 use super::foreign_collation::adopted_index;
 use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::write_path::{propose, propose_for, unexpected};
 use crate::mongo_wire::{values, write_concern};
+use document::raw::DocumentWriter;
 
 /// Documents per build step.
 const STEP_DOCUMENTS: u32 = 1_000;

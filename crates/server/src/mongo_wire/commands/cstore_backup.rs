@@ -7,10 +7,10 @@ use state_machine::{Export, Snapshot};
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::server::wall_ms;
 use crate::mongo_wire::{read_point, values};
+use document::raw::DocumentWriter;
 
 pub(super) static BEGIN: Command = Command {
     admin_only: true,
@@ -74,11 +74,11 @@ fn next<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let server = invocation.server;
         let chunks = server.backups.next(id).await?;
         let mut fields = DocumentWriter::new();
-        fields.begin_array("chunks");
+        fields.open_array("chunks");
         for chunk in &chunks {
             fields.push_binary(chunk);
         }
-        fields.end();
+        fields.close();
         Ok(fields.into())
     })
 }

@@ -13,10 +13,10 @@ use state_machine::{ScanProgress, Snapshot};
 use super::{Command, CommandFuture};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::request::Fields;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -59,13 +59,13 @@ fn hashes(
     let mut progress = ScanProgress::new(total, report);
     let mut fields = DocumentWriter::new();
     fields.i64("index", i64::try_from(snapshot.as_of()).unwrap_or(i64::MAX));
-    fields.begin_array("collections");
+    fields.open_array("collections");
     for collection in snapshot.catalog().collections() {
         let Some(hash) = snapshot.collection_hash_with(&collection.namespace, &mut progress)?
         else {
             continue;
         };
-        fields.push_begin_document();
+        fields.push_open_document();
         fields.string("ns", &collection.namespace.to_string());
         fields.string("hash", &hex(&hash));
         let mut documents = 0;
@@ -79,9 +79,9 @@ fn hashes(
             let found = snapshot.verify_indexes_with(&collection.namespace, &mut progress)?;
             write_errors(&mut fields, &found.unwrap_or_default().errors());
         }
-        fields.end();
+        fields.close();
     }
-    fields.end();
+    fields.close();
     if verify {
         write_errors(&mut fields, &snapshot.stray_data()?);
     }
@@ -89,9 +89,9 @@ fn hashes(
 }
 
 fn write_errors(fields: &mut DocumentWriter, errors: &[String]) {
-    fields.begin_array("errors");
+    fields.open_array("errors");
     for error in errors {
         fields.push_string(error);
     }
-    fields.end();
+    fields.close();
 }

@@ -21,12 +21,12 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::{Command, CommandFuture};
 use crate::mongo_wire::cluster_status;
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::values;
 use crate::mongo_wire::write_path::settle;
+use document::raw::DocumentWriter;
 
 /// How long a command waits for what it asked for; then it says that it is under way, and is to be
 /// asked again. Whoever asks thus notices soon when this member is cut off.
@@ -399,11 +399,11 @@ fn refused(text: impl Into<String>) -> Failure {
 }
 
 fn put_ids(fields: &mut DocumentWriter, name: &str, ids: &BTreeSet<NodeId>) {
-    fields.begin_array(name);
+    fields.open_array(name);
     for id in ids {
         fields.push_i64(number(id.0));
     }
-    fields.end();
+    fields.close();
 }
 
 fn number(value: u64) -> i64 {

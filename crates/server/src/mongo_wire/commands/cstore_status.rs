@@ -5,8 +5,8 @@ use state_machine::{CollectionCounts, Snapshot};
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::{cluster_status, containment};
+use document::raw::DocumentWriter;
 
 /// Collections that are listed at most.
 const COLLECTIONS_MAX: usize = 20;
@@ -31,11 +31,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         fields.bool("joint", status.membership.outgoing.is_some());
         fields.i64("feature_level", i64::from(status.feature_level));
-        fields.begin_array("members");
+        fields.open_array("members");
         for member in &members {
             fields.push_document(&bson::serialize_to_raw_document_buf(member)?);
         }
-        fields.end();
+        fields.close();
         let collections = {
             let reader = server.node.reader();
             containment::blocking(
@@ -44,12 +44,12 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 move || largest_collections(&reader.snapshot()),
             )
         };
-        fields.begin_array("collections");
+        fields.open_array("collections");
         // A task that panicked has told so.
         for collection in collections.await.unwrap_or_default() {
             collection.write_to(&mut fields);
         }
-        fields.end();
+        fields.close();
         Ok(fields.into())
     })
 }
@@ -66,7 +66,7 @@ struct CollectionSize {
 impl CollectionSize {
     fn write_to(&self, fields: &mut DocumentWriter) {
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
-        fields.push_begin_document();
+        fields.push_open_document();
         fields.string("ns", &self.namespace);
         fields.i64("documents", number(self.counts.documents));
         fields.i64("document_bytes", number(self.counts.bytes));
@@ -74,7 +74,7 @@ impl CollectionSize {
         if let Some(bytes) = self.index_bytes {
             fields.i64("index_bytes_estimated", number(bytes));
         }
-        fields.end();
+        fields.close();
     }
 }
 

@@ -11,7 +11,6 @@ use query_language::filter::Filter;
 use super::find::context;
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::operation::{CommandReport, Report, TransactionName};
 use crate::mongo_wire::request::unknown_field;
@@ -21,6 +20,7 @@ use crate::mongo_wire::security::{may, unauthorized};
 use crate::mongo_wire::server::{Server, timestamp_of, wall_ms};
 use crate::mongo_wire::transactions::SessionTransaction;
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
@@ -56,7 +56,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         let filter = Filter::parse_in(&conditions, &context(request)?)?;
         let mut fields = DocumentWriter::new();
-        fields.begin_array("inprog");
+        fields.open_array("inprog");
         let wanted = Wanted {
             connections: request.boolean("$all")?,
             others: !request.boolean("$ownOps")?,
@@ -67,7 +67,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 fields.push_document(&row);
             }
         }
-        fields.end();
+        fields.close();
         if invocation.server.fsync_lock.count() > 0 {
             fields.bool("fsyncLock", true);
             fields.string("info", "writes are blocked until db.fsyncUnlock()");
@@ -179,12 +179,12 @@ fn operation(
     row.i64("connectionId", report.connection);
     row.string("client", &report.peer.to_string());
     if let Some(owner) = &report.owner {
-        row.begin_array("effectiveUsers");
-        row.push_begin_document();
+        row.open_array("effectiveUsers");
+        row.push_open_document();
         row.string("user", &owner.name.user);
         row.string("db", &owner.name.database);
-        row.end();
-        row.end();
+        row.close();
+        row.close();
     }
     row.bool("active", report.command.is_some());
     row.string("currentOpTime", &iso(wall_ms()));
@@ -195,7 +195,7 @@ fn operation(
         }
         write_command(command, &mut row)?;
     }
-    Ok(RawDocumentBuf::from_bytes(row.finish())?)
+    Ok(row.finish())
 }
 
 /// A transaction that waits for its client: whose it is, and what it keeps from others.
@@ -218,14 +218,14 @@ fn idle_session(
     row.string("currentOpTime", &iso(wall_ms()));
     write_session(&transaction.session, &mut row);
     write_transaction(transaction, Duration::ZERO, server, &mut row);
-    Ok(RawDocumentBuf::from_bytes(row.finish())?)
+    Ok(row.finish())
 }
 
 fn write_session(id: &[u8], row: &mut DocumentWriter) {
     if let Ok(id) = id.try_into() {
-        row.begin_document("lsid");
+        row.open_document("lsid");
         row.uuid("id", id);
-        row.end();
+        row.close();
     }
 }
 
@@ -242,11 +242,11 @@ fn write_transaction(
     let expiry_ms = transaction
         .began_ms
         .saturating_add(whole(lifetime.as_millis()));
-    row.begin_document("transaction");
-    row.begin_document("parameters");
+    row.open_document("transaction");
+    row.open_document("parameters");
     row.i64("txnNumber", transaction.number);
     row.bool("autocommit", false);
-    row.end();
+    row.close();
     row.timestamp("readTimestamp", timestamp_of(progress.read_index()));
     row.string("startWallClockTime", &iso(transaction.began_ms));
     row.i64(
@@ -258,7 +258,7 @@ fn write_transaction(
     row.string("expiryTime", &iso(expiry_ms));
     row.i64("documentsWritten", whole(progress.documents().into()));
     row.i64("bytesWritten", whole(progress.bytes().into()));
-    row.end();
+    row.close();
 }
 
 fn iso(milliseconds: i64) -> String {
@@ -291,10 +291,10 @@ fn write_command(report: &CommandReport, row: &mut DocumentWriter) -> Result<(),
         row.string("planSummary", &plan.to_string());
     }
     if let Some(progress) = report.progress {
-        row.begin_document("progress");
+        row.open_document("progress");
         row.i64("done", whole(progress.done.into()));
         row.i64("total", whole(progress.total.into()));
-        row.end();
+        row.close();
     }
     if report.killed {
         row.bool("killPending", true);

@@ -12,11 +12,11 @@ use super::find::context;
 use super::{Access, Command, Prepared};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::security::Need;
 use crate::mongo_wire::{read_point, values, write_path};
+use document::raw::DocumentWriter;
 
 /// What a read by `min` and `max` says when nothing lies between them.
 const MIN_NOT_BELOW_MAX: Code = Code::Location(51175);

@@ -6,11 +6,11 @@ use state_machine::Snapshot;
 use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["dbhash"],
@@ -38,7 +38,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 
 fn hashes(snapshot: &Snapshot, database: &str, chosen: &[&str]) -> Result<DocumentWriter, Failure> {
     let mut fields = DocumentWriter::new();
-    fields.begin_document("collections");
+    fields.open_document("collections");
     for collection in snapshot.catalog().collections_of(database) {
         let name = collection.namespace.collection.as_str();
         if !chosen.is_empty() && !chosen.contains(&name) {
@@ -48,6 +48,6 @@ fn hashes(snapshot: &Snapshot, database: &str, chosen: &[&str]) -> Result<Docume
             fields.string(name, &hex(&hash));
         }
     }
-    fields.end();
+    fields.close();
     Ok(fields)
 }

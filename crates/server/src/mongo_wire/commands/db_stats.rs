@@ -7,10 +7,10 @@ use super::count::write_count;
 use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::request::Fields;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["dbstats"],

@@ -5,13 +5,13 @@ use bson::raw::{RawBsonRef, RawDocument};
 use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::concern_defaults::{self, Concerns, DefaultWriteConcern, ID, write_level};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{
     Acknowledgement, Fields, ReadLevel, WriteConcern, unknown_field, write_concern,
 };
 use crate::mongo_wire::server::{timestamp_of, wall_ms};
 use crate::mongo_wire::{values, write_path};
+use document::raw::DocumentWriter;
 
 pub(super) static GET: Command = Command {
     fields: Some(Fields {

@@ -7,12 +7,12 @@ use query::write::{DeleteStatement, WritePlanner};
 use super::count::write_count;
 use super::{Access, Command, Prepared, insert};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, unknown_field};
 use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::server::Counters;
 use crate::mongo_wire::{values, write_path};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {

@@ -5,9 +5,9 @@ use state_machine::{CatalogReply, Command as Replicated, CommandError, Namespace
 use super::count::write_count;
 use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::{member_collections, write_path};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {

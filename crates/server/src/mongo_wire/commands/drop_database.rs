@@ -4,10 +4,10 @@ use state_machine::{CatalogReply, Command as Replicated, Reply};
 
 use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::{values, write_path};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {

@@ -7,10 +7,10 @@ use super::count::write_count;
 use super::index_by_key::name_by_key;
 use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::{read_point, values, write_path};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["deleteIndexes"],

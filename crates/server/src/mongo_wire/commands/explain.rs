@@ -23,12 +23,12 @@ use super::{
 };
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::dispatch::{Answer, Invocation};
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::security::Need;
 use crate::mongo_wire::server::{Server, wall_ms};
 use crate::mongo_wire::{member_collections, read_point, values};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -105,11 +105,11 @@ async fn answer(
         values::write_bson(&mut fields, key, value)?;
     }
     fields.document("command", command);
-    fields.begin_document("serverInfo");
+    fields.open_document("serverInfo");
     fields.string("host", &invocation.server.settings.advertise);
     fields.string("version", "8.0.0");
     fields.string("gitVersion", env!("CARGO_PKG_VERSION"));
-    fields.end();
+    fields.close();
     Ok(fields.into())
 }
 

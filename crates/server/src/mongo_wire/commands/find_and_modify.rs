@@ -9,13 +9,13 @@ use super::count::write_count;
 use super::find::hint;
 use super::{Access, Command, Prepared, insert, update};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::security::actions;
 use crate::mongo_wire::security::actions::Actions;
 use crate::mongo_wire::server::Counters;
 use crate::mongo_wire::{values, write_path};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["findandmodify"],
@@ -121,7 +121,7 @@ pub(super) fn parse(request: &Request<'_>) -> Result<FindAndModifyRequest, Failu
 
 fn answer(outcome: WriteOutcome, remove: bool) -> Result<DocumentWriter, Failure> {
     let mut fields = DocumentWriter::new();
-    fields.begin_document("lastErrorObject");
+    fields.open_document("lastErrorObject");
     match outcome.statements.into_iter().next() {
         Some(StatementOutcome::Failed(error)) => return Err(error.into()),
         Some(StatementOutcome::Updated {
@@ -142,7 +142,7 @@ fn answer(outcome: WriteOutcome, remove: bool) -> Result<DocumentWriter, Failure
             }
         }
     }
-    fields.end();
+    fields.close();
     match &outcome.value {
         Some(value) => fields.document("value", value),
         None => fields.null("value"),

@@ -8,11 +8,11 @@ use node::Part;
 use super::count::write_count;
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::fsync_lock::flush;
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 /// How long the lock waits for writes under way if the client does not say it.
 const PATIENCE_DEFAULT: Duration = Duration::from_secs(90);

@@ -2,7 +2,7 @@
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
@@ -13,28 +13,28 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let settings = &invocation.server.settings;
         let mut fields = DocumentWriter::new();
-        fields.begin_array("argv");
+        fields.open_array("argv");
         for argument in std::env::args_os() {
             fields.push_string(&argument.to_string_lossy());
         }
-        fields.end();
-        fields.begin_document("parsed");
-        fields.begin_document("net");
+        fields.close();
+        fields.open_document("parsed");
+        fields.open_document("net");
         fields.string("bindIp", &settings.listen.ip().to_string());
         fields.i32("port", i32::from(settings.listen.port()));
-        fields.end();
-        fields.begin_document("replication");
+        fields.close();
+        fields.open_document("replication");
         fields.string("replSet", &settings.replica_set);
-        fields.end();
+        fields.close();
         if settings.auth {
-            fields.begin_document("security");
+            fields.open_document("security");
             fields.string("authorization", "enabled");
-            fields.end();
+            fields.close();
         }
-        fields.begin_document("storage");
+        fields.open_document("storage");
         fields.string("dbPath", &settings.data_dir.to_string_lossy());
-        fields.end();
-        fields.end();
+        fields.close();
+        fields.close();
         Ok(fields.into())
     })
 }

@@ -3,8 +3,8 @@
 
 use super::{Command, CommandFuture, conn_pool_stats, repl_set_get_status, server_status};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::server::wall_ms;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
@@ -19,7 +19,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
         let mut fields = DocumentWriter::new();
-        fields.begin_document("data");
+        fields.open_document("data");
         fields.date("start", wall_ms());
         begin(&mut fields, "serverStatus");
         server_status::write_all(server, &mut fields)?;
@@ -31,19 +31,19 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         conn_pool_stats::write(server, &mut fields);
         end(&mut fields);
         fields.date("end", wall_ms());
-        fields.end();
+        fields.close();
         Ok(fields.into())
     })
 }
 
 /// Each part says when it was taken.
 fn begin(fields: &mut DocumentWriter, part: &str) {
-    fields.begin_document(part);
+    fields.open_document(part);
     fields.date("start", wall_ms());
 }
 
 fn end(fields: &mut DocumentWriter) {
     fields.double("ok", 1.0);
     fields.date("end", wall_ms());
-    fields.end();
+    fields.close();
 }

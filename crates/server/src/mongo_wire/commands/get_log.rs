@@ -4,8 +4,8 @@ use bson::raw::RawBsonRef;
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
@@ -18,10 +18,10 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let (lines, total) = match invocation.request.target {
             RawBsonRef::String("*") => {
                 let mut fields = DocumentWriter::new();
-                fields.begin_array("names");
+                fields.open_array("names");
                 fields.push_string("global");
                 fields.push_string("startupWarnings");
-                fields.end();
+                fields.close();
                 return Ok(fields.into());
             }
             RawBsonRef::String("global") => log.latest(),
@@ -44,11 +44,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             "totalLinesWritten",
             i32::try_from(total).unwrap_or(i32::MAX),
         );
-        fields.begin_array("log");
+        fields.open_array("log");
         for line in &lines {
             fields.push_string(line);
         }
-        fields.end();
+        fields.close();
         Ok(fields.into())
     })
 }

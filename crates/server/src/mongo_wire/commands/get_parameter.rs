@@ -6,11 +6,11 @@ use bson::raw::RawBsonRef;
 
 use super::{Command, CommandFuture, log_verbosity};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::security::users::Mechanism;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::system_version;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
@@ -63,15 +63,15 @@ fn write(server: &Server, name: &str, fields: &mut DocumentWriter) {
         "authSchemaVersion" => fields.i32(name, system_version::SCHEMA),
         "enableTestCommands" => fields.bool(name, server.settings.enable_test_commands),
         "featureCompatibilityVersion" => {
-            fields.begin_document(name);
+            fields.open_document(name);
             fields.string("version", "8.0");
-            fields.end();
+            fields.close();
         }
         "authenticationMechanisms" => {
-            fields.begin_array(name);
+            fields.open_array(name);
             let mechanisms = Mechanism::ALL.into_iter();
             mechanisms.for_each(|mechanism| fields.push_string(mechanism.name()));
-            fields.end();
+            fields.close();
         }
         log_verbosity::LEVEL => fields.i32(name, server.log.levels().all().verbosity()),
         log_verbosity::VERBOSITY => log_verbosity::write(name, server.log.levels(), fields),

@@ -15,10 +15,8 @@ use bson::raw::{RawBsonRef, RawDocument};
 use tokio::time::Instant;
 
 use super::{Command, CommandFuture, sasl};
-use crate::mongo_wire::compression;
 use crate::mongo_wire::connection::Session;
 use crate::mongo_wire::dispatch::{self, Answer, Invocation, Reply};
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::limits;
 use crate::mongo_wire::read_point;
@@ -28,6 +26,8 @@ use crate::mongo_wire::security::users::{Mechanism, UserName};
 use crate::mongo_wire::server::{Server, timestamp_of, wall_ms};
 use crate::mongo_wire::topology::{Kind, View};
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
+use wire_protocol::compression;
 
 pub(super) static HELLO: Command = Command {
     in_api_1: true,
@@ -214,10 +214,10 @@ fn write_mechanisms(
         Some(user) => user.credentials.iter().any(|it| it.mechanism == *mechanism),
         None => true,
     };
-    fields.begin_array("saslSupportedMechs");
+    fields.open_array("saslSupportedMechs");
     let offered = Mechanism::ALL.into_iter().filter(is_offered);
     offered.for_each(|mechanism| fields.push_string(mechanism.name()));
-    fields.end();
+    fields.close();
     Ok(())
 }
 
@@ -230,16 +230,16 @@ async fn write_first_step(invocation: &Invocation<'_>, fields: &mut DocumentWrit
     if let Ok(Some(_)) = first.get("authenticate") {
         let mut answer = DocumentWriter::new();
         let outcome = sasl::by_certificate(invocation, first, &mut answer).await;
-        if let (Ok(()), Ok(answer)) = (outcome, RawDocumentBuf::from_bytes(answer.finish())) {
-            fields.document("speculativeAuthenticate", &answer);
+        if outcome.is_ok() {
+            fields.document("speculativeAuthenticate", &answer.finish());
         }
         return;
     }
     let database = first.get_str("db").unwrap_or("admin");
     if let Ok(Some(step)) = sasl::begin_early(invocation, first, database) {
-        fields.begin_document("speculativeAuthenticate");
+        fields.open_document("speculativeAuthenticate");
         sasl::write(&step, fields);
-        fields.end();
+        fields.close();
     }
 }
 
@@ -248,14 +248,14 @@ fn write_compression(body: &RawDocument, fields: &mut DocumentWriter) -> Result<
     let Some(asked) = body.get("compression")? else {
         return Ok(());
     };
-    fields.begin_array("compression");
+    fields.open_array("compression");
     for name in values::array("compression", asked)? {
         let name = values::string("compression", name?)?;
         if compression::OFFERED.contains(&name) {
             fields.push_string(name);
         }
     }
-    fields.end();
+    fields.close();
     Ok(())
 }
 
@@ -303,11 +303,11 @@ fn write_membership(server: &Server, view: &View, fields: &mut DocumentWriter) {
     }
     fields.string("setName", &server.settings.replica_set);
     fields.i32("setVersion", view.set_version);
-    fields.begin_array("hosts");
+    fields.open_array("hosts");
     for host in &view.hosts {
         fields.push_string(host);
     }
-    fields.end();
+    fields.close();
     if let Some(primary) = &view.primary {
         fields.string("primary", primary);
     }
@@ -327,16 +327,16 @@ fn write_last_write(server: &Server, view: &View, fields: &mut DocumentWriter) {
     // A primary has everything. What another lacks is not known until it has applied a write.
     let unknown = if view.is_primary() { wall_ms() } else { 0 };
     let date = server.node.written_ms().unwrap_or(unknown);
-    fields.begin_document("lastWrite");
+    fields.open_document("lastWrite");
     for (time, day) in [
         ("opTime", "lastWriteDate"),
         ("majorityOpTime", "majorityWriteDate"),
     ] {
-        fields.begin_document(time);
+        fields.open_document(time);
         fields.timestamp("ts", timestamp_of(applied));
         fields.i64("t", i64::try_from(view.term).unwrap_or(i64::MAX));
-        fields.end();
+        fields.close();
         fields.date(day, date);
     }
-    fields.end();
+    fields.close();
 }

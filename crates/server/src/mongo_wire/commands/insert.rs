@@ -7,7 +7,6 @@ use super::count::write_count;
 use super::find::context;
 use super::{Access, Command, Prepared};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::limits::WRITE_BATCH_MAX;
 use crate::mongo_wire::request::Fields;
@@ -15,6 +14,7 @@ use crate::mongo_wire::security::actions::Actions;
 use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::server::Counters;
 use crate::mongo_wire::{oplog, values, write_path};
+use document::raw::DocumentWriter;
 
 /// Errors of one reply that have their text whatever its length.
 const ERROR_TEXTS_MIN: usize = 2;
@@ -140,11 +140,11 @@ pub(super) fn write_errors(outcome: &WriteOutcome, fields: &mut DocumentWriter) 
     if errors.peek().is_none() {
         return;
     }
-    fields.begin_array("writeErrors");
+    fields.open_array("writeErrors");
     let start = fields.len();
     for (position, (index, error)) in errors {
         let with_text = position < ERROR_TEXTS_MIN || fields.len() - start < ERROR_BYTES_MAX;
         Failure::from(error.clone()).write_as_write_error(fields, index, with_text);
     }
-    fields.end();
+    fields.close();
 }

@@ -2,12 +2,12 @@
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::security::actions::Actions;
 use crate::mongo_wire::security::privileges::Target;
 use crate::mongo_wire::security::{may, unauthorized};
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -47,11 +47,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             ("cursorsAlive", &empty),
             ("cursorsUnknown", &empty),
         ] {
-            fields.begin_array(name);
+            fields.open_array(name);
             for id in ids {
                 fields.push_i64(*id);
             }
-            fields.end();
+            fields.close();
         }
         Ok(fields.into())
     })

@@ -3,12 +3,12 @@
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::security::actions::Actions;
 use crate::mongo_wire::security::privileges::Target;
 use crate::mongo_wire::security::{is_owner, may, unauthorized};
 use crate::mongo_wire::{transactions, values};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {

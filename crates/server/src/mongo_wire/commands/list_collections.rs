@@ -6,11 +6,11 @@ use state_machine::{CollectionEntry, Namespace};
 
 use super::{Access, Command, Prepared, list_indexes, storage_options};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::security::{DATABASE, Need, Visible, actions};
 use crate::mongo_wire::{batches, member_collections, read_point, system_version};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -71,15 +71,15 @@ fn row(collection: &CollectionEntry, name_only: bool) -> Result<RawDocumentBuf, 
     row.string("type", if view { "view" } else { "collection" });
     if view && !name_only {
         row.document("options", &collection.options);
-        row.begin_document("info");
+        row.open_document("info");
         row.bool("readOnly", true);
-        row.end();
+        row.close();
     } else if !name_only {
         row.document("options", &collection.options);
-        row.begin_document("info");
+        row.open_document("info");
         row.bool("readOnly", false);
         row.uuid("uuid", &collection.uuid);
-        row.end();
+        row.close();
         // Of a clustered collection it stands among the options.
         if let Some(id) = collection.indexes.first()
             && storage_options::clustered_index(collection).is_none()
@@ -87,5 +87,5 @@ fn row(collection: &CollectionEntry, name_only: bool) -> Result<RawDocumentBuf, 
             row.document("idIndex", &list_indexes::shown(collection, id));
         }
     }
-    Ok(RawDocumentBuf::from_bytes(row.finish())?)
+    Ok(row.finish())
 }

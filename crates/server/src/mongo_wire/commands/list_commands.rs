@@ -2,7 +2,7 @@
 
 use super::{COMMANDS, Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command =
     Command::lenient("listCommands", "list the supported commands", run);
@@ -10,14 +10,14 @@ pub(super) static COMMAND: Command =
 fn run<'a>(_: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async {
         let mut fields = DocumentWriter::new();
-        fields.begin_document("commands");
+        fields.open_document("commands");
         for command in COMMANDS {
-            fields.begin_document(command.name);
+            fields.open_document(command.name);
             fields.string("help", command.help);
             fields.bool("adminOnly", command.admin_only);
-            fields.end();
+            fields.close();
         }
-        fields.end();
+        fields.close();
         Ok(fields.into())
     })
 }

@@ -9,11 +9,11 @@ use state_machine::Snapshot;
 use super::collection_options::INTERNAL_DATABASES;
 use super::{Access, Command, Prepared};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::security::{Need, Visible, actions};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -41,7 +41,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let snapshot = read_point::snapshot(invocation).await?;
         let visible = Visible::to(invocation)?;
         let mut fields = DocumentWriter::new();
-        fields.begin_array("databases");
+        fields.open_array("databases");
         let mut total = 0;
         for (name, size) in sizes(&snapshot) {
             if !visible.has_database(name) {
@@ -54,7 +54,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
                 total += size.bytes;
             }
         }
-        fields.end();
+        fields.close();
         if !name_only {
             fields.i64("totalSize", total);
             fields.i64("totalSizeMb", total >> 20);
@@ -91,5 +91,5 @@ fn row(name: &str, size: &Size, name_only: bool) -> Result<RawDocumentBuf, Failu
         row.i64("sizeOnDisk", size.bytes);
         row.bool("empty", size.collections == 0);
     }
-    Ok(RawDocumentBuf::from_bytes(row.finish())?)
+    Ok(row.finish())
 }

@@ -4,10 +4,10 @@
 use bson::raw::{RawBsonRef, RawDocument};
 use node::Part;
 
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::values;
 use crate::program_log::{Level, Levels, components, part_of_component};
+use document::raw::DocumentWriter;
 
 pub(super) const LEVEL: &str = "logLevel";
 pub(super) const VERBOSITY: &str = "logComponentVerbosity";
@@ -103,17 +103,17 @@ fn is_within(part: Part, of: Option<Part>) -> bool {
 /// All levels, as parameters show them.
 pub(super) fn write(name: &str, levels: &Levels, fields: &mut DocumentWriter) {
     let verbosity = |part| levels.part(part).map_or(INHERITED, Level::verbosity);
-    fields.begin_document(name);
+    fields.open_document(name);
     fields.i32("verbosity", levels.all().verbosity());
     for (part, name) in components().filter(|(part, _)| is_within(*part, None)) {
-        fields.begin_document(name);
+        fields.open_document(name);
         fields.i32("verbosity", verbosity(part));
         for (within, name) in components().filter(|(it, _)| is_within(*it, Some(part))) {
-            fields.begin_document(name);
+            fields.open_document(name);
             fields.i32("verbosity", verbosity(within));
-            fields.end();
+            fields.close();
         }
-        fields.end();
+        fields.close();
     }
-    fields.end();
+    fields.close();
 }

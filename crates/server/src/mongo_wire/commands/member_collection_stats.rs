@@ -6,11 +6,11 @@ use bson::raw::RawDocument;
 use super::collection_stats::scale;
 use super::count::write_count;
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::member_collections::{self, MemberCollectionSize};
 use crate::mongo_wire::server::wall_ms;
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 /// The fields of `collStats`; `None` if the collection is none of them.
 pub(super) fn of_command(invocation: &Invocation<'_>) -> Result<Option<DocumentWriter>, Failure> {
@@ -41,9 +41,9 @@ pub(super) fn of_stage(
         let value = values::document(option.as_str(), value)?;
         match option.as_str() {
             "storageStats" => {
-                fields.begin_document("storageStats");
+                fields.open_document("storageStats");
                 write(&size, scale(value.get("scale")?)?, &mut fields);
-                fields.end();
+                fields.close();
             }
             "count" => {
                 if let Some(documents) = size.documents {
@@ -57,7 +57,7 @@ pub(super) fn of_stage(
             }
         }
     }
-    Ok(Some(RawDocumentBuf::from_bytes(fields.finish())?))
+    Ok(Some(fields.finish()))
 }
 
 fn size(invocation: &Invocation<'_>) -> Result<Option<MemberCollectionSize>, Failure> {
@@ -91,8 +91,8 @@ fn write(size: &MemberCollectionSize, scale: u64, fields: &mut DocumentWriter) {
         write_count(fields, "maxSize", bytes_max / scale);
     }
     fields.i32("nindexes", 0);
-    fields.begin_document("indexSizes");
-    fields.end();
+    fields.open_document("indexSizes");
+    fields.close();
     fields.i32("totalIndexSize", 0);
     write_count(fields, "totalSize", size.bytes / scale);
     write_count(fields, "scaleFactor", scale);

@@ -10,13 +10,13 @@ use state_machine::Namespace;
 
 use super::{Access, Command, Prepared, roles};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::security::roles::{RoleName, RoleRecord, all_stored, made_in};
 use crate::mongo_wire::security::store::Change;
 use crate::mongo_wire::security::users::{self, User};
 use crate::mongo_wire::security::{DATABASE, Need, ROLES, USERS, actions};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {

@@ -8,10 +8,10 @@ use state_machine::Namespace;
 use super::find::context;
 use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::request::{Fields, Request};
+use document::raw::DocumentWriter;
 
 pub(super) static CLEAR: Command = Command {
     fields: Some(Fields {

@@ -9,13 +9,13 @@ use state_machine::Namespace;
 
 use super::{Command, Prepared};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::member_collections::PROFILE;
 use crate::mongo_wire::profiler::{Level, OperationFilter, Rules};
 use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {

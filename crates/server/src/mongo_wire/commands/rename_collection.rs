@@ -4,11 +4,11 @@ use state_machine::{Command as Replicated, Namespace, Reply};
 
 use super::{Access, Command, Prepared};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::{values, write_path};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {

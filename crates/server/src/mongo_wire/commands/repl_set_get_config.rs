@@ -6,8 +6,8 @@ use node::NodeStatus;
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::server::Server;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
@@ -20,7 +20,7 @@ pub(super) static COMMAND: Command = Command {
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
-        let config = RawDocumentBuf::from_bytes(config(invocation.server))?;
+        let config = config(invocation.server);
         let mut fields = DocumentWriter::new();
         fields.document("config", &config);
         Ok(fields.into())
@@ -28,19 +28,19 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 }
 
 /// The configuration as a document.
-pub(crate) fn config(server: &Server) -> Vec<u8> {
+pub(crate) fn config(server: &Server) -> RawDocumentBuf {
     let status = server.node.status();
     let mut fields = DocumentWriter::new();
     fields.string("_id", &server.settings.replica_set);
     fields.i32("version", server.topology.view().set_version);
     fields.i64("term", i64::try_from(status.term.0).unwrap_or(i64::MAX));
-    fields.begin_array("members");
+    fields.open_array("members");
     for id in status.membership.members.keys() {
         let Some(member) = status.member(*id) else {
             continue;
         };
         let voter = status.membership.voters.contains(id);
-        fields.push_begin_document();
+        fields.push_open_document();
         fields.i32("_id", i32::try_from(id.0).unwrap_or(i32::MAX));
         fields.string("host", &member.addresses.client);
         fields.bool("arbiterOnly", false);
@@ -48,13 +48,13 @@ pub(crate) fn config(server: &Server) -> Vec<u8> {
         fields.bool("hidden", !voter);
         let priority = status.membership.members[id].priority;
         fields.double("priority", if voter { f64::from(priority) } else { 0.0 });
-        fields.begin_document("tags");
-        fields.end();
+        fields.open_document("tags");
+        fields.close();
         fields.i64("secondaryDelaySecs", 0);
         fields.i32("votes", i32::from(voter));
-        fields.end();
+        fields.close();
     }
-    fields.end();
+    fields.close();
     fields.i64("protocolVersion", 1);
     fields.bool("writeConcernMajorityJournalDefault", true);
     write_settings(server, &status, &mut fields);
@@ -62,7 +62,7 @@ pub(crate) fn config(server: &Server) -> Vec<u8> {
 }
 
 fn write_settings(server: &Server, status: &NodeStatus, fields: &mut DocumentWriter) {
-    fields.begin_document("settings");
+    fields.open_document("settings");
     fields.i64(
         "electionTimeoutMillis",
         server.settings.election_timeout_ms as i64,
@@ -71,10 +71,10 @@ fn write_settings(server: &Server, status: &NodeStatus, fields: &mut DocumentWri
         "heartbeatIntervalMillis",
         server.settings.heartbeat_ms as i64,
     );
-    fields.begin_document("getLastErrorModes");
-    fields.end();
+    fields.open_document("getLastErrorModes");
+    fields.close();
     if let Some(id) = status.cluster_id.first_chunk::<12>() {
         fields.object_id("replicaSetId", ObjectId::from_bytes(*id));
     }
-    fields.end();
+    fields.close();
 }

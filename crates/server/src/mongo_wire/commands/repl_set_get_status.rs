@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::{Command, CommandFuture};
 use crate::mongo_wire::cluster_status;
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::elections::ElectionTimes;
 use crate::mongo_wire::member_status::MemberStatus;
 use crate::mongo_wire::server::{Server, timestamp_of, wall_ms};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
@@ -40,7 +40,7 @@ fn write_election(fields: &mut DocumentWriter, won: &ElectionTimes, timeout_ms: 
         won.began_ms.saturating_add(ms)
     };
     let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
-    fields.begin_document("electionCandidateMetrics");
+    fields.open_document("electionCandidateMetrics");
     fields.date("lastElectionDate", won.began_ms);
     fields.i64("electionTerm", i64::try_from(won.term).unwrap_or(i64::MAX));
     fields.i64(
@@ -52,7 +52,7 @@ fn write_election(fields: &mut DocumentWriter, won: &ElectionTimes, timeout_ms: 
     // Dates count milliseconds, which is coarse here.
     fields.i64("electedMicros", micros(won.elected));
     fields.i64("writableMicros", micros(won.writable));
-    fields.end();
+    fields.close();
 }
 
 /// Whom a member has its entries from: nobody but the leader sends any.
@@ -99,20 +99,20 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
     }
     let leader = reports.iter().find(|report| state(report).0 == 1);
     let version = server.topology.view().set_version;
-    fields.begin_array("members");
+    fields.open_array("members");
     for report in &reports {
         let (state, name) = state(report);
-        fields.push_begin_document();
+        fields.push_open_document();
         fields.i32("_id", i32::try_from(report.id).unwrap_or(i32::MAX));
         fields.string("name", &report.listen);
         fields.double("health", f64::from(u8::from(report.reachable)));
         fields.i32("state", state);
         fields.string("stateStr", name);
         fields.i64("uptime", i64::try_from(report.uptime_s).unwrap_or(i64::MAX));
-        fields.begin_document("optime");
+        fields.open_document("optime");
         fields.timestamp("ts", timestamp_of(report.applied_index));
         fields.i64("t", term);
-        fields.end();
+        fields.close();
         if report.reachable {
             // A primary that nobody has written to yet lacks nothing.
             let unknown = if state == 1 { wall_ms() } else { 0 };
@@ -126,7 +126,7 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
         if report.id == status.id.0 {
             fields.bool("self", true);
         }
-        fields.end();
+        fields.close();
     }
-    fields.end();
+    fields.close();
 }

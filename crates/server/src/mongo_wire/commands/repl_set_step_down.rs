@@ -6,9 +6,9 @@ use tokio::time::timeout;
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::Fields;
+use document::raw::DocumentWriter;
 
 /// How long another member has to take over.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -7,7 +7,6 @@ use state_machine::Snapshot;
 use super::users::{listed_roles, on_roles, optional_roles};
 use super::{Access, Command, CommandFuture, Handler, Prepared};
 use crate::mongo_wire::dispatch::{Answer, Invocation};
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::security::actions::Actions;
@@ -18,6 +17,7 @@ use crate::mongo_wire::security::roles::{
 use crate::mongo_wire::security::store::Change;
 use crate::mongo_wire::security::{self, DATABASE, Need, ROLES, USERS, actions, unauthorized};
 use crate::mongo_wire::{read_point, values};
+use document::raw::DocumentWriter;
 
 const fn change(
     name: &'static str,
@@ -184,14 +184,14 @@ pub(super) fn document(name: &RoleName, record: &RoleRecord) -> Result<RawDocume
     fields.string("db", &name.database);
     write_privileges(&mut fields, "privileges", &record.privileges);
     write_names(&mut fields, "roles", &record.roles);
-    Ok(RawDocumentBuf::from_bytes(fields.finish())?)
+    Ok(fields.finish())
 }
 
 /// Writes a list of privileges.
 pub(super) fn write_privileges(fields: &mut DocumentWriter, name: &str, all: &[Privilege]) {
-    fields.begin_array(name);
+    fields.open_array(name);
     all.iter().for_each(|privilege| privilege.push(fields));
-    fields.end();
+    fields.close();
 }
 
 fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
@@ -382,13 +382,13 @@ fn info<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         };
         let shows_privileges = request.boolean("showPrivileges")?;
         let mut fields = DocumentWriter::new();
-        fields.begin_array("roles");
+        fields.open_array("roles");
         for name in names {
             if name.check(&snapshot).is_ok() {
                 push_role(&snapshot, &name, shows_privileges, &mut fields)?;
             }
         }
-        fields.end();
+        fields.close();
         Ok(fields.into())
     })
 }
@@ -431,7 +431,7 @@ fn push_role(
         None => (grants.0.clone(), Vec::new()),
     };
     let (_, above) = resolve(snapshot, &roles)?;
-    fields.push_begin_document();
+    fields.push_open_document();
     fields.string("_id", &name.id());
     fields.string("role", &name.role);
     fields.string("db", &name.database);
@@ -444,6 +444,6 @@ fn push_role(
         write_privileges(fields, "inheritedPrivileges", &grants.0);
     }
     fields.bool("isBuiltin", name.is_built_in());
-    fields.end();
+    fields.close();
     Ok(())
 }

@@ -4,11 +4,11 @@ use bson::raw::{RawBsonRef, RawDocument};
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::security::login::{self, Step};
 use crate::mongo_wire::security::users::EXTERNAL;
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 pub(super) static START: Command =
     Command::lenient("saslStart", "start SASL authentication", start);

@@ -9,7 +9,6 @@ use sha2::{Digest, Sha256};
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::limits::SESSION_TIMEOUT_MINUTES;
 use crate::mongo_wire::request::{Request, unknown_field};
@@ -18,6 +17,7 @@ use crate::mongo_wire::security::privileges::Target;
 use crate::mongo_wire::security::{Login, may, own_session, session_of};
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::{transactions, values};
+use document::raw::DocumentWriter;
 
 pub(super) static END: Command = Command {
     in_api_1: true,
@@ -239,9 +239,9 @@ fn start<'a>(_: &'a Invocation<'a>) -> CommandFuture<'a> {
         id[6] = (id[6] & 0x0f) | 0x40; // version 4
         id[8] = (id[8] & 0x3f) | 0x80; // the RFC's variant
         let mut fields = DocumentWriter::new();
-        fields.begin_document("id");
+        fields.open_document("id");
         fields.uuid("id", &id);
-        fields.end();
+        fields.close();
         fields.i32("timeoutMinutes", SESSION_TIMEOUT_MINUTES);
         Ok(fields.into())
     })

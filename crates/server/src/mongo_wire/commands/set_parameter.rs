@@ -6,10 +6,10 @@ use super::get_parameter::seconds;
 use super::log_verbosity::Changes;
 use super::{Command, CommandFuture, log_verbosity};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::Request;
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,

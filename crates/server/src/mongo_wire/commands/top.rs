@@ -2,7 +2,7 @@
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
@@ -12,10 +12,10 @@ pub(super) static COMMAND: Command = Command {
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let mut fields = DocumentWriter::new();
-        fields.begin_document("totals");
+        fields.open_document("totals");
         fields.string("note", "times are in microseconds");
         invocation.server.latencies.write_top(&mut fields);
-        fields.end();
+        fields.close();
         Ok(fields.into())
     })
 }

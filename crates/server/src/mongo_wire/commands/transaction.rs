@@ -3,9 +3,9 @@
 
 use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::request::Fields;
 use crate::mongo_wire::transactions;
+use document::raw::DocumentWriter;
 
 /// Clients of sharded clusters say where to look for the outcome: here it stands in the log.
 const FIELDS: Fields = Fields {

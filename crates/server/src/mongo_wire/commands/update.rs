@@ -8,11 +8,11 @@ use query::write::{BulkStatement, UpdateStatement, WritePlanner};
 use super::count::write_count;
 use super::{Access, Command, Prepared, bulk_write, insert};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, unknown_field};
 use crate::mongo_wire::server::Counters;
 use crate::mongo_wire::{values, write_path};
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -46,14 +46,14 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         write_count(&mut fields, "nModified", outcome.modified());
         let mut upserted = outcome.upserted().peekable();
         if upserted.peek().is_some() {
-            fields.begin_array("upserted");
+            fields.open_array("upserted");
             for (index, id) in upserted {
-                fields.push_begin_document();
+                fields.push_open_document();
                 write_count(&mut fields, "index", index as u64);
                 values::write_bson(&mut fields, "_id", id)?;
-                fields.end();
+                fields.close();
             }
-            fields.end();
+            fields.close();
         }
         insert::write_errors(&outcome, &mut fields);
         Ok(fields.into())

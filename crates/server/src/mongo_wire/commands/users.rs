@@ -7,7 +7,6 @@ use platform::{Entropy, OsEntropy};
 use super::roles::write_privileges;
 use super::{Access, Command, CommandFuture, Handler, Prepared};
 use crate::mongo_wire::dispatch::{Answer, Invocation};
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{Fields, Request};
 use crate::mongo_wire::security::actions::Actions;
@@ -16,6 +15,7 @@ use crate::mongo_wire::security::store::Change;
 use crate::mongo_wire::security::users::{self, Credentials, EXTERNAL, Mechanism, User, UserName};
 use crate::mongo_wire::security::{Need, USERS, actions, unauthorized};
 use crate::mongo_wire::{read_point, values};
+use document::raw::DocumentWriter;
 
 const fn change(
     name: &'static str,
@@ -489,7 +489,7 @@ fn info<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
             .transpose()?;
         let snapshot = read_point::snapshot(invocation).await?;
         let mut fields = DocumentWriter::new();
-        fields.begin_array("users");
+        fields.open_array("users");
         for mut user in users::all(&snapshot)? {
             if !asked.has(&user.name) {
                 continue;
@@ -509,7 +509,7 @@ fn info<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
                 let mut more = DocumentWriter::new();
                 write_names(&mut more, "inheritedRoles", &inherited);
                 write_privileges(&mut more, "inheritedPrivileges", &grants.0);
-                let more = RawDocumentBuf::from_bytes(more.finish())?;
+                let more = more.finish();
                 for field in &more {
                     let (name, value) = field?;
                     shown.append(name, value);
@@ -517,7 +517,7 @@ fn info<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
             }
             fields.push_document(&shown);
         }
-        fields.end();
+        fields.close();
         Ok(fields.into())
     }))
 }

@@ -7,9 +7,9 @@ use super::count::write_count;
 use super::{Access, Command, CommandFuture};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::request::Fields;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -46,13 +46,13 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         write_count(&mut fields, "nrecords", found.documents);
         write_count(&mut fields, "nIndexes", indexes as u64);
         fields.bool("valid", found.is_sound());
-        fields.begin_array("errors");
+        fields.open_array("errors");
         for error in found.errors() {
             fields.push_string(&error);
         }
-        fields.end();
-        fields.begin_array("warnings");
-        fields.end();
+        fields.close();
+        fields.open_array("warnings");
+        fields.close();
         Ok(fields.into())
     })
 }

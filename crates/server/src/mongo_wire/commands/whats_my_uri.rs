@@ -2,7 +2,7 @@
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command =
     Command::lenient("whatsmyuri", "show the client's address", run);

@@ -6,9 +6,9 @@ use state_machine::{Change, ChangeKind};
 
 use super::difference;
 use crate::mongo_wire::change_streams::FedEntry;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::server::timestamp_of;
+use document::raw::DocumentWriter;
 
 /// Builds the oplog entry of one log entry, whose changes may come in several pieces.
 pub(super) struct EntryWriter {
@@ -21,11 +21,11 @@ impl EntryWriter {
     pub(super) fn new(first: &FedEntry, has_more: bool) -> EntryWriter {
         let mut entry = DocumentWriter::with_capacity(512);
         if let Some(session) = &first.changed.transaction {
-            entry.begin_document("lsid");
+            entry.open_document("lsid");
             if let Ok(id) = session.lsid.as_slice().try_into() {
                 entry.uuid("id", id);
             }
-            entry.end();
+            entry.close();
             entry.i64("txnNumber", session.txn_number);
         }
         let operations = first.changed.changes.iter().flat_map(Operation::all_of);
@@ -33,8 +33,8 @@ impl EntryWriter {
         if is_apply_ops {
             entry.string("op", "c");
             entry.string("ns", "admin.$cmd");
-            entry.begin_document("o");
-            entry.begin_array("applyOps");
+            entry.open_document("o");
+            entry.open_array("applyOps");
         }
         EntryWriter {
             entry,
@@ -45,11 +45,11 @@ impl EntryWriter {
     pub(super) fn push(&mut self, piece: &FedEntry) -> Result<(), Failure> {
         for operation in piece.changed.changes.iter().flat_map(Operation::all_of) {
             if self.is_apply_ops {
-                self.entry.push_begin_document();
+                self.entry.push_open_document();
             }
             operation.write(&mut self.entry)?;
             if self.is_apply_ops {
-                self.entry.end();
+                self.entry.close();
             }
         }
         Ok(())
@@ -62,14 +62,14 @@ impl EntryWriter {
     pub(super) fn finish(self, first: &FedEntry) -> Result<RawDocumentBuf, Failure> {
         let mut entry = self.entry;
         if self.is_apply_ops {
-            entry.end();
-            entry.end();
+            entry.close();
+            entry.close();
         }
         entry.timestamp("ts", timestamp_of(first.index));
         entry.i64("t", 1);
         entry.i64("v", 2);
         entry.date("wall", first.changed.time_ms);
-        Ok(RawDocumentBuf::from_bytes(entry.finish())?)
+        Ok(entry.finish())
     }
 }
 
@@ -79,13 +79,13 @@ pub(super) fn beginning(since: u64) -> Result<RawDocumentBuf, Failure> {
     let mut entry = DocumentWriter::new();
     entry.string("op", "n");
     entry.string("ns", "");
-    entry.begin_document("o");
+    entry.open_document("o");
     entry.string("msg", "earlier changes are not kept");
-    entry.end();
+    entry.close();
     entry.timestamp("ts", timestamp_of(since));
     entry.i64("t", 1);
     entry.i64("v", 2);
-    Ok(RawDocumentBuf::from_bytes(entry.finish())?)
+    Ok(entry.finish())
 }
 
 /// A change, or what of it concerns one index: MongoDB tells of each by itself.
@@ -140,10 +140,10 @@ fn write_operation(
         }
         ChangeKind::Update { id, difference, .. } => {
             begin("u", &namespace);
-            entry.begin_document("o");
+            entry.open_document("o");
             entry.i32("$v", 2);
             entry.document("diff", &difference::document(difference));
-            entry.end();
+            entry.close();
             write_id(entry, "o2", id.as_raw_bson_ref());
         }
         ChangeKind::Delete { id, .. } => {
@@ -164,9 +164,9 @@ fn id_of(document: &RawDocument) -> RawBsonRef<'_> {
 }
 
 fn write_id(entry: &mut DocumentWriter, field: &str, id: RawBsonRef<'_>) {
-    entry.begin_document(field);
+    entry.open_document(field);
     entry.value("_id", id);
-    entry.end();
+    entry.close();
 }
 
 /// What would do the same to the catalog.
@@ -176,7 +176,7 @@ fn write_command(
     index: Option<&RawDocument>,
 ) -> Result<(), Failure> {
     let collection = &change.namespace.collection;
-    entry.begin_document("o");
+    entry.open_document("o");
     match &change.kind {
         ChangeKind::Create { options } => {
             entry.string("create", collection);
@@ -211,7 +211,7 @@ fn write_command(
         | ChangeKind::Replace { .. }
         | ChangeKind::Delete { .. } => {}
     }
-    entry.end();
+    entry.close();
     Ok(())
 }
 

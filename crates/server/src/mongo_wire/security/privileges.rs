@@ -5,10 +5,10 @@ use state_machine::Namespace;
 
 use super::actions;
 use super::actions::Actions;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::unknown_field;
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 /// What a privilege is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -209,7 +209,7 @@ impl Resource {
     }
 
     fn write(&self, fields: &mut DocumentWriter) {
-        fields.begin_document("resource");
+        fields.open_document("resource");
         match self {
             Resource::Any => fields.bool("anyResource", true),
             Resource::Cluster => fields.bool("cluster", true),
@@ -221,7 +221,7 @@ impl Resource {
                 fields.string("collection", collection);
             }
         }
-        fields.end();
+        fields.close();
     }
 }
 
@@ -258,14 +258,14 @@ impl Privilege {
 
     /// Writes it as an element of an open array.
     pub(crate) fn push(&self, fields: &mut DocumentWriter) {
-        fields.push_begin_document();
+        fields.push_open_document();
         self.resource.write(fields);
-        fields.begin_array("actions");
+        fields.open_array("actions");
         self.actions
             .names()
             .for_each(|name| fields.push_string(name));
-        fields.end();
-        fields.end();
+        fields.close();
+        fields.close();
     }
 }
 

@@ -9,9 +9,9 @@ use state_machine::{Namespace, Snapshot};
 use super::builtin_roles::{self, OF_ADMIN, OF_DATABASES};
 use super::privileges::{Grants, Privilege};
 use super::{DATABASE, ROLES};
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 /// A role by its name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,10 +73,10 @@ impl RoleName {
     }
 
     pub(crate) fn push(&self, fields: &mut DocumentWriter) {
-        fields.push_begin_document();
+        fields.push_open_document();
         fields.string("role", &self.role);
         fields.string("db", &self.database);
-        fields.end();
+        fields.close();
     }
 
     pub(crate) fn is_built_in(&self) -> bool {
@@ -105,9 +105,9 @@ impl RoleName {
 
 /// Writes a list of roles.
 pub(crate) fn write_names(fields: &mut DocumentWriter, name: &str, roles: &[RoleName]) {
-    fields.begin_array(name);
+    fields.open_array(name);
     roles.iter().for_each(|role| role.push(fields));
-    fields.end();
+    fields.close();
 }
 
 /// The document with this `_id` in one of the collections of users and roles.

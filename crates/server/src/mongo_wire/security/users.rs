@@ -10,8 +10,8 @@ use state_machine::{Namespace, Snapshot};
 use super::roles::{self, RoleName, all_stored, stored};
 pub(crate) use super::scram::{Credentials, Mechanism};
 use super::{DATABASE, USERS};
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
+use document::raw::DocumentWriter;
 
 /// Where those are who are known by something else than a password.
 pub(crate) const EXTERNAL: &str = "$external";
@@ -132,9 +132,9 @@ impl User {
         fields.uuid("userId", &self.id);
         fields.string("user", &self.name.user);
         fields.string("db", &self.name.database);
-        fields.begin_document("credentials");
+        fields.open_document("credentials");
         for kept in &self.credentials {
-            fields.begin_document(kept.mechanism.name());
+            fields.open_document(kept.mechanism.name());
             fields.i32(
                 "iterationCount",
                 i32::try_from(kept.iterations).unwrap_or(i32::MAX),
@@ -142,17 +142,17 @@ impl User {
             fields.string("salt", &BASE64.encode(&kept.salt));
             fields.string("storedKey", &BASE64.encode(&kept.stored_key));
             fields.string("serverKey", &BASE64.encode(&kept.server_key));
-            fields.end();
+            fields.close();
         }
         if self.name.database == EXTERNAL {
             fields.bool("external", true);
         }
-        fields.end();
+        fields.close();
         if let Some(data) = &self.custom_data {
             fields.document("customData", data);
         }
         roles::write_names(&mut fields, "roles", &self.roles);
-        Ok(RawDocumentBuf::from_bytes(fields.finish())?)
+        Ok(fields.finish())
     }
 
     /// As `usersInfo` shows him: never with what is kept of his password, unless that is asked for.

@@ -10,7 +10,7 @@ use tls::{ClientOptions, ClientTls, Credentials, Encryption};
 
 use super::admin_port::get_with;
 use super::harness::TestServer;
-use crate::mongo_wire::frame;
+use wire_protocol::frame;
 
 struct Files {
     directory: TempDir,

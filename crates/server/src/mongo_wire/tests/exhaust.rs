@@ -3,7 +3,7 @@
 use bson::{Document, doc};
 
 use super::harness::TestServer;
-use crate::mongo_wire::frame::{EXHAUST_ALLOWED, MORE_TO_COME};
+use wire_protocol::frame::{EXHAUST_ALLOWED, MORE_TO_COME};
 
 async fn server_with_documents(count: i32) -> TestServer {
     let server = TestServer::start().await;

@@ -4,7 +4,7 @@
 use bson::{Document, doc};
 
 use super::harness::{TestClient, TestServer};
-use crate::mongo_wire::frame::{self, HEADER_BYTES, OP_MSG};
+use wire_protocol::frame::{self, HEADER_BYTES, OP_MSG};
 
 fn code(reply: &Document) -> i32 {
     reply.get_i32("code").expect("an error has a code")

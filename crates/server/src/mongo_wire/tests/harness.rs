@@ -18,9 +18,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::mongo_wire::Server;
-use crate::mongo_wire::frame::{self, HEADER_BYTES, Header};
 use crate::program_log::{Levels, LogFormat, ProgramLog};
 use crate::settings::Settings;
+use wire_protocol::frame::{self, HEADER_BYTES, Header};
 
 pub(super) struct TestServer {
     pub server: Arc<Server>,

@@ -3,7 +3,7 @@
 use bson::{Bson, Document, doc};
 
 use super::harness::TestServer;
-use crate::mongo_wire::frame::{self, EXHAUST_ALLOWED, HEADER_BYTES, MORE_TO_COME, OP_QUERY};
+use wire_protocol::frame::{self, EXHAUST_ALLOWED, HEADER_BYTES, MORE_TO_COME, OP_QUERY};
 
 fn without_version(command: Document) -> Document {
     let mut command = command;

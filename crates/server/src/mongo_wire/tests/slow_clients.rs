@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use super::harness::{TestClient, TestServer};
 use crate::mongo_wire::budget::Reservation;
 use crate::mongo_wire::clients::ClientId;
-use crate::mongo_wire::{compression, frame};
+use wire_protocol::{compression, frame};
 
 /// Shorter than the timeout that disconnects a stalled client.
 const PATIENCE: Duration = Duration::from_secs(40);

@@ -7,7 +7,7 @@ use node::RoleName;
 
 use super::harness::{TestClient, TestServer};
 use super::status;
-use crate::mongo_wire::frame::MORE_TO_COME;
+use wire_protocol::frame::MORE_TO_COME;
 
 const EMPTY: Timestamp = Timestamp {
     time: 0,

@@ -11,7 +11,7 @@ use std::path::Path;
 use bson::{Bson, Document, RawDocumentBuf, doc};
 
 use super::harness::{TestClient, TestServer};
-use crate::mongo_wire::frame::write_message;
+use wire_protocol::frame::write_message;
 
 pub(super) fn command(json: &str) -> Document {
     let json: serde_json::Value =

@@ -6,10 +6,10 @@ use query::IndexUsage;
 use state_machine::{IndexEntry, Namespace};
 
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::server::wall_ms;
+use document::raw::DocumentWriter;
 
 /// A row for each index, those that are being built too; none for a collection that does not exist.
 pub(super) async fn rows(
@@ -53,13 +53,13 @@ fn row(index: &IndexEntry, host: &str) -> Result<RawDocumentBuf, Failure> {
     row.string("name", &index.name);
     row.document("key", &index.key);
     row.string("host", host);
-    row.begin_document("accesses");
+    row.open_document("accesses");
     row.i64("ops", operations);
     row.date("since", usage.since_ms(wall_ms()));
-    row.end();
+    row.close();
     row.document("spec", &index.spec);
     if !index.is_ready() {
         row.bool("building", true);
     }
-    Ok(RawDocumentBuf::from_bytes(row.finish())?)
+    Ok(row.finish())
 }

@@ -5,9 +5,9 @@ use bson::raw::RawBsonRef;
 use state_machine::Namespace;
 
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::{read_point, values};
+use document::raw::DocumentWriter;
 
 /// A row for each entry.
 pub(super) async fn rows(
@@ -41,7 +41,7 @@ pub(super) async fn rows(
             values::write_bson(&mut row, key, value)?;
         }
         row.string("host", host);
-        Ok(RawDocumentBuf::from_bytes(row.finish())?)
+        Ok(row.finish())
     });
     rows.collect()
 }

@@ -14,12 +14,12 @@ use super::index_stats;
 use super::plan_cache_stats;
 use crate::mongo_wire::cursors::Rows;
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::unknown_field;
 use crate::mongo_wire::security::{Need, actions, needs};
 use crate::mongo_wire::server::wall_ms;
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 /// A parsed pipeline that begins with such a stage.
 pub(super) struct SourcePipeline<'a> {
@@ -182,9 +182,9 @@ fn local_sessions(
         return Ok(Vec::new());
     };
     let mut row = DocumentWriter::new();
-    row.begin_document("_id");
+    row.open_document("_id");
     row.uuid("id", &id);
-    row.end();
+    row.close();
     row.date("lastUse", wall_ms());
-    Ok(vec![RawDocumentBuf::from_bytes(row.finish())?])
+    Ok(vec![row.finish()])
 }

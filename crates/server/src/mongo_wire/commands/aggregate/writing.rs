@@ -17,12 +17,12 @@ use super::merge::Merge;
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::cursors::Rows;
 use crate::mongo_wire::dispatch::{Answer, Invocation};
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::request::{ReadLevel, Request, unknown_field};
 use crate::mongo_wire::security::{Need, actions};
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::{read_point, values, write_path};
+use document::raw::DocumentWriter;
 
 /// Documents in one command.
 const BATCH_DOCUMENTS_MAX: usize = 1_000;
@@ -206,12 +206,12 @@ pub(super) async fn run(
         }
     }
     let mut fields = DocumentWriter::new();
-    fields.begin_document("cursor");
-    fields.begin_array("firstBatch");
-    fields.end();
+    fields.open_document("cursor");
+    fields.open_array("firstBatch");
+    fields.close();
     fields.i64("id", 0);
     fields.string("ns", &source.to_string());
-    fields.end();
+    fields.close();
     Ok(Answer {
         wrote: true,
         ..Answer::from(fields)

@@ -22,7 +22,7 @@ pub(super) fn write_counterparts(source: &Source<'_>, fields: &mut DocumentWrite
         .unwrap_or_default()
         .saturating_add(limit("block_cache").unwrap_or_default());
     let dirty = MemoryBudget::memtables_bytes(engine.memtable_bytes + engine.sealed_bytes);
-    fields.begin_document("cache");
+    fields.open_document("cache");
     fields.i64(
         "bytes currently in the cache",
         number(engine.cache_bytes + dirty),
@@ -30,25 +30,25 @@ pub(super) fn write_counterparts(source: &Source<'_>, fields: &mut DocumentWrite
     fields.i64("maximum bytes configured", number(most));
     fields.i64("tracked dirty bytes in the cache", number(dirty));
     fields.i64("bytes written from cache", number(engine.flushed_bytes));
-    fields.end();
-    fields.begin_document("transaction");
+    fields.close();
+    fields.open_document("transaction");
     fields.i64("transaction checkpoints", number(engine.flushes));
-    fields.end();
-    fields.begin_document("log");
+    fields.close();
+    fields.open_document("log");
     fields.i64("log sync operations", number(log.syncs));
     fields.i64("log bytes written", number(log.written_bytes));
-    fields.end();
+    fields.close();
     // There are no tickets: as many work at once as there are clients.
     let active = source.active;
     let (_, queued) = source.server.queue.lengths();
-    fields.begin_document("concurrentTransactions");
+    fields.open_document("concurrentTransactions");
     for (name, out) in [
         ("write", active.writers.saturating_sub(queued)),
         ("read", active.readers),
     ] {
-        fields.begin_document(name);
+        fields.open_document(name);
         fields.i64("out", number(out));
-        fields.end();
+        fields.close();
     }
-    fields.end();
+    fields.close();
 }

@@ -13,12 +13,12 @@ use node::Metrics;
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::document_writer::DocumentWriter;
 use crate::mongo_wire::failure::Failure;
 use crate::mongo_wire::operation::ActiveCommands;
 use crate::mongo_wire::request::Request;
 use crate::mongo_wire::server::{Counters, Server, wall_ms};
 use crate::mongo_wire::values;
+use document::raw::DocumentWriter;
 
 pub(super) static COMMAND: Command =
     Command::lenient("serverStatus", "report server statistics", run);
@@ -100,9 +100,9 @@ fn write(
     };
     for (name, write_section) in SECTIONS {
         if wanted(name)? {
-            fields.begin_document(name);
+            fields.open_document(name);
             write_section(&source, fields);
-            fields.end();
+            fields.close();
         }
     }
     Ok(())

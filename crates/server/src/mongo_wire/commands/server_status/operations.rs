@@ -55,11 +55,11 @@ pub(super) fn write_global_lock(source: &Source<'_>, fields: &mut DocumentWriter
             active.writers.saturating_sub(writers),
         ),
     ] {
-        fields.begin_document(name);
+        fields.open_document(name);
         fields.i64("total", number(readers + writers));
         fields.i64("readers", number(readers));
         fields.i64("writers", number(writers));
-        fields.end();
+        fields.close();
     }
 }
 
@@ -107,15 +107,15 @@ pub(super) fn write_transactions(source: &Source<'_>, fields: &mut DocumentWrite
 
 pub(super) fn write_metrics(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
-    fields.begin_document("cursor");
+    fields.open_document("cursor");
     fields.i64("timedOut", number(server.cursors.timed_out()));
-    fields.begin_document("open");
+    fields.open_document("open");
     fields.i64("total", number(server.cursors.count()));
-    fields.end();
-    fields.end();
-    fields.begin_document("ttl");
+    fields.close();
+    fields.close();
+    fields.open_document("ttl");
     fields.i64("deletedDocuments", read(&server.ttl.deleted));
     fields.i64("passes", read(&server.ttl.passes));
     fields.i64("subPasses", read(&server.ttl.rounds));
-    fields.end();
+    fields.close();
 }

@@ -9,10 +9,10 @@ use crate::mongo_wire::topology::Kind;
 pub(super) fn write_elections(source: &Source<'_>, fields: &mut DocumentWriter) {
     let counts = source.server.elections.counts();
     let mut attempts = |name: &str, attempts: Attempts| {
-        fields.begin_document(name);
+        fields.open_document(name);
         fields.i64("called", number(attempts.called));
         fields.i64("successful", number(attempts.won));
-        fields.end();
+        fields.close();
     };
     attempts("stepUpCmd", counts.after_hand_over);
     attempts("electionTimeout", counts.after_timeout);
@@ -42,27 +42,27 @@ pub(super) fn write_members(source: &Source<'_>, fields: &mut DocumentWriter) {
     // Its older name, which `mongostat` looks for.
     fields.bool("ismaster", view.is_primary());
     fields.bool("secondary", view.kind == Kind::Secondary);
-    fields.begin_array("hosts");
+    fields.open_array("hosts");
     for host in &view.hosts {
         fields.push_string(host);
     }
-    fields.end();
+    fields.close();
     if let Some(primary) = &view.primary {
         fields.string("primary", primary);
     }
     fields.string("me", &view.me);
     let replication = &source.metrics.replication;
-    fields.begin_document("commitLatency");
+    fields.open_document("commitLatency");
     fields.i64("totalMicros", number(replication.total_micros));
-    fields.begin_array("classes");
+    fields.open_array("classes");
     for (class, entries) in replication.entries.iter().enumerate() {
-        fields.push_begin_document();
+        fields.push_open_document();
         if let Some(micros) = REPLICATION_MICROS_BOUNDS.get(class) {
             fields.i64("atMostMicros", number(*micros));
         }
         fields.i64("entries", number(*entries));
-        fields.end();
+        fields.close();
     }
-    fields.end();
-    fields.end();
+    fields.close();
+    fields.close();
 }

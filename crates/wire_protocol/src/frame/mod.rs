@@ -8,25 +8,25 @@
 //!
 //! Follows the specification "MongoDB Wire Protocol" and drivers' "OP_MSG" specification.
 
-use super::limits::MESSAGE_BYTES_MAX;
-
 #[cfg(test)]
 mod tests;
 
-pub(crate) const HEADER_BYTES: usize = 16;
+/// Largest message in either direction.
+pub const MESSAGE_BYTES_MAX: usize = 48_000_000;
+pub const HEADER_BYTES: usize = 16;
 const CHECKSUM_BYTES: usize = 4;
 const FLAGS_BYTES: usize = 4;
 /// The shortest BSON document: its length and the closing zero.
 const DOCUMENT_BYTES_MIN: usize = 5;
 
-pub(crate) const OP_REPLY: i32 = 1;
-pub(crate) const OP_QUERY: i32 = 2004;
-pub(crate) const OP_COMPRESSED: i32 = 2012;
-pub(crate) const OP_MSG: i32 = 2013;
+pub const OP_REPLY: i32 = 1;
+pub const OP_QUERY: i32 = 2004;
+pub const OP_COMPRESSED: i32 = 2012;
+pub const OP_MSG: i32 = 2013;
 
-pub(crate) const CHECKSUM_PRESENT: u32 = 1;
-pub(crate) const MORE_TO_COME: u32 = 1 << 1;
-pub(crate) const EXHAUST_ALLOWED: u32 = 1 << 16;
+pub const CHECKSUM_PRESENT: u32 = 1;
+pub const MORE_TO_COME: u32 = 1 << 1;
+pub const EXHAUST_ALLOWED: u32 = 1 << 16;
 /// Bits 0-15 must be understood by the receiver.
 const REQUIRED_FLAGS: u32 = 0xffff;
 
@@ -38,7 +38,7 @@ const REPLY_AWAIT_CAPABLE: i32 = 8;
 
 /// What is wrong with a frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FrameError {
+pub enum FrameError {
     #[error("message length {0} is outside 16..=48000000")]
     Length(i32),
     #[error("unknown opcode {0}")]
@@ -65,7 +65,7 @@ pub(crate) enum FrameError {
 
 /// The 16 bytes before every message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Header {
+pub struct Header {
     /// Whole message, this header included.
     pub length: usize,
     pub request_id: i32,
@@ -74,7 +74,7 @@ pub(crate) struct Header {
 
 impl Header {
     /// Reads the header at the start of `bytes`, which hold at least [`HEADER_BYTES`].
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, FrameError> {
+    pub fn parse(bytes: &[u8]) -> Result<Self, FrameError> {
         let length = i32_at(bytes, 0).ok_or(FrameError::Truncated("header"))?;
         let request_id = i32_at(bytes, 4).ok_or(FrameError::Truncated("header"))?;
         let opcode = i32_at(bytes, 12).ok_or(FrameError::Truncated("header"))?;
@@ -95,20 +95,20 @@ impl Header {
 
 /// A document sequence (section kind 1): a name and documents back to back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Sequence<'a> {
+pub struct Sequence<'a> {
     pub name: &'a str,
     bytes: &'a [u8],
 }
 
 impl<'a> Sequence<'a> {
     /// The documents, each as its bytes; their length prefixes were checked by the parser.
-    pub(crate) fn documents(&self) -> SequenceDocuments<'a> {
+    pub fn documents(&self) -> SequenceDocuments<'a> {
         SequenceDocuments { rest: self.bytes }
     }
 }
 
 /// Walks a sequence's documents.
-pub(crate) struct SequenceDocuments<'a> {
+pub struct SequenceDocuments<'a> {
     rest: &'a [u8],
 }
 
@@ -125,24 +125,24 @@ impl<'a> Iterator for SequenceDocuments<'a> {
 
 /// A parsed OP_MSG.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Message<'a> {
+pub struct Message<'a> {
     pub flags: u32,
     pub body: &'a [u8],
     pub sequences: Vec<Sequence<'a>>,
 }
 
 impl Message<'_> {
-    pub(crate) fn more_to_come(&self) -> bool {
+    pub fn more_to_come(&self) -> bool {
         self.flags & MORE_TO_COME != 0
     }
 
-    pub(crate) fn exhaust_allowed(&self) -> bool {
+    pub fn exhaust_allowed(&self) -> bool {
         self.flags & EXHAUST_ALLOWED != 0
     }
 }
 
 /// Parses an OP_MSG; `message` is the whole message with its header.
-pub(crate) fn parse_message(message: &[u8]) -> Result<Message<'_>, FrameError> {
+pub fn parse_message(message: &[u8]) -> Result<Message<'_>, FrameError> {
     let flags = i32_at(message, HEADER_BYTES).ok_or(FrameError::Truncated("flags"))? as u32;
     let unknown = flags & REQUIRED_FLAGS & !(CHECKSUM_PRESENT | MORE_TO_COME);
     if unknown != 0 {
@@ -207,14 +207,14 @@ fn parse_sequence(section: &[u8]) -> Result<(Sequence<'_>, &[u8]), FrameError> {
 
 /// The opening handshake in the old form.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Query<'a> {
+pub struct Query<'a> {
     /// `database.collection`
     pub namespace: &'a str,
     pub document: &'a [u8],
 }
 
 /// Parses an OP_QUERY; `message` is the whole message with its header.
-pub(crate) fn parse_query(message: &[u8]) -> Result<Query<'_>, FrameError> {
+pub fn parse_query(message: &[u8]) -> Result<Query<'_>, FrameError> {
     let after_flags = message
         .get(HEADER_BYTES + FLAGS_BYTES..)
         .ok_or(FrameError::Truncated("flags"))?;
@@ -232,7 +232,7 @@ pub(crate) fn parse_query(message: &[u8]) -> Result<Query<'_>, FrameError> {
 
 /// What an OP_COMPRESSED wraps; `data` is still compressed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Compressed<'a> {
+pub struct Compressed<'a> {
     pub original_opcode: i32,
     pub original_bytes: usize,
     pub compressor: u8,
@@ -240,7 +240,7 @@ pub(crate) struct Compressed<'a> {
 }
 
 /// Parses an OP_COMPRESSED; `message` is the whole message with its header.
-pub(crate) fn parse_compressed(message: &[u8]) -> Result<Compressed<'_>, FrameError> {
+pub fn parse_compressed(message: &[u8]) -> Result<Compressed<'_>, FrameError> {
     let at = HEADER_BYTES;
     let original_opcode = i32_at(message, at).ok_or(FrameError::Truncated("original opcode"))?;
     let size = i32_at(message, at + 4).ok_or(FrameError::Truncated("original size"))?;
@@ -263,7 +263,7 @@ pub(crate) fn parse_compressed(message: &[u8]) -> Result<Compressed<'_>, FrameEr
 }
 
 /// Appends an OP_MSG with one body and no checksum.
-pub(crate) fn write_message(
+pub fn write_message(
     out: &mut Vec<u8>,
     request_id: i32,
     response_to: i32,
@@ -279,7 +279,7 @@ pub(crate) fn write_message(
 }
 
 /// Appends an OP_REPLY with one document.
-pub(crate) fn write_reply(out: &mut Vec<u8>, request_id: i32, response_to: i32, document: &[u8]) {
+pub fn write_reply(out: &mut Vec<u8>, request_id: i32, response_to: i32, document: &[u8]) {
     let length = HEADER_BYTES + 20 + document.len();
     out.reserve(length);
     write_header(out, length, request_id, response_to, OP_REPLY);
@@ -291,7 +291,7 @@ pub(crate) fn write_reply(out: &mut Vec<u8>, request_id: i32, response_to: i32, 
 }
 
 /// Appends a message header.
-pub(crate) fn write_header(
+pub fn write_header(
     out: &mut Vec<u8>,
     length: usize,
     request_id: i32,

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Three members of Collection Store beside three of etcd on this machine. Flags go to `compare` (see --help).
-# Usage: bash crates/benchmarks/compare.sh [--rounds N] [--seconds S] [--json FILE] …
+# Usage: bash testing/benchmarks/compare.sh [--rounds N] [--seconds S] [--json FILE] …
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 

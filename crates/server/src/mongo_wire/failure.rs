@@ -1,15 +1,13 @@
 //! A command that fails: code, message, labels, and what the failure carries besides; and how the
 //! deterministic errors of the state machine become MongoDB's.
 
-mod codes;
-
 use bson::{RawDocument, RawDocumentBuf};
 use document::{DocumentError, ErrorKind};
 use query::{InterruptReason, QueryError};
 use state_machine::CommandError;
 
-use super::document_writer::DocumentWriter;
-pub(crate) use codes::Code;
+use document::raw::DocumentWriter;
+pub(crate) use wire_protocol::Code;
 
 pub(crate) const RETRYABLE_WRITE: &str = "RetryableWriteError";
 pub(crate) const NO_WRITES_PERFORMED: &str = "NoWritesPerformed";
@@ -203,14 +201,14 @@ impl Failure {
         index: usize,
         with_text: bool,
     ) {
-        writer.push_begin_document();
+        writer.push_open_document();
         writer.i32("index", i32::try_from(index).expect("batches are bounded"));
         writer.i32("code", self.code.number());
         if with_text {
             self.write_details(writer);
         }
         writer.string("errmsg", if with_text { &self.message } else { "" });
-        writer.end();
+        writer.close();
     }
 }
 

@@ -31,9 +31,11 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "peer_transport",
         ],
     ),
+    ("wire_protocol", &[]),
     (
         "server",
         &[
+            "wire_protocol",
             "node",
             "document",
             "query_language",
@@ -75,6 +77,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "fuzz_targets",
         &[
+            "wire_protocol",
             "consensus",
             "platform",
             "write_ahead_log",
@@ -166,33 +169,39 @@ const BANNED: &[&str] = &[
 const FILE_LINES_MAX: usize = 700;
 const TEST_FILE_LINES_MAX: usize = 1_200;
 
-fn crates_dir() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .expect("the crate stands in crates/")
-        .to_owned()
+/// The folders of the product's crates, and of those that only test or measure it.
+const FOLDERS: [&str; 2] = ["crates", "testing"];
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+fn crate_dir(name: &str) -> PathBuf {
+    let mut places = FOLDERS.iter().map(|it| root().join(it).join(name));
+    places.find(|it| it.exists()).expect("the crate exists")
 }
 
 fn crates() -> Vec<String> {
-    let mut names: Vec<String> = std::fs::read_dir(crates_dir())
-        .expect("readable")
+    let listed = |folder| std::fs::read_dir(root().join(folder)).expect("readable");
+    let paths = FOLDERS.into_iter().flat_map(listed);
+    paths
         .map(|entry| entry.expect("readable").path())
         .filter(|path| path.join("Cargo.toml").exists())
-        .map(|path| {
-            path.file_name()
-                .expect("named")
-                .to_string_lossy()
-                .into_owned()
-        })
-        .collect();
-    names.sort();
-    names
+        .map(|path| path.file_name().expect("named").display().to_string())
+        .collect()
+}
+
+fn all_sources() -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for folder in FOLDERS {
+        sources(&root().join(folder), &mut files);
+    }
+    files
 }
 
 /// Names under `[dependencies]` of a crate's manifest.
 fn dependencies(name: &str) -> BTreeSet<String> {
-    let manifest =
-        std::fs::read_to_string(crates_dir().join(name).join("Cargo.toml")).expect("readable");
+    let manifest = std::fs::read_to_string(crate_dir(name).join("Cargo.toml")).expect("readable");
     let mut inside = false;
     let mut found = BTreeSet::new();
     for line in manifest.lines().map(str::trim) {
@@ -222,7 +231,7 @@ fn sources(directory: &Path, found: &mut Vec<PathBuf>) {
 }
 
 fn is_test(path: &Path) -> bool {
-    let text = path.to_string_lossy();
+    let text = path.strip_prefix(root()).unwrap_or(path).to_string_lossy();
     text.contains("/tests/") || text.ends_with("tests.rs") || text.contains("/tests_")
 }
 
@@ -260,7 +269,7 @@ fn deterministic_crates_bring_in_nothing_more() {
 fn deterministic_crates_touch_no_clock_no_chance_no_machine() {
     for name in DETERMINISTIC {
         let mut files = Vec::new();
-        sources(&crates_dir().join(name).join("src"), &mut files);
+        sources(&crate_dir(name).join("src"), &mut files);
         assert!(!files.is_empty(), "{name} has sources");
         for path in files.iter().filter(|path| !is_test(path)) {
             let text = std::fs::read_to_string(path).expect("readable");
@@ -290,7 +299,7 @@ fn deterministic_crates_do_not_use_the_platform_math_library() {
     let mut files = Vec::new();
     // `consensus` has no floating-point numbers, and its `log()` is the Raft log.
     for name in DETERMINISTIC.iter().filter(|name| **name != "consensus") {
-        sources(&crates_dir().join(name).join("src"), &mut files);
+        sources(&crate_dir(name).join("src"), &mut files);
     }
     for path in files.iter().filter(|path| !is_test(path)) {
         let text = std::fs::read_to_string(path).expect("readable");
@@ -395,7 +404,7 @@ fn modules_named(
 #[test]
 fn files_know_each_other_one_way() {
     for name in LAYERED {
-        let source = crates_dir().join(name).join("src");
+        let source = crate_dir(name).join("src");
         let mut files = Vec::new();
         sources(&source, &mut files);
         let files = files
@@ -450,8 +459,7 @@ fn files_know_each_other_one_way() {
 
 #[test]
 fn files_hold_one_thought() {
-    let mut files = Vec::new();
-    sources(&crates_dir(), &mut files);
+    let files = all_sources();
     for path in files {
         let lines = std::fs::read_to_string(&path)
             .expect("readable")
@@ -472,8 +480,7 @@ fn files_hold_one_thought() {
 
 #[test]
 fn files_open_with_their_contract() {
-    let mut files = Vec::new();
-    sources(&crates_dir(), &mut files);
+    let files = all_sources();
     for path in files.iter().filter(|path| !is_test(path)) {
         let text = std::fs::read_to_string(path).expect("readable");
         assert!(
@@ -488,7 +495,7 @@ fn files_open_with_their_contract() {
 fn unsafe_code_is_forbidden() {
     for name in crates().iter().filter(|name| *name != "platform") {
         for root in ["src/lib.rs", "src/main.rs"] {
-            let path = crates_dir().join(name).join(root);
+            let path = crate_dir(name).join(root);
             if let Ok(text) = std::fs::read_to_string(&path) {
                 assert!(
                     text.contains("#![forbid(unsafe_code)]"),
@@ -502,9 +509,7 @@ fn unsafe_code_is_forbidden() {
 
 #[test]
 fn every_dependency_says_why_it_is_there() {
-    let manifest =
-        std::fs::read_to_string(crates_dir().parent().expect("the root").join("Cargo.toml"))
-            .expect("readable");
+    let manifest = std::fs::read_to_string(root().join("Cargo.toml")).expect("readable");
     let section = manifest
         .split("[workspace.dependencies]")
         .nth(1)
@@ -528,7 +533,7 @@ fn every_dependency_says_why_it_is_there() {
 #[test]
 fn every_test_file_is_compiled() {
     for name in crates() {
-        let root = crates_dir().join(&name);
+        let root = crate_dir(&name);
         let Ok(main) = std::fs::read_to_string(root.join("tests/main.rs")) else {
             continue;
         };

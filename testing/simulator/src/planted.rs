@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn every_planted_fault_fits_the_sources() {
         let root = crate::prove::root();
-        let patches = load(&root.join("crates/simulator/planted")).unwrap();
+        let patches = load(&root.join("testing/simulator/planted")).unwrap();
         assert!(patches.len() >= 14, "{} patches", patches.len());
         let broken: Vec<String> = patches
             .iter()

@@ -3,7 +3,7 @@
 open, and while a thousand clients watch the collection.
 
     cargo build --release -p cstore
-    python3 crates/benchmarks/inserts.py [--before PROGRAM] [--rounds N] [--seconds S] …      # --help
+    python3 testing/benchmarks/inserts.py [--before PROGRAM] [--rounds N] [--seconds S] …      # --help
 
 Each case has a cluster of its own, three members with the same settings, so that all have as much data when they are
 measured. They take turns, and all others are stopped meanwhile (SIGSTOP). Ratios are taken within each round, and their

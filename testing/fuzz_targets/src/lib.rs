@@ -4,11 +4,10 @@
 //! A target panics if the decoder did what it must not: panic, allocate without bound, accept what it cannot read again. It
 //! returns whether the bytes were accepted, so that a test sees that both happen.
 //!
-//! Two decoders are private to their crates; their files are compiled in here as they are.
+//! One decoder is private to its crate; its file is compiled in here as it is.
 #![forbid(unsafe_code)]
 
 mod log;
-mod mongo_wire;
 mod mutate;
 mod peers;
 mod stored;
@@ -17,7 +16,7 @@ mod wire;
 pub use mutate::Mutator;
 
 /// Codecs of the node's records, as they stand in its crate.
-#[path = "../../node/src/entry_codec.rs"]
+#[path = "../../../crates/node/src/entry_codec.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod entry_codec;
 

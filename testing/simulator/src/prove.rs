@@ -44,7 +44,7 @@ pub fn root() -> PathBuf {
 /// Runs the proof; prints a line per fault as it goes, and the table at the end.
 pub fn run(options: &Options) -> Result<(), String> {
     let root = root();
-    let patches: Vec<Patch> = planted::load(&root.join("crates/simulator/planted"))?
+    let patches: Vec<Patch> = planted::load(&root.join("testing/simulator/planted"))?
         .into_iter()
         .filter(|patch| options.names.is_empty() || options.names.contains(&patch.name))
         .collect();
@@ -98,7 +98,9 @@ impl Place {
         for name in ["Cargo.toml", "Cargo.lock"] {
             copy_file(&root.join(name), &self.sources.join(name))?;
         }
-        copy_directory(&root.join("crates"), &self.sources.join("crates"))
+        ["crates", "testing"]
+            .iter()
+            .try_for_each(|name| copy_directory(&root.join(name), &self.sources.join(name)))
     }
 
     fn build(&self) -> Result<(), String> {

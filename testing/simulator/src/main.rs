@@ -23,7 +23,7 @@ cargo sim prove [--within N] [FAULT…]
   --keep-going   goes on with the next seed after a finding
   --seconds N    begins no seed after N seconds
 
-prove            breaks a copy of the sources on purpose, fault by fault (crates/simulator/planted), and shows that each
+prove            breaks a copy of the sources on purpose, fault by fault (testing/simulator/planted), and shows that each
                  is found
   --within N     by one of the first N seeds (2,000 if not given)
 ";

@@ -3,7 +3,7 @@
 --auth and TLS, in turns.
 
     cargo build --release -p cstore
-    python3 crates/benchmarks/security.py [--rounds N] [--seconds S]      # --help
+    python3 testing/benchmarks/security.py [--rounds N] [--seconds S]      # --help
 
 Processor time is the member's alone, as `cstore bench` tells it. Ratios are taken within each round, and their median is told.
 The cost of a login is that of 200 connections that read one document each, beside the same without a login. Needs openssl.

@@ -2,9 +2,9 @@
 
 use bson::raw::RawDocument;
 
-use crate::mongo_wire::compression;
-use crate::mongo_wire::frame::{self, HEADER_BYTES, Header, OP_COMPRESSED, OP_MSG, OP_QUERY};
-use crate::mongo_wire::limits::MESSAGE_BYTES_MAX;
+use wire_protocol::compression;
+use wire_protocol::frame::MESSAGE_BYTES_MAX;
+use wire_protocol::frame::{self, HEADER_BYTES, Header, OP_COMPRESSED, OP_MSG, OP_QUERY};
 
 /// A message as a connection takes it: header first, then what the header announces.
 pub(crate) fn message(data: &[u8]) -> bool {

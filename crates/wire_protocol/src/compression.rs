@@ -3,13 +3,13 @@
 use super::frame::{self, Compressed, FrameError, HEADER_BYTES, Header};
 
 /// The names a client may ask for, and that `hello` answers with.
-pub(crate) const OFFERED: &[&str] = &["snappy"];
+pub const OFFERED: &[&str] = &["snappy"];
 const SNAPPY_ID: u8 = 1;
 /// Snappy's densest element encodes 64 bytes in 3. A larger claim is rejected before allocating.
 const EXPANSION_MAX: usize = 22;
 
 /// Expands `message` into `expanded` as the plain message it stands for, header included.
-pub(crate) fn expand(
+pub fn expand(
     header: Header,
     message: &[u8],
     expanded: &mut Vec<u8>,
@@ -42,7 +42,7 @@ pub(crate) fn expand(
 }
 
 /// Appends `message`, a plain OP_MSG with its header, compressed.
-pub(crate) fn compress(out: &mut Vec<u8>, message: &[u8], request_id: i32, response_to: i32) {
+pub fn compress(out: &mut Vec<u8>, message: &[u8], request_id: i32, response_to: i32) {
     let content = &message[HEADER_BYTES..];
     let data = match snap::raw::Encoder::new().compress_vec(content) {
         Ok(data) => data,

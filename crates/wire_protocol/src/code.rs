@@ -4,7 +4,7 @@ macro_rules! codes {
     ($($name:ident = $number:literal,)*) => {
         /// An error that clients know by name and number.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub(crate) enum Code {
+        pub enum Code {
             $($name,)*
             /// Known by number only.
             Location(i32),
@@ -12,14 +12,14 @@ macro_rules! codes {
 
         impl Code {
             /// The code of this number.
-            pub(crate) fn from_number(number: i32) -> Self {
+            pub fn from_number(number: i32) -> Self {
                 match number {
                     $($number => Code::$name,)*
                     other => Code::Location(other),
                 }
             }
 
-            pub(crate) fn number(self) -> i32 {
+            pub fn number(self) -> i32 {
                 match self {
                     $(Code::$name => $number,)*
                     Code::Location(number) => number,
@@ -27,7 +27,7 @@ macro_rules! codes {
             }
 
             /// The `codeName` of a reply.
-            pub(crate) fn name(self) -> std::borrow::Cow<'static, str> {
+            pub fn name(self) -> std::borrow::Cow<'static, str> {
                 match self {
                     $(Code::$name => stringify!($name).into(),)*
                     Code::Location(number) => format!("Location{number}").into(),
@@ -147,7 +147,7 @@ codes! {
 
 impl Code {
     /// Whether the command was sent to a member that does not lead, or no longer does.
-    pub(crate) fn is_not_primary(self) -> bool {
+    pub fn is_not_primary(self) -> bool {
         matches!(
             self,
             Code::NotWritablePrimary
@@ -159,7 +159,7 @@ impl Code {
 
     /// Whether the error says that this member's state changed; such replies carry
     /// `topologyVersion`.
-    pub(crate) fn is_state_change(self) -> bool {
+    pub fn is_state_change(self) -> bool {
         matches!(
             self,
             Code::NotWritablePrimary
@@ -174,7 +174,7 @@ impl Code {
 
     /// Whether a change stream that failed so goes on elsewhere, or in a moment (drivers' change
     /// streams specification).
-    pub(crate) fn is_resumable(self) -> bool {
+    pub fn is_resumable(self) -> bool {
         matches!(
             self.number(),
             6 | 7
@@ -199,7 +199,7 @@ impl Code {
 
     /// Whether a write that failed so may be sent again under its `txnNumber` (drivers'
     /// retryable-writes specification).
-    pub(crate) fn is_retryable_write(self) -> bool {
+    pub fn is_retryable_write(self) -> bool {
         matches!(
             self.number(),
             6 | 7

@@ -14,7 +14,7 @@ use crate::steps;
 /// Builds one document.
 #[derive(Debug)]
 pub struct DocumentWriter {
-    bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
     /// Containers from `open_…`, each with the number of elements pushed onto it.
     open: Vec<(ContainerStart, usize)>,
 }

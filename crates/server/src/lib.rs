@@ -22,14 +22,23 @@
 //! # }
 //! ```
 //!
-//! Knows of MongoDB's commands, codes and labels; knows nothing of Raft's rules, of what a query
-//! means, or of command lines.
+//! Knows of MongoDB's commands, codes and labels. What an operation does is [`database`]'s; Raft's
+//! rules and command lines are not here either.
+//!
+//! Modules depend on each other one way: `request`, `security`, `command_entry`, `diagnostics`,
+//! and above those `mongo_wire` and `admin_http`.
 #![forbid(unsafe_code)]
 
 mod admin_http;
+mod command_entry;
+mod diagnostics;
+mod failure;
+mod limits;
 mod mongo_wire;
 mod program_log;
+mod request;
 mod running;
+mod security;
 mod settings;
 
 pub use mongo_wire::{DryRunCollection, DryRunError, RefusedOption, refused_options};

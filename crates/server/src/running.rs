@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node::Node;
-use platform::{Clock, OsClock};
-use state_machine::Catalog;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin_http;
-use crate::mongo_wire::{self, Server};
+use crate::diagnostics::activity;
+use crate::mongo_wire::{Server, listener};
 use crate::program_log::ProgramLog;
 use crate::settings::Settings;
 
@@ -25,8 +24,6 @@ const ANNOUNCE_TIME: Duration = Duration::from_millis(100);
 /// How long commands under way have to end.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const DRAIN_PERIOD: Duration = Duration::from_millis(5);
-/// How often abandoned cursors and backups, and new indexes, are looked for.
-const CURSOR_SWEEP_PERIOD: Duration = Duration::from_secs(4);
 
 /// A server that answers clients, operators and the other members' questions.
 pub struct RunningServer {
@@ -46,13 +43,12 @@ impl RunningServer {
         admins: TcpListener,
     ) -> Self {
         let server = Server::new(node, settings, log);
-        mongo_wire::answer_members(&server);
-        tokio::spawn(admin_http::serve(server.clone(), admins));
-        tokio::spawn(sweep_cursors(server.clone()));
-        tokio::spawn(mongo_wire::activity::run(server.clone()));
-        tokio::spawn(mongo_wire::ttl::run(server.clone()));
-        tokio::spawn(mongo_wire::change_streams::earlier::run(server.clone()));
-        let accepting = tokio::spawn(server.clone().accept(clients));
+        let diagnostics = &server.diagnostics;
+        diagnostics.answer_members();
+        server.database.start_background_tasks();
+        tokio::spawn(admin_http::serve(diagnostics.clone(), admins));
+        tokio::spawn(activity::run(diagnostics.clone()));
+        let accepting = tokio::spawn(listener::accept(server.clone(), clients));
         RunningServer { server, accepting }
     }
 
@@ -60,49 +56,24 @@ impl RunningServer {
     /// it is stopped next.
     pub async fn stop(self) {
         let server = &self.server;
-        server.fsync_lock.release();
+        server.database.fsync_lock.release();
         let others = server.node.status().membership.voters.len() > 1;
-        let mut views = server.topology.subscribe();
+        let mut views = server.database.topology.subscribe();
         if others && views.borrow_and_update().is_primary() {
             server.node.transfer_leadership();
             let handed_over = views.wait_for(|view| !view.is_primary() && view.primary.is_some());
             // Nobody could take over in time: the others will elect after this one is gone.
             let _ = timeout(TRANSFER_TIMEOUT, handed_over).await;
         }
-        server.topology.announce_stop();
+        server.database.topology.announce_stop();
         self.accepting.abort();
         if others {
             sleep(ANNOUNCE_TIME).await;
         }
         server.close_connections();
         let deadline = Instant::now() + DRAIN_TIMEOUT;
-        while server.connections_open() > 0 && Instant::now() < deadline {
+        while server.diagnostics.connections_open() > 0 && Instant::now() < deadline {
             sleep(DRAIN_PERIOD).await;
         }
-    }
-}
-
-async fn sweep_cursors(server: Arc<Server>) {
-    let mut period = interval(CURSOR_SWEEP_PERIOD);
-    let mut dated = None;
-    loop {
-        period.tick().await;
-        date_indexes(&server, &mut dated);
-        server.cursors.close_timed_out();
-        mongo_wire::transactions::sweep(&server);
-        server.backups.close_idle();
-    }
-}
-
-/// Tells indexes that are new since `dated` was the catalog from when on their use is counted.
-fn date_indexes(server: &Server, dated: &mut Option<Arc<Catalog>>) {
-    let snapshot = server.node.reader().snapshot();
-    let catalog = snapshot.catalog();
-    if !dated
-        .as_ref()
-        .is_some_and(|dated| Arc::ptr_eq(dated, catalog))
-    {
-        query::date_indexes(catalog, OsClock::new().wall_ms());
-        *dated = Some(Arc::clone(catalog));
     }
 }

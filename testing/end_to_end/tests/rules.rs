@@ -31,10 +31,22 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "peer_transport",
         ],
     ),
+    (
+        "database",
+        &[
+            "node",
+            "document",
+            "query_language",
+            "state_machine",
+            "query",
+            "platform",
+        ],
+    ),
     ("wire_protocol", &[]),
     (
         "server",
         &[
+            "database",
             "wire_protocol",
             "node",
             "document",
@@ -401,59 +413,105 @@ fn modules_named(
         .collect()
 }
 
+type Imports = BTreeMap<Vec<String>, BTreeSet<Vec<String>>>;
+
+/// The modules that each file of a crate names, tests aside.
+fn imports(name: &str) -> Imports {
+    let source = crate_dir(name).join("src");
+    let mut files = Vec::new();
+    sources(&source, &mut files);
+    files.retain(|path| !is_test(path) && !path.ends_with("testing.rs"));
+    let code = |path: &PathBuf| {
+        let text = std::fs::read_to_string(path).expect("readable");
+        let lines = text
+            .lines()
+            .filter(|line| !line.trim_start().starts_with("//"));
+        (
+            module_of(path, &source),
+            lines.collect::<Vec<_>>().join("\n"),
+        )
+    };
+    let modules: BTreeMap<Vec<String>, String> = files.iter().map(code).collect();
+    let named = |module: &Vec<String>| (module.clone(), modules_named(module, &modules));
+    modules.keys().map(named).collect()
+}
+
+/// The largest set of modules that all depend on each other.
+fn largest_cycle(imports: &Imports) -> Vec<String> {
+    let reached = |from| {
+        let (mut reached, mut open) = (BTreeSet::new(), vec![from]);
+        while let Some(module) = open.pop() {
+            let next = imports.get(module).into_iter().flatten();
+            open.extend(next.filter(|next| reached.insert(*next)));
+        }
+        (from, reached)
+    };
+    let reached: BTreeMap<_, _> = imports.keys().map(reached).collect();
+    let cycles = reached.iter().map(|(module, others)| {
+        let returns =
+            |other: &&&Vec<String>| reached.get(*other).is_some_and(|it| it.contains(module));
+        others
+            .iter()
+            .filter(returns)
+            .map(|other| other.join("::"))
+            .collect::<Vec<_>>()
+    });
+    cycles.max_by_key(Vec::len).unwrap_or_default()
+}
+
 #[test]
 fn files_know_each_other_one_way() {
     for name in LAYERED {
-        let source = crate_dir(name).join("src");
-        let mut files = Vec::new();
-        sources(&source, &mut files);
-        let files = files
-            .into_iter()
-            .filter(|path| !is_test(path) && !path.ends_with("testing.rs"));
-        let modules: BTreeMap<Vec<String>, String> = files
-            .map(|path| {
-                let text = std::fs::read_to_string(&path).expect("readable");
-                let code = text
-                    .lines()
-                    .filter(|line| !line.trim_start().starts_with("//"));
-                (
-                    module_of(&path, &source),
-                    code.collect::<Vec<_>>().join("\n"),
-                )
-            })
-            .collect();
-        let arrows: BTreeMap<&Vec<String>, BTreeSet<Vec<String>>> = modules
-            .keys()
-            .map(|module| (module, modules_named(module, &modules)))
-            .collect();
-        let reached = |from: &Vec<String>| {
-            let mut reached = BTreeSet::new();
-            let mut open = vec![from.clone()];
-            while let Some(module) = open.pop() {
-                open.extend(
-                    arrows[&module]
-                        .iter()
-                        .filter(|next| reached.insert((*next).clone()))
-                        .cloned(),
-                );
+        let circle = largest_cycle(&imports(name));
+        assert!(
+            circle.len() <= CIRCLE_FILES_MAX,
+            "{name}: these files use each other in a circle: {circle:?}"
+        );
+    }
+}
+
+/// An import counts between the two sibling modules that contain its ends, at whatever depth they
+/// are. A module may use the items of its own parent.
+#[test]
+fn the_modules_of_the_server_form_no_cycle() {
+    let mut siblings = Imports::new();
+    for (from, named) in imports("server") {
+        for to in named {
+            let common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
+            if let (Some(from), Some(to)) = (from.get(..=common), to.get(..=common)) {
+                siblings
+                    .entry(from.to_vec())
+                    .or_default()
+                    .insert(to.to_vec());
             }
-            reached
-        };
-        let reached: BTreeMap<&Vec<String>, BTreeSet<Vec<String>>> = modules
-            .keys()
-            .map(|module| (module, reached(module)))
-            .collect();
-        for (module, others) in &reached {
-            let circle: Vec<String> = others
-                .iter()
-                .filter(|other| reached[other].contains(*module))
-                .map(|other| other.join("::"))
-                .collect();
-            assert!(
-                circle.len() <= CIRCLE_FILES_MAX,
-                "{name}: these files use each other in a circle: {circle:?}"
-            );
         }
+    }
+    let uses =
+        |from: &str, to: &str| siblings[&vec![from.to_owned()]].contains(&vec![to.to_owned()]);
+    assert!(uses("mongo_wire", "security"), "imports are recognized");
+    assert_eq!(largest_cycle(&siblings), [""; 0]);
+}
+
+/// Otherwise the simulator could not reproduce a run.
+#[test]
+fn the_database_layer_uses_only_its_injected_runtime() {
+    let mut files = Vec::new();
+    sources(&crate_dir("database").join("src"), &mut files);
+    let adapters = ["tokio_executor.rs", "testing.rs"];
+    files.retain(|path| !is_test(path) && !adapters.iter().any(|it| path.ends_with(it)));
+    for path in files {
+        let text = std::fs::read_to_string(&path).expect("readable");
+        let code = text
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .expect("a first part");
+        let banned = "Instant::now SystemTime .elapsed() ObjectId::new tokio::time tokio::spawn \
+            task::spawn task::block_in_place";
+        for banned in banned.split_whitespace() {
+            assert!(!code.contains(banned), "{}: {banned}", path.display());
+        }
+        let (selects, biased) = (code.matches("select!"), code.matches("biased;"));
+        assert_eq!(selects.count(), biased.count(), "{}", path.display());
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::{Connection, answer};
-use crate::mongo_wire::Server;
+use crate::diagnostics::Diagnostics;
 
 const CONNECTIONS_MAX: usize = 256;
 /// Covers the TLS handshake, the request and the response.
@@ -25,7 +25,7 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 const RENDERERS_MAX: usize = 8;
 
 /// Answers requests until the task is dropped.
-pub(crate) async fn serve(server: Arc<Server>, listener: TcpListener) {
+pub(crate) async fn serve(diagnostics: Arc<Diagnostics>, listener: TcpListener) {
     let renderers = Arc::new(Semaphore::new(RENDERERS_MAX));
     // Oldest first.
     let mut open: Vec<(IpAddr, JoinHandle<()>)> = Vec::new();
@@ -39,7 +39,7 @@ pub(crate) async fn serve(server: Arc<Server>, listener: TcpListener) {
         if open.len() >= CONNECTIONS_MAX {
             open.remove(eviction_victim(&open)).1.abort();
         }
-        let serving = serve_connection(server.clone(), renderers.clone(), stream);
+        let serving = serve_connection(diagnostics.clone(), renderers.clone(), stream);
         // A client that disconnects or is too slow gets no response.
         let task = tokio::spawn(async { drop(timeout(CONNECTION_TIMEOUT, serving).await) });
         open.push((peer.ip(), task));
@@ -59,7 +59,7 @@ fn eviction_victim<T>(open: &[(IpAddr, T)]) -> usize {
 }
 
 async fn serve_connection(
-    server: Arc<Server>,
+    diagnostics: Arc<Diagnostics>,
     renderers: Arc<Semaphore>,
     stream: TcpStream,
 ) -> io::Result<()> {
@@ -71,13 +71,13 @@ async fn serve_connection(
         renderers,
     };
     if !connection.is_encrypted {
-        return answer(&server, connection, stream).await;
+        return answer(&diagnostics, connection, stream).await;
     }
-    let Some(encryption) = &server.settings.encryption else {
+    let Some(encryption) = &diagnostics.settings.encryption else {
         return Ok(());
     };
     let acceptor = TlsAcceptor::from(encryption.credentials.current().clients.clone());
-    answer(&server, connection, acceptor.accept(stream).await?).await
+    answer(&diagnostics, connection, acceptor.accept(stream).await?).await
 }
 
 #[cfg(test)]

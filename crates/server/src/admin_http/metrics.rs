@@ -3,12 +3,12 @@
 use std::fmt::Write;
 
 use super::storage_metrics;
-use crate::mongo_wire::{Counters, Server, space_report, transactions};
+use crate::diagnostics::{Counters, Diagnostics, space_report, transaction_totals};
 
 /// All metrics of this process. Lists its directory: not to be called where nothing may wait.
-pub(super) fn render(server: &Server) -> String {
+pub(super) fn render(diagnostics: &Diagnostics) -> String {
     let mut text = String::new();
-    let counters = &server.counters;
+    let counters = &diagnostics.counters;
     for (name, help, value) in [
         (
             "cstore_requests_total",
@@ -48,34 +48,34 @@ pub(super) fn render(server: &Server) -> String {
         (
             "cstore_expired_documents_total",
             "Documents deleted by TTL indexes while this member was the leader.",
-            &server.ttl.deleted,
+            &diagnostics.database.ttl.deleted,
         ),
         (
             "cstore_expiry_passes_total",
             "Passes of the TTL monitor.",
-            &server.ttl.passes,
+            &diagnostics.database.ttl.passes,
         ),
     ] {
         metric(&mut text, name, help, "counter", Counters::read(value));
     }
     commands(&mut text, counters);
-    let view = server.topology.view();
-    let indices = server.node.indices();
+    let view = diagnostics.database.topology.view();
+    let indices = diagnostics.node.indices();
     for (name, help, value) in [
         (
             "cstore_connections",
             "Open client connections.",
-            server.connections_open() as u64,
+            diagnostics.connections_open() as u64,
         ),
         (
             "cstore_cursors",
             "Open cursors.",
-            server.cursors.count() as u64,
+            diagnostics.database.cursors.count() as u64,
         ),
         (
             "cstore_change_streams",
             "Open change streams and tailable cursors.",
-            server.changes.streams() as u64,
+            diagnostics.database.changes.streams() as u64,
         ),
         (
             "cstore_is_primary",
@@ -85,7 +85,7 @@ pub(super) fn render(server: &Server) -> String {
         (
             "cstore_disk_full",
             "1 while this member's disk is full.",
-            u64::from(server.node.status().disk_full.is_some()),
+            u64::from(diagnostics.node.status().disk_full.is_some()),
         ),
         ("cstore_term", "Current Raft term.", view.term),
         (
@@ -116,7 +116,7 @@ pub(super) fn render(server: &Server) -> String {
         (
             "cstore_uptime_seconds",
             "Process uptime.",
-            server.started.elapsed().as_secs(),
+            diagnostics.started.elapsed().as_secs(),
         ),
     ] {
         metric(&mut text, name, help, "gauge", value);
@@ -126,16 +126,16 @@ pub(super) fn render(server: &Server) -> String {
         "cstore_topology_changes_total",
         "Changes of role, leader or membership reported to clients.",
         "counter",
-        server.topology.changes(),
+        diagnostics.database.topology.changes(),
     );
     metric(
         &mut text,
         "cstore_elections_won_total",
         "Elections that this member won.",
         "counter",
-        server.elections.won(),
+        diagnostics.elections.won(),
     );
-    if let Some(won) = server.elections.last() {
+    if let Some(won) = diagnostics.elections.last() {
         // Writing to a string does not fail.
         let _ = write!(
             text,
@@ -143,21 +143,21 @@ pub(super) fn render(server: &Server) -> String {
             won.writable.as_secs_f64()
         );
     }
-    write_transactions(&mut text, server);
-    archive(&mut text, server, indices.applied);
-    certificate(&mut text, server);
-    for number in space_report::files(server) {
+    write_transactions(&mut text, diagnostics);
+    archive(&mut text, diagnostics, indices.applied);
+    certificate(&mut text, diagnostics);
+    for number in space_report::files(diagnostics) {
         let name = format!("cstore_{}", number.name);
         metric(&mut text, &name, number.help, "gauge", number.value);
     }
-    peers(&mut text, server);
-    storage_metrics::render(&mut text, server);
+    peers(&mut text, diagnostics);
+    storage_metrics::render(&mut text, diagnostics);
     text
 }
 
 /// The transactions that began on this member.
-fn write_transactions(text: &mut String, server: &Server) {
-    let totals = transactions::totals(server);
+fn write_transactions(text: &mut String, diagnostics: &Diagnostics) {
+    let totals = transaction_totals(diagnostics);
     for (name, help, kind, value) in [
         (
             "cstore_transactions",
@@ -195,8 +195,8 @@ fn write_transactions(text: &mut String, server: &Server) {
 }
 
 /// The archive, where one is kept.
-fn archive(text: &mut String, server: &Server, applied: u64) {
-    let Some(archive) = server.node.archive() else {
+fn archive(text: &mut String, diagnostics: &Diagnostics, applied: u64) {
+    let Some(archive) = diagnostics.node.archive() else {
         return;
     };
     for (name, help, value) in [
@@ -226,8 +226,8 @@ fn archive(text: &mut String, server: &Server, applied: u64) {
 }
 
 /// When the certificate ends that this member shows, where it has one.
-fn certificate(text: &mut String, server: &Server) {
-    let Some(encryption) = &server.settings.encryption else {
+fn certificate(text: &mut String, diagnostics: &Diagnostics) {
+    let Some(encryption) = &diagnostics.settings.encryption else {
         return;
     };
     metric(
@@ -240,8 +240,8 @@ fn certificate(text: &mut String, server: &Server) {
 }
 
 /// The other members, as seen from here.
-fn peers(text: &mut String, server: &Server) {
-    let health = server.node.peer_health();
+fn peers(text: &mut String, diagnostics: &Diagnostics) {
+    let health = diagnostics.node.peer_health();
     let mut family = |name: &str, help: &str, kind: &str, value: &dyn Fn(usize) -> Option<f64>| {
         let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
         for (at, id) in health.keys().enumerate() {
@@ -281,7 +281,7 @@ fn peers(text: &mut String, server: &Server) {
         "counter",
         &|at| Some(all[at].messages_dropped as f64),
     );
-    let lag = server.node.peer_lag();
+    let lag = diagnostics.node.peer_lag();
     family(
         "cstore_peer_lag_entries",
         "Committed entries that the member has not acknowledged; reported by the leader only.",

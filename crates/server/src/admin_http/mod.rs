@@ -14,12 +14,14 @@ use std::borrow::Cow;
 use std::pin::pin;
 use std::sync::Arc;
 
+use database::containment;
 use platform::panics;
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 
-use crate::mongo_wire::{Server, containment};
+use crate::diagnostics::Diagnostics;
+
 pub(crate) use connections::serve;
 
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
@@ -39,7 +41,7 @@ struct Connection {
 }
 
 async fn answer(
-    server: &Arc<Server>,
+    diagnostics: &Arc<Diagnostics>,
     connection: Connection,
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
 ) -> std::io::Result<()> {
@@ -57,7 +59,7 @@ async fn answer(
             return Ok(());
         }
     }
-    let may_see_all = shows_token(&request, server.settings.admin_token.as_deref());
+    let may_see_all = shows_token(&request, diagnostics.settings.admin_token.as_deref());
     let line = request
         .split(|byte| *byte == b'\r')
         .next()
@@ -69,37 +71,37 @@ async fn answer(
         words.next().unwrap_or_default(),
     );
     let with_body = method != "HEAD";
-    if let Some(response) = health(server, method, path).await {
+    if let Some(response) = health(diagnostics, method, path).await {
         return write(&mut stream, &response, with_body).await;
     }
-    if server.settings.admin_require_tls && !connection.is_encrypted {
+    if diagnostics.settings.admin_require_tls && !connection.is_encrypted {
         let response = Response::text(403, "TLS is required; use https://\n");
         return write(&mut stream, &response, with_body).await;
     }
     if let Some(query) = dashboard::activity_query(method, path)
         && may_see_all
     {
-        let is_misled = server.settings.admin_token.is_none()
+        let is_misled = diagnostics.settings.admin_token.is_none()
             && connection.is_loopback
-            && !dashboard::names_this_machine(&request, &server.settings.admin_advertise);
+            && !dashboard::names_this_machine(&request, &diagnostics.settings.admin_advertise);
         if is_misled {
             return write(&mut stream, &dashboard::refusal(), with_body).await;
         }
-        let answering = pin!(dashboard::activity(server, query));
+        let answering = pin!(dashboard::activity(diagnostics, query));
         return match panics::catch_async(answering).await {
             Ok(response) => write(&mut stream, &response, with_body).await,
             Err(panic) => {
-                containment::tell(&server.notices, "an admin request", &panic);
+                containment::tell(&diagnostics.notices, "an admin request", &panic);
                 Ok(())
             }
         };
     }
-    let (server, method, path) = (Arc::clone(server), method.to_owned(), path.to_owned());
-    let notices = server.notices.clone();
+    let (diagnostics, method, path) = (Arc::clone(diagnostics), method.to_owned(), path.to_owned());
+    let database = diagnostics.database.clone();
     let permit = connection.renderers.acquire_owned().await;
-    let responding = containment::blocking(&notices, "an admin request", move || {
+    let responding = containment::blocking(&database, "an admin request", move || {
         let _permit = permit;
-        respond(&server, &method, &path, may_see_all)
+        respond(&diagnostics, &method, &path, may_see_all)
     });
     // A task that panicked has told so.
     let Ok(response) = responding.await else {
@@ -109,10 +111,10 @@ async fn answer(
 }
 
 /// Health probes need no blocking thread, so they never queue behind other requests.
-async fn health(server: &Server, method: &str, path: &str) -> Option<Response> {
+async fn health(diagnostics: &Diagnostics, method: &str, path: &str) -> Option<Response> {
     match (method, path.split('?').next()?) {
         ("GET" | "HEAD", "/health/live") => Some(Response::text(200, "live\n")),
-        ("GET" | "HEAD", "/health/ready") => Some(readiness::check(server).await),
+        ("GET" | "HEAD", "/health/ready") => Some(readiness::check(diagnostics).await),
         _ => None,
     }
 }
@@ -152,7 +154,7 @@ fn header(request: &[u8], wanted: &str) -> Option<String> {
     found.map(|(_, value)| value.trim().to_owned())
 }
 
-fn respond(server: &Server, method: &str, path: &str, may_see_all: bool) -> Response {
+fn respond(diagnostics: &Diagnostics, method: &str, path: &str, may_see_all: bool) -> Response {
     if method != "GET" && method != "HEAD" {
         return Response::text(405, "method not allowed; use GET or HEAD\n");
     }
@@ -164,7 +166,7 @@ fn respond(server: &Server, method: &str, path: &str, may_see_all: bool) -> Resp
         "/metrics" => Response {
             status: 200,
             content_type: "text/plain; version=0.0.4; charset=utf-8",
-            body: metrics::render(server).into(),
+            body: metrics::render(diagnostics).into(),
         },
         path => dashboard::file(path).unwrap_or_else(|| {
             Response::text(

@@ -7,39 +7,40 @@
 
 use std::time::Duration;
 
+use database::read_point::read_index;
 use node::NodeStatus;
 use tokio::time::timeout;
 
 use super::Response;
-use crate::mongo_wire::{Server, read_index};
+use crate::diagnostics::Diagnostics;
 
 /// A member that needs longer to apply what the leader has committed is not ready.
 const LAG_MAX: Duration = Duration::from_secs(2);
 
 /// 200, or 503 with the reason.
-pub(super) async fn check(server: &Server) -> Response {
-    match confirmed_primary(server).await {
+pub(super) async fn check(diagnostics: &Diagnostics) -> Response {
+    match confirmed_primary(diagnostics).await {
         Ok(primary) => Response::text(200, format!("ready; the primary is {primary}\n")),
         Err(reason) => Response::text(503, format!("{reason}\n")),
     }
 }
 
-async fn confirmed_primary(server: &Server) -> Result<String, &'static str> {
-    known_primary(server)?;
-    match timeout(LAG_MAX, read_index(server)).await {
+async fn confirmed_primary(diagnostics: &Diagnostics) -> Result<String, &'static str> {
+    known_primary(diagnostics)?;
+    match timeout(LAG_MAX, read_index(&diagnostics.database)).await {
         // The entries applied meanwhile may have changed the membership.
-        Ok(Ok(_)) => known_primary(server),
+        Ok(Ok(_)) => known_primary(diagnostics),
         Ok(Err(_)) => Err("the leader did not confirm its commit index"),
         Err(_) => Err("catching up with the leader"),
     }
 }
 
-fn known_primary(server: &Server) -> Result<String, &'static str> {
-    let view = server.topology.view();
+fn known_primary(diagnostics: &Diagnostics) -> Result<String, &'static str> {
+    let view = diagnostics.database.topology.view();
     if view.stopping {
         return Err("stopping");
     }
-    check_vote(&server.node.status())?;
+    check_vote(&diagnostics.node.status())?;
     view.primary.clone().ok_or("no primary is known")
 }
 

@@ -5,13 +5,13 @@ use std::fmt::Write;
 use node::{BATCH_ENTRIES_BOUNDS, REPLICATION_MICROS_BOUNDS};
 
 use super::metrics::metric;
-use crate::mongo_wire::{Server, memory_use};
+use crate::diagnostics::{Diagnostics, memory_use};
 
 /// Appends them to `text`.
-pub(super) fn render(text: &mut String, server: &Server) {
-    let metrics = server.node.metrics();
+pub(super) fn render(text: &mut String, diagnostics: &Diagnostics) {
+    let metrics = diagnostics.node.metrics();
     let (log, engine) = (metrics.log, metrics.engine);
-    let history = server.node.change_history();
+    let history = diagnostics.node.change_history();
     for (name, help, kind, value) in [
         ("cstore_log_syncs_total", "WAL syncs.", "counter", log.syncs),
         (
@@ -119,14 +119,14 @@ pub(super) fn render(text: &mut String, server: &Server) {
     ] {
         metric(text, name, help, kind, value);
     }
-    batches(text, server);
-    replication(text, server);
-    memory(text, server);
+    batches(text, diagnostics);
+    replication(text, diagnostics);
+    memory(text, diagnostics);
 }
 
 /// How many entries each sync took along.
-fn batches(text: &mut String, server: &Server) {
-    let log = server.node.metrics().log;
+fn batches(text: &mut String, diagnostics: &Diagnostics) {
+    let log = diagnostics.node.metrics().log;
     histogram(
         text,
         "cstore_log_batch_entries",
@@ -138,8 +138,8 @@ fn batches(text: &mut String, server: &Server) {
 }
 
 /// How long entries took to be committed.
-fn replication(text: &mut String, server: &Server) {
-    let replication = server.node.metrics().replication;
+fn replication(text: &mut String, diagnostics: &Diagnostics) {
+    let replication = diagnostics.node.metrics().replication;
     histogram(
         text,
         "cstore_replication_seconds",
@@ -164,8 +164,8 @@ fn histogram(text: &mut String, name: &str, help: &str, bounds: &[f64], classes:
     let _ = writeln!(text, "{name}_sum {sum}\n{name}_count {count}");
 }
 
-fn memory(text: &mut String, server: &Server) {
-    let budget = server.settings.memory;
+fn memory(text: &mut String, diagnostics: &Diagnostics) {
+    let budget = diagnostics.settings.memory;
     metric(
         text,
         "cstore_memory_budget_bytes",
@@ -194,6 +194,6 @@ fn memory(text: &mut String, server: &Server) {
     family(
         "cstore_memory_used_bytes",
         "Memory use by component.",
-        &memory_use::by_part(server),
+        &memory_use::by_part(diagnostics),
     );
 }

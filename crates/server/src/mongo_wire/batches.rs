@@ -1,23 +1,20 @@
 //! Batches of a cursor: the first one of a read, and the later ones of `getMore`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bson::{RawDocumentBuf, Timestamp};
-use query::{Interrupt, InterruptReason, Owner, QueryError};
-use state_machine::Namespace;
-use tokio::time::Instant;
-
-use super::change_streams::{ChangeFeed, ChangeStream, Look, Tail, admit};
-use super::control::Control;
-use super::cursor_budget::Opener;
-use super::cursors::{OpenCursor, Rows, Source};
-use super::dispatch::{Answer, Invocation};
-use super::failure::{Code, Failure};
-use super::limits::FIRST_BATCH_DOCUMENTS_DEFAULT;
-use super::request::{Request, unknown_field};
-use super::security::Ownership;
-use super::values;
+use database::change_streams::{ChangeStream, admit, await_rows};
+use database::cursors::{Control, OpenCursor, Opener, Rows, Source};
+use database::{ErrorKind, Resource, values};
 use document::raw::DocumentWriter;
+use query::Interrupt;
+use state_machine::Namespace;
+
+use super::invocation::{Answer, Invocation};
+use crate::failure::{Code, Failure};
+use crate::limits::FIRST_BATCH_DOCUMENTS_DEFAULT;
+use crate::request::{Request, unknown_field};
+use crate::security::Ownership;
 
 /// Room for a small document and what stands around it.
 const FIRST_BATCH_BYTES_USUAL: usize = 1_024;
@@ -74,11 +71,10 @@ pub(crate) fn first_of(
     namespace: Namespace,
     open: impl FnOnce(Interrupt) -> Result<Source, Failure>,
 ) -> Result<Answer, Failure> {
-    let control = Control::new();
-    control.limit(remaining(invocation));
+    let control = Control::new(invocation.server.database.runtime.clone());
+    control.limit(invocation.context.remaining());
     invocation.session.operation.runs_under(&control);
     let run = || {
-        let source = || open(control.interrupt());
         let opener = Opener {
             client: invocation.session.client_id(),
             connection: invocation.session.id,
@@ -87,6 +83,7 @@ pub(crate) fn first_of(
         let sequences = request.sequences.iter().flat_map(|it| it.documents());
         let bytes = request.body.as_bytes().len() + sequences.map(<[u8]>::len).sum::<usize>();
         let name = namespace.to_string();
+        let source = || open(control.interrupt());
         let mut cursor = OpenCursor::open(
             name.clone(),
             source,
@@ -97,8 +94,8 @@ pub(crate) fn first_of(
         )?;
         cursor.no_timeout = shape.no_timeout;
         cursor.session = invocation.request.options.lsid.map(<[u8]>::to_vec);
-        cursor.ownership = Ownership::of(invocation)?;
-        cursor.transaction = transaction_number(invocation);
+        cursor.owner = Ownership::new(invocation.subject(), request, &invocation.clearance)?;
+        cursor.transaction = invocation.context.transaction.as_ref().map(|it| it.number);
         let size = shape
             .batch_size
             .unwrap_or(FIRST_BATCH_DOCUMENTS_DEFAULT as u64);
@@ -116,12 +113,12 @@ pub(crate) fn first_of(
             // Of one that waits for rows, each batch has its own time.
             cursor.time_left = match cursor.is_tail() {
                 true => None,
-                false => remaining(invocation),
+                false => invocation.context.remaining(),
             };
-            if !cursor.suspend(invocation.server) {
-                return Err(cursor_limit(!invocation.write.has_proposed()));
+            if !cursor.suspend(&invocation.server.database) {
+                return Err(cursor_limit(!invocation.context.write.has_proposed()));
             }
-            invocation.server.cursors.keep(cursor)
+            invocation.server.database.cursors.keep(cursor)
         } else {
             0
         };
@@ -141,7 +138,7 @@ pub(crate) fn first_of(
         // The number of worker threads already limits these reads.
         return run();
     }
-    let large_reads = &invocation.server.budget.large_reads;
+    let large_reads = &invocation.server.database.large_reads;
     let (answer, lease) = large_reads.run(invocation.session.client_id(), || long(true, run));
     let mut answer = answer?;
     answer.reservation.get_or_insert_default().copying.read = lease;
@@ -154,7 +151,7 @@ fn cursor_limit(is_retryable: bool) -> Failure {
     if is_retryable {
         Failure {
             message: message.to_owned(),
-            ..Failure::overloaded()
+            ..ErrorKind::Overloaded(Resource::Queue).into()
         }
     } else {
         Failure::new(Code::ExceededMemoryLimit, message)
@@ -171,33 +168,43 @@ pub(crate) async fn next(
     namespace: &Namespace,
     batch_size: Option<u64>,
 ) -> Result<Answer, Failure> {
-    if let Some(ownership) = invocation.server.cursors.ownership(id) {
-        ownership.check(invocation, id)?;
+    if let Some(owner) = invocation.server.database.cursors.owner(id) {
+        Ownership::check(
+            owner.as_ref(),
+            invocation.subject(),
+            &invocation.request,
+            id,
+        )?;
     }
-    let mut cursor = invocation.server.cursors.take(id, &namespace.to_string())?;
+    let mut cursor = invocation
+        .server
+        .database
+        .cursors
+        .take(id, &namespace.to_string())?;
     if let Some(fail_points) = &invocation.server.fail_points {
         fail_points.meet_batch()?;
     }
-    if let Some(loss) = loss(invocation, &cursor) {
-        return Err(Failure::new(Code::QueryPlanKilled, loss));
-    }
-    check_transaction(invocation, id, cursor.transaction)?;
-    let limit = remaining(invocation).or(cursor.time_left);
+    cursor.check_resumable(&invocation.context, id)?;
+    let limit = invocation.context.remaining().or(cursor.time_left);
     cursor.control.limit(limit);
     cursor.control.count_anew();
     invocation.session.operation.runs_under(&cursor.control);
     let started = Instant::now();
     let control = cursor.control.clone();
     if let Some(tail) = cursor.awaited() {
-        let changes = &invocation.server.changes;
-        let rows = await_rows(tail, &control, changes, await_time(invocation));
+        let rows = await_rows(
+            &invocation.server.database,
+            tail,
+            &control,
+            await_time(invocation),
+        );
         control.wait(rows).await?;
     }
     let limiter = match cursor.awaited() {
         Some(tail) => tail.limiter(),
         // An oplog scan, or a stream whose previous batch was full.
         None => (cursor.is_tail() && cursor.may_be_long()).then(|| {
-            let quotas = &invocation.server.changes.quotas;
+            let quotas = &invocation.server.database.changes.quotas;
             quotas
                 .of(invocation.session.client_id())
                 .lagging_threads
@@ -214,11 +221,11 @@ pub(crate) async fn next(
             Err(Failure::max_time_expired())
         }
         _ => long(cursor.may_be_long(), || {
-            let large_reads = &invocation.server.budget.large_reads;
+            let large_reads = &invocation.server.database.large_reads;
             let fill = || cursor.fill(&mut fields, batch_size, &mut capacity);
             let (more, lease) = large_reads.run(invocation.session.client_id(), fill);
             capacity.reservation.copying.read = lease;
-            more
+            Ok(more?)
         }),
     };
     cursor.time_left = cursor
@@ -234,7 +241,7 @@ pub(crate) async fn next(
     fields.close();
     if more {
         cursor.control.limit(None);
-        if !cursor.suspend(invocation.server) {
+        if !cursor.suspend(&invocation.server.database) {
             return Err(cursor_limit(false));
         }
         cursor.give_back();
@@ -253,91 +260,6 @@ pub(crate) async fn next(
 fn await_time(invocation: &Invocation<'_>) -> Duration {
     let given = invocation.request.options.await_ms;
     given.map_or(AWAIT_DEFAULT, Duration::from_millis)
-}
-
-/// Returns once there is a row, or the time is up. Fails when the cursor or the command is killed.
-async fn await_rows(
-    tail: &mut dyn Tail,
-    control: &Control,
-    changes: &ChangeFeed,
-    patience: Duration,
-) -> Result<(), Failure> {
-    let give_up = Instant::now() + patience;
-    let mut rest = Duration::ZERO;
-    loop {
-        let admitted = admit(tail.limiter()).await?;
-        let look = long(admitted.is_some(), || tail.look())?;
-        drop(admitted);
-        if control.reason() == Some(InterruptReason::Killed) {
-            return Err(QueryError::Interrupted(InterruptReason::Killed).into());
-        }
-        match (look, tail.gate()) {
-            (Look::Throttled, Some(gate)) => gate.acquire().await?,
-            (Look::ReadOn | Look::UpToDate, Some(gate)) => drop(gate.take()),
-            _ => {}
-        }
-        if look == Look::Ended || Instant::now() >= give_up {
-            return Ok(());
-        }
-        if look == Look::UpToDate {
-            let (applied, known) = tail.news();
-            let news = async {
-                if !rest.is_zero() {
-                    tokio::time::sleep(rest).await;
-                }
-                drop(applied.wait_for(|applied| *applied > known).await);
-            };
-            tokio::select! {
-                () = news => rest = changes.rest(),
-                () = control.killed() => {}
-                () = tokio::time::sleep_until(give_up) => {}
-            }
-        }
-    }
-}
-
-fn transaction_number(invocation: &Invocation<'_>) -> Option<i64> {
-    let transaction = invocation.transaction.as_ref()?;
-    Some(transaction.number)
-}
-
-/// A cursor of a transaction is read within it.
-fn check_transaction(
-    invocation: &Invocation<'_>,
-    id: i64,
-    opened_in: Option<i64>,
-) -> Result<(), Failure> {
-    let asked_in = transaction_number(invocation);
-    let (code, text) = match (opened_in, asked_in) {
-        _ if opened_in == asked_in => return Ok(()),
-        (None, Some(now)) => (
-            50739,
-            format!("not created in a transaction, in transaction {now}"),
-        ),
-        (Some(then), None) => (
-            50740,
-            format!("created in transaction {then}, without a txnNumber"),
-        ),
-        (Some(then), Some(now)) => (
-            50741,
-            format!("created in transaction {then}, in transaction {now}"),
-        ),
-        (None, None) => return Ok(()),
-    };
-    Err(Failure::new(
-        Code::Location(code),
-        format!("Cannot run getMore on cursor {id}, which was {text}"),
-    ))
-}
-
-/// What the cursor reads that is no longer there.
-fn loss(invocation: &Invocation<'_>, cursor: &OpenCursor) -> Option<String> {
-    // A transaction has its own catalog, from which nothing is dropped.
-    if cursor.transaction.is_some() {
-        return None;
-    }
-    let source = cursor.control.source()?;
-    source.loss(invocation.server.node.reader().snapshot().catalog())
 }
 
 /// Answers with documents that are at hand, in batches as the command's `cursor.batchSize` asks.
@@ -389,12 +311,6 @@ pub(crate) fn batch_size(request: &Request<'_>) -> Result<Option<u64>, Failure> 
         }
     }
     Ok(size)
-}
-
-/// What is left of the request's time.
-pub(crate) fn remaining(invocation: &Invocation<'_>) -> Option<std::time::Duration> {
-    let deadline = invocation.deadline?;
-    Some(deadline.saturating_duration_since(Instant::now()))
 }
 
 /// Runs work here; when it may be long, other tasks of this thread move elsewhere first.

@@ -3,7 +3,7 @@
 //! It has two pools, so that no connection waits for memory that a slow peer holds:
 //!
 //! - The *transfer pool* may be held while waiting on a socket, and is never waited for. When it is
-//!   exhausted, cursor batches shrink and messages are spooled to disk ([`super::spool`]).
+//!   exhausted, cursor batches shrink and messages are spooled to disk ([`database::spool`]).
 //! - The *execution pool* is waited for, and holds completely received messages while their
 //!   commands run. One client can take only a part of it.
 //!
@@ -12,12 +12,12 @@
 
 use std::sync::Arc;
 
+use database::change_streams::LargeEventPermit;
+use database::cursors::Lease;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::change_streams::LargeEventPermit;
 use super::clients::Client;
-use super::large_reads::{LargeReads, Lease};
-use super::limits::{BATCH_BYTES_MAX, BATCH_STEP_BYTES, MESSAGE_BYTES_MAX, UNCOUNTED_BYTES_MAX};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_STEP_BYTES, MESSAGE_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 
 /// One client's allowance, and a remainder for the others.
 const EXECUTION_BYTES_MIN: usize = MESSAGE_BYTES_MAX + (8 << 20);
@@ -28,7 +28,6 @@ pub(crate) struct Budget {
     transfer: Arc<Semaphore>,
     execution: Arc<Semaphore>,
     bytes: usize,
-    pub large_reads: LargeReads,
 }
 
 /// Memory of the transfer pool; released when dropped.
@@ -69,7 +68,6 @@ impl Budget {
             transfer: Arc::new(Semaphore::new(bytes - execution)),
             execution: Arc::new(Semaphore::new(execution)),
             bytes,
-            large_reads: LargeReads::default(),
         }
     }
 
@@ -161,9 +159,16 @@ impl Reservation {
     }
 }
 
-impl BatchCapacity<'_> {
-    /// Whether the batch may grow to `bytes`.
-    pub(crate) fn admits(&mut self, bytes: usize) -> bool {
+impl database::cursors::BatchCapacity for BatchCapacity<'_> {
+    fn reserved_bytes(&self) -> usize {
+        self.reservation.held_bytes()
+    }
+
+    fn hold(&mut self, permit: Option<LargeEventPermit>) {
+        self.reservation.copying.event = permit;
+    }
+
+    fn admits(&mut self, bytes: usize) -> bool {
         let rounded = bytes.next_multiple_of(BATCH_STEP_BYTES);
         bytes <= BATCH_BYTES_MAX
             && (bytes <= BATCH_STEP_BYTES
@@ -179,7 +184,9 @@ fn permits(bytes: usize) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mongo_wire::clients::{ClientId, Clients};
+    use crate::mongo_wire::clients::Clients;
+    use database::ClientId;
+    use database::cursors::BatchCapacity as _;
 
     #[test]
     fn batches_shrink_when_memory_is_short() {

@@ -5,26 +5,18 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
 
-use bson::RawDocument;
-use bson::spec::ElementType;
+use database::ClientId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::limits::{
+use crate::command_entry::Threads;
+use crate::limits::{
     CLIENT_SPOOL_UNITS_MAX, CLIENT_THREADS_MAX, MESSAGE_BYTES_MAX, SPOOL_UNIT_BYTES,
 };
-
-/// Identifies a client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct ClientId {
-    pub address: IpAddr,
-    pub user: Option<[u8; 16]>,
-}
 
 /// The unused allowances of one client.
 #[derive(Debug)]
@@ -62,11 +54,13 @@ impl Client {
     /// Commands that wait, such as idle change streams, hold no permit.
     pub(crate) async fn run<T>(
         &self,
-        body: &[u8],
+        threads: Threads,
         mut command: Pin<&mut impl Future<Output = T>>,
     ) -> T {
-        let Some(threads) = self.threads_for(body) else {
-            return command.await;
+        let threads = match threads {
+            Threads::Query | Threads::QueryOfCollection => &self.query_threads,
+            Threads::Other => &self.other_threads,
+            Threads::Exempt => return command.await,
         };
         loop {
             let permit = match threads.try_acquire() {
@@ -79,24 +73,6 @@ impl Client {
                 Poll::Ready(output) => return output,
                 Poll::Pending => next_wakeup().await,
             }
-        }
-    }
-
-    /// `None` for the short commands that a client at its limit needs to monitor the member, log
-    /// in and stop its work, and for malformed ones.
-    fn threads_for(&self, body: &[u8]) -> Option<&Semaphore> {
-        let first = RawDocument::from_bytes(body)
-            .ok()?
-            .iter_elements()
-            .next()?
-            .ok()?;
-        match first.key().as_str() {
-            "find" | "getMore" | "count" | "distinct" | "explain" => Some(&self.query_threads),
-            // `$currentOp` names no collection.
-            "aggregate" if first.element_type() == ElementType::String => Some(&self.query_threads),
-            "hello" | "isMaster" | "ismaster" | "ping" | "saslStart" | "saslContinue"
-            | "currentOp" | "killOp" | "killCursors" => None,
-            _ => Some(&self.other_threads),
         }
     }
 }

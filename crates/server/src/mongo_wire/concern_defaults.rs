@@ -9,14 +9,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
+use database::{Acknowledgement, ReadLevel, WriteConcern, wall_ms};
+use document::raw::DocumentWriter;
+use node::Node;
 use parking_lot::Mutex;
 use state_machine::{Namespace, Snapshot};
 
-use super::commands::{Access, Command};
-use super::failure::Failure;
-use super::request::{Acknowledgement, ReadLevel, Request, WriteConcern, write_concern};
-use super::server::{Server, wall_ms};
-use document::raw::DocumentWriter;
+use crate::command_entry::{Access, Entry};
+use crate::failure::Failure;
+use crate::request::{Request, write_concern};
 
 /// The `_id` of the document.
 pub(crate) const ID: &str = "ReadWriteConcernDefaults";
@@ -25,10 +26,6 @@ pub(crate) const ID: &str = "ReadWriteConcernDefaults";
 pub(crate) fn namespace() -> Namespace {
     Namespace::new("config", "settings")
 }
-
-/// Commands that read at the default level. Others know no read concern, or read what is not up to
-/// the client.
-const READS: [&str; 4] = ["find", "aggregate", "count", "distinct"];
 
 /// What was set.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -168,13 +165,13 @@ impl ConcernDefaults {
     }
 
     /// What is set, and since when this member knows it.
-    pub(crate) fn current(&self, server: &Server) -> Result<(Arc<Concerns>, i64), Failure> {
-        self.refresh(server)?;
+    pub(crate) fn current(&self, node: &Node) -> Result<(Arc<Concerns>, i64), Failure> {
+        self.refresh(node)?;
         Ok(self.known.lock().clone())
     }
 
-    fn refresh(&self, server: &Server) -> Result<(), Failure> {
-        let reader = server.node.reader();
+    fn refresh(&self, node: &Node) -> Result<(), Failure> {
+        let reader = node.reader();
         let since = reader.settings_since();
         if self.read_since.load(Ordering::Acquire) == since {
             return Ok(());
@@ -194,18 +191,19 @@ impl ConcernDefaults {
     /// transaction has, and watching changes has a level of its own.
     pub(crate) fn apply(
         &self,
-        server: &Server,
-        command: &Command,
+        node: &Node,
+        command: &Entry,
         reads_changes: bool,
         request: &mut Request<'_>,
     ) -> Result<(), Failure> {
-        let reads = READS.contains(&command.name);
+        // Other commands know no read concern, or read what is not up to the client.
+        let reads = command.class.reads_documents();
         // A pipeline may write.
-        let writes = command.access == Access::Write || command.name == "aggregate";
+        let writes = command.access == Access::Write || command.writes_if.is_some();
         if !(reads || writes) || request.options.is_in_transaction() {
             return Ok(());
         }
-        self.refresh(server)?;
+        self.refresh(node)?;
         if !self.is_set.load(Ordering::Relaxed) {
             return Ok(());
         }

@@ -10,79 +10,35 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use database::{ClientId, containment};
 use node::{Notice, Part, Severity};
 use platform::panics;
 use tokio::net::TcpStream;
-
-use super::budget::CopyPermits;
-use super::clients::ClientId;
-use super::commands::hello::Watch;
-use super::containment;
-use super::dispatch::{self, NextStep, Reply};
-use super::encryption::{self, TlsClient};
-use super::limits::{REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
-use super::message_io::{Ending, Incoming, MessageIo};
-use super::operation::Operation;
-use super::security::{self, CachedGrants, Login, LoginState};
-use super::server::{Counters, Server};
 use wire_protocol::compression;
 use wire_protocol::frame::{self, FrameError, OP_MSG, OP_QUERY};
 
-/// What a command may know of the connection it came on.
-#[derive(Debug)]
-pub(crate) struct Session {
-    pub id: i64,
-    pub peer: SocketAddr,
-    /// `client.application.name` of the handshake.
-    pub app_name: parking_lot::Mutex<Option<String>>,
-    /// The client said `helloOk: true`: it knows a change of the primary by other words than "not
-    /// master".
-    pub hello_ok: AtomicBool,
-    /// The client gives up when its first look at the members finds no primary.
-    pub looks_once: AtomicBool,
-    /// What it is doing, and for whom.
-    pub operation: Arc<Operation>,
-    /// It is counted among those that have not logged in.
-    pub is_stranger: AtomicBool,
-    pub login_state: parking_lot::Mutex<LoginState>,
-    pub grants: parking_lot::Mutex<Option<CachedGrants>>,
-    /// Present on an encrypted connection.
-    pub tls: Option<TlsClient>,
-}
-
-impl Session {
-    /// Who has logged in.
-    pub(crate) fn login(&self) -> Option<Arc<Login>> {
-        self.operation.owner()
-    }
-
-    /// The client that this connection's resources are charged to.
-    pub(crate) fn client_id(&self) -> ClientId {
-        ClientId {
-            address: self.peer.ip(),
-            user: self.login().map(|login| login.id),
-        }
-    }
-
-    pub(crate) fn log_in(&self, login: Arc<Login>) {
-        *self.grants.lock() = None;
-        self.operation.belongs_to(Some(login));
-    }
-
-    pub(crate) fn log_out(&self) {
-        *self.login_state.lock() = LoginState::default();
-        *self.grants.lock() = None;
-        self.operation.belongs_to(None);
-    }
-}
+use super::budget::CopyPermits;
+use super::dispatch::{self, NextStep, Reply};
+use super::invocation::Watch;
+use super::message_io::{Ending, Incoming, MessageIo};
+use super::server::Server;
+use super::session::Session;
+use super::{commands, encryption};
+use crate::command_entry::Threads;
+use crate::diagnostics::Counters;
+use crate::limits::{REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
+use crate::security::{self, Identity};
 
 /// For whoever looks into connections; costs a look at the level where nobody does.
 fn tell(server: &Server, connection: i64, sentence: impl FnOnce() -> String) {
-    let levels = server.log.levels();
+    let levels = server.diagnostics.log.levels();
     if levels.lets_through(Part::Network, Severity::Debug) {
         let notice = Notice::new(Severity::Debug, Part::Network, sentence());
         let number = u64::try_from(connection).unwrap_or_default();
-        server.notices.tell(&notice.with("connection", number));
+        server
+            .diagnostics
+            .notices
+            .tell(&notice.with("connection", number));
     }
 }
 
@@ -97,19 +53,20 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
         address: peer.ip(),
         user: None,
     });
+    let identity = Identity::new(peer, server.settings.auth);
     let mut connection = Connection {
         server,
         io: MessageIo::new(server, stream, client),
         session: Session {
             id,
             peer,
-            app_name: parking_lot::Mutex::new(None),
             hello_ok: AtomicBool::new(false),
             looks_once: AtomicBool::new(false),
-            operation: server.operations.open(id, peer),
-            is_stranger: AtomicBool::new(server.settings.auth),
-            login_state: parking_lot::Mutex::default(),
-            grants: parking_lot::Mutex::new(None),
+            operation: server.diagnostics.operations.open(
+                id,
+                identity,
+                server.database.runtime.clone(),
+            ),
             tls: None,
         },
         next_request_id: 1,
@@ -134,16 +91,22 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
         format!("connection from {peer} {how}")
     });
     match ended {
-        Ok(Err(Ending::Protocol)) => Counters::add(&server.counters.protocol_errors, 1),
+        Ok(Err(Ending::Protocol)) => Counters::add(&server.diagnostics.counters.protocol_errors, 1),
         Ok(Err(Ending::Overloaded)) => {
             let reason = "no memory or spool space for a large message; raise --memory";
-            server.refusals.tell(&server.notices, peer, reason);
+            server
+                .refusals
+                .tell(&server.diagnostics.notices, peer, reason);
         }
         Ok(_) => {}
-        Err(panic) => containment::tell(&server.notices, "a client connection", &panic),
+        Err(panic) => containment::tell(&server.diagnostics.notices, "a client connection", &panic),
     }
-    security::login::release(server, &connection.session);
-    server.operations.close(id);
+    security::login::release(
+        server
+            .security
+            .subject(&connection.session.operation.identity),
+    );
+    server.diagnostics.operations.close(id);
 }
 
 struct Connection<'s> {
@@ -205,10 +168,10 @@ impl Connection<'_> {
                 Ok(())
             }
             Err(reason) => {
-                let Server {
-                    refusals, notices, ..
-                } = &**self.server;
-                refusals.tell(notices, self.session.peer, &reason);
+                let server = self.server;
+                server
+                    .refusals
+                    .tell(&server.diagnostics.notices, self.session.peer, &reason);
                 Err(Ending::Protocol)
             }
         }
@@ -228,7 +191,7 @@ impl Connection<'_> {
                 let answered = self.answered.take().unwrap_or(header.request_id);
                 let mut reply = {
                     let command = pin!(dispatch::message(self.server, &self.session, &parsed));
-                    self.io.client.run(parsed.body, command).await
+                    self.io.client.run(threads_of(parsed.body), command).await
                 };
                 let then = std::mem::replace(&mut reply.then, NextStep::Continue);
                 if !silent && !matches!(then, NextStep::Close) {
@@ -255,7 +218,7 @@ impl Connection<'_> {
     /// A client that has had enough closes the connection; nobody could ask for this cursor then.
     async fn repeat(&mut self, message: &Incoming, cursor: i64) -> Result<NextStep, Ending> {
         if let Err(ending) = self.io.flush().await {
-            self.server.cursors.close(cursor);
+            self.server.database.cursors.close(cursor);
             return Err(ending);
         }
         self.answered = Some(self.next_request_id - 1);
@@ -294,7 +257,7 @@ impl Connection<'_> {
         loop {
             let next = tokio::select! {
                 biased;
-                next = watch.next(self.server, &self.session) => next,
+                next = dispatch::next_handshake(self.server, &self.session, &mut watch) => Some(next),
                 readable = self.io.read_some() => {
                     readable?;
                     None
@@ -311,5 +274,17 @@ impl Connection<'_> {
                 return Ok(());
             }
         }
+    }
+}
+
+/// The thread limit that a message counts against. A malformed one fails at once.
+fn threads_of(body: &[u8]) -> Threads {
+    let body = bson::RawDocument::from_bytes(body).ok();
+    let Some(Ok((name, target))) = body.and_then(|body| body.iter().next()) else {
+        return Threads::Exempt;
+    };
+    match commands::find(name.as_str()).map_or(Threads::Other, |command| command.threads) {
+        Threads::QueryOfCollection if target.as_str().is_none() => Threads::Other,
+        threads => threads,
     }
 }

@@ -4,37 +4,35 @@
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
+use database::transactions::SessionTransaction;
+use database::{Caller, ReadLevel, containment, timestamp_of, write_path};
+use document::raw::DocumentWriter;
 use document::validate;
 use platform::panics;
 use query_language::interruption;
-use tokio::time::Instant;
+use wire_protocol::frame::{Message, Query};
 
 use super::budget::Reservation;
-use super::change_streams;
-use super::commands::hello::Watch;
-use super::commands::{self, Access, Command};
-use super::connection::Session;
-use super::containment;
-use super::ended_command::EndedCommand;
+use super::commands::{self, Command};
 use super::fail_point::{FailPointEffect, WriteCut};
-use super::failure::{
+use super::invocation::{Answer, Invocation, Watch};
+use super::server::Server;
+use super::session::Session;
+use super::write_concern::{self, WriteConcernError};
+use super::{member_collections, transactions};
+use crate::command_entry::{Access, Class, InTransaction};
+use crate::diagnostics::Counters;
+use crate::diagnostics::ended_command::EndedCommand;
+use crate::diagnostics::operation::Operation;
+use crate::failure::{
     Code, Failure, NO_WRITES_PERFORMED, NON_RESUMABLE_CHANGE_STREAM, RESUMABLE_CHANGE_STREAM,
     RETRYABLE_WRITE, TRANSIENT_TRANSACTION,
 };
-use super::member_collections;
-use super::operation::Operation;
-use super::request::{COMMAND_NESTING_MAX, ReadLevel, Request};
-use super::security::{self, Clearance};
-use super::server::{Counters, Server, timestamp_of};
-use super::transactions::{self, SessionTransaction};
-use super::write_concern::{self, WriteConcernError};
-use super::write_path::{self, WriteProgress};
-use document::raw::DocumentWriter;
-use wire_protocol::frame::{Message, Query};
+use crate::request::{COMMAND_NESTING_MAX, Request};
+use crate::security::Clearance;
 
 /// What the connection does after the reply.
 pub(crate) enum NextStep {
@@ -56,42 +54,6 @@ pub(crate) struct Reply {
     pub reservation: Option<Reservation>,
 }
 
-/// What a command gives back: its fields; the dispatcher adds the rest.
-pub(crate) struct Answer {
-    pub fields: DocumentWriter,
-    pub reservation: Option<Reservation>,
-    pub stream: Option<Watch>,
-    /// The cursor whose next batch follows by itself.
-    pub repeat: Option<i64>,
-    /// A command that usually reads has written: its write concern counts.
-    pub wrote: bool,
-}
-
-impl From<DocumentWriter> for Answer {
-    fn from(fields: DocumentWriter) -> Self {
-        Answer {
-            fields,
-            reservation: None,
-            stream: None,
-            repeat: None,
-            wrote: false,
-        }
-    }
-}
-
-/// One command being run.
-pub(crate) struct Invocation<'a> {
-    pub server: &'a Arc<Server>,
-    pub session: &'a Session,
-    pub request: Request<'a>,
-    /// From `maxTimeMS`.
-    pub deadline: Option<Instant>,
-    pub write: WriteProgress,
-    pub clearance: Clearance,
-    /// The one that the command is a part of; not of the commands that end it.
-    pub transaction: Option<Arc<SessionTransaction>>,
-}
-
 /// Runs the command of an OP_MSG.
 pub(crate) async fn message(
     server: &Arc<Server>,
@@ -109,9 +71,9 @@ pub(super) async fn contained(
     running: Pin<&mut impl Future<Output = Reply>>,
 ) -> Reply {
     panics::catch_async(running).await.unwrap_or_else(|panic| {
-        containment::tell(&server.notices, &containment::name_of(body), &panic);
-        Counters::add(&server.counters.faults, 1);
-        failed(server, &containment::failure(), &Context::default())
+        containment::tell(&server.diagnostics.notices, &name_of(body), &panic);
+        Counters::add(&server.diagnostics.counters.faults, 1);
+        failed(server, &containment::failure().into(), &Context::default())
     })
 }
 
@@ -153,7 +115,8 @@ async fn checked_query(server: &Arc<Server>, session: &Session, query: &Query<'_
     match parsed {
         Ok(request)
             if query.namespace == "admin.$cmd"
-                && (commands::hello::is_handshake(request.name)
+                && (commands::find(request.name)
+                    .is_some_and(|it| it.class == Class::Handshake)
                     || request.name.eq_ignore_ascii_case("buildInfo")) =>
         {
             run(server, session, request).await
@@ -209,7 +172,7 @@ impl Part {
     fn of(command: &Command, request: &Request<'_>) -> Part {
         match request.options.is_in_transaction() {
             false => Part::None,
-            true if transactions::is_end(command) => Part::End,
+            true if command.in_transaction == InTransaction::End => Part::End,
             true => Part::Statement,
         }
     }
@@ -231,44 +194,42 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     // What the client calls his session may be another's as well.
     let own_session;
     let mut request = request;
-    let Some(command) = commands::find(request.name) else {
-        let failure = Failure::new(
-            Code::CommandNotFound,
-            format!("no such command: '{}'", request.name),
-        );
-        return failed(server, &failure, &Context::default());
+    let command = match commands::named(request.name) {
+        Ok(command) => command,
+        Err(failure) => return failed(server, &failure, &Context::default()),
     };
+    let subject = server.security.subject(&session.operation.identity);
     let clearance = Clearance::default();
     let checked = request
         .check_fields(command.name, command.fields.as_ref())
-        .and_then(|()| security::authorize(server, session, command, &request, &clearance))
+        .and_then(|()| subject.authorize(command.name, &command.needs, &request, &clearance))
         .and_then(|()| check_access(command, &request));
     if let Some(given) = request.options.lsid
-        && let Some(own) = security::own_session(session, given)
+        && let Some(own) = subject.own_session(given)
     {
         own_session = own;
         request.options.lsid = Some(&own_session);
     }
     let reads_changes = match request.target {
-        RawBsonRef::Int64(cursor) if request.name == "getMore" => {
-            server.cursors.awaits_rows(cursor)
+        RawBsonRef::Int64(cursor) if command.class == Class::GetMore => {
+            server.database.cursors.awaits_rows(cursor)
         }
-        _ => request.name == "aggregate" && change_streams::is_asked_for(&request),
+        _ => request.name == "aggregate" && is_change_stream(&request),
     };
-    if reads_changes && request.name == "getMore" {
+    if reads_changes && command.class == Class::GetMore {
         request.options.await_ms = request.options.max_time_ms.take();
     }
     let checked = checked.and_then(|()| {
         let defaults = &server.concern_defaults;
-        defaults.apply(server, command, reads_changes, &mut request)
+        defaults.apply(&server.node, command, reads_changes, &mut request)
     });
     let part = Part::of(command, &request);
     let context = Context {
         retryable: command.access == Access::Write
             && request.options.txn_number.is_some()
             && part != Part::Statement,
-        is_handshake: commands::hello::is_handshake(request.name),
-        may_compress: !commands::hello::is_handshake(request.name),
+        is_handshake: command.class == Class::Handshake,
+        may_compress: command.class != Class::Handshake,
         is_silent: request.is_silent,
         part,
         reads_changes,
@@ -276,9 +237,9 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     if let Err(failure) = checked {
         return failed(server, &failure, &context);
     }
-    count(server, command, &request);
-    let id = server.operations.next_id();
-    let _running = session.operation.begin(id, command.name, &request);
+    count(server, command);
+    let id = server.diagnostics.operations.next_id();
+    let _running = session.operation.begin(id, command, &request);
     if context.is_handshake {
         commands::hello::remember_client(&request, session);
     }
@@ -304,26 +265,18 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         .options
         .max_time_ms
         .map(|ms| Instant::now() + Duration::from_millis(ms));
-    let mut invocation = Invocation {
-        server,
-        session,
-        request,
-        deadline,
-        write: WriteProgress::default(),
-        clearance,
-        transaction: None,
-    };
+    let mut invocation = Invocation::new(server, session, command, request, clearance, deadline);
     let outcome = match part {
         Part::Statement => match enter_transaction(&invocation).await {
             Ok(transaction) => {
-                invocation.transaction = Some(transaction);
+                invocation.context.transaction = Some(transaction);
                 invoke(command, &invocation).await
             }
             Err(failure) => Err(failure),
         },
         _ => {
             if context.retryable && part == Part::None {
-                transactions::supersede(server, &invocation.request);
+                transactions::supersede(&invocation);
             }
             invoke(command, &invocation).await
         }
@@ -344,16 +297,21 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         _ if session.hello_ok.load(Ordering::Relaxed) => failure,
         _ => failure.in_old_words(),
     });
-    security::audit_outcome(&invocation, command, outcome.as_ref().err());
     let is_denied = outcome
         .as_ref()
         .is_err_and(|failure| invocation.clearance.was_denied(failure));
-    let outcome = match &invocation.transaction {
+    if let Err(failure) = &outcome {
+        subject.audit_denial(command.name, &invocation.request, failure);
+    }
+    if command.is_audited && !is_denied {
+        subject.audit_change(command.name, &invocation.request, outcome.as_ref().err());
+    }
+    let outcome = match &invocation.context.transaction {
         // A denied statement has not run, so an existing transaction stays open.
         Some(_) if is_denied && invocation.request.options.start_transaction.is_none() => outcome,
-        Some(transaction) if outcome.is_err() || invocation.write.is_refused() => {
-            transactions::abort_quietly(server, transaction);
-            outcome.map_err(transactions::fatal)
+        Some(transaction) if outcome.is_err() || invocation.context.write.is_refused() => {
+            database::transactions::abort_quietly(&server.database, transaction);
+            outcome.map_err(Failure::ending_transaction)
         }
         _ => outcome,
     };
@@ -361,7 +319,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         && failure.code.is_not_primary()
     {
         // Who looks for the successor at once had better find one.
-        server.topology.await_leader().await;
+        server.database.topology.await_leader().await;
     }
     let concern = match &outcome {
         _ if cut.close => None,
@@ -375,7 +333,9 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         }
         Ok(_) => injected.write_concern_error,
         // Refused by what is stored: that has to be as widely known as a success would.
-        Err(failure) if invocation.write.has_proposed() && !failure.code.is_state_change() => {
+        Err(failure)
+            if invocation.context.write.has_proposed() && !failure.code.is_state_change() =>
+        {
             write_concern::unmet(&invocation).await
         }
         Err(_) => None,
@@ -394,19 +354,17 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     };
     // A handshake may wait on purpose. Only authorized commands may fill a database's profile.
     let is_unchecked =
-        server.settings.auth && command.derives_privileges() && !invocation.clearance.is_granted();
+        server.settings.auth && command.needs.is_parsed() && !invocation.clearance.is_granted();
     if !context.is_handshake && !is_denied && !is_unchecked {
-        let ended = EndedCommand {
+        server.diagnostics.note(&EndedCommand {
             command,
-            invocation: &invocation,
+            request: &invocation.request,
+            operation: &session.operation,
+            transaction: invocation.context.transaction.as_deref(),
             elapsed: began.elapsed().saturating_sub(session.operation.waited()),
             failure: failure.as_ref(),
             reply: &reply.body,
-        };
-        ended.tell(server);
-        let latencies = &server.latencies;
-        let kind = latencies.note(command, &invocation.request, ended.elapsed);
-        server.activity.note(kind, ended.elapsed);
+        });
     }
     match cut.close {
         true => closing(server, &context),
@@ -414,46 +372,13 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     }
 }
 
-/// Runs a command as a part of another one, for the same client and with his rights; its reply
-/// without `ok`.
-pub(crate) fn nested<'a>(
-    outer: &'a Invocation<'a>,
-    database: &'a str,
-    body: &'a RawDocument,
-) -> Pin<Box<dyn Future<Output = Result<RawDocumentBuf, Failure>> + Send + 'a>> {
-    Box::pin(async move {
-        let mut request = Request::parse(body, &[], Some(database), false)?;
-        let Some(command) = commands::find(request.name) else {
-            let text = format!("no such command: '{}'", request.name);
-            return Err(Failure::new(Code::CommandNotFound, text));
-        };
-        request.check_fields(command.name, command.fields.as_ref())?;
-        let clearance = Clearance::default();
-        security::authorize(outer.server, outer.session, command, &request, &clearance)?;
-        let invocation = Invocation {
-            server: outer.server,
-            session: outer.session,
-            request,
-            deadline: outer.deadline,
-            write: WriteProgress::default(),
-            clearance,
-            transaction: None,
-        };
-        let outcome = command.start(&invocation).await;
-        if invocation.write.has_proposed() {
-            outer.write.note_proposed();
-        }
-        Ok(outcome?.fields.finish())
-    })
-}
-
 /// The transaction that a statement is a part of, begun within the statement's time.
 async fn enter_transaction(
     invocation: &Invocation<'_>,
 ) -> Result<Arc<SessionTransaction>, Failure> {
     let entering = transactions::enter(invocation);
-    match invocation.deadline {
-        Some(deadline) => tokio::time::timeout_at(deadline, entering)
+    match invocation.context.deadline {
+        Some(deadline) => tokio::time::timeout_at(deadline.into(), entering)
             .await
             .unwrap_or_else(|_| Err(Failure::max_time_expired())),
         None => entering.await,
@@ -481,11 +406,17 @@ fn closing(server: &Server, context: &Context) -> Reply {
 async fn invoke(command: &'static Command, invocation: &Invocation<'_>) -> Result<Answer, Failure> {
     let running = for_client(&invocation.session.operation, command.start(invocation));
     let mut running = pin!(running);
-    match invocation.deadline {
+    match invocation.context.deadline {
         // `hello` waits on purpose; its own limit is `maxAwaitTimeMS`.
-        Some(deadline) => match tokio::time::timeout_at(deadline, &mut running).await {
+        Some(deadline) => match tokio::time::timeout_at(deadline.into(), &mut running).await {
             Ok(outcome) => outcome,
-            Err(_) => write_path::finish_late(&invocation.write, running).await,
+            Err(_) => {
+                let (runtime, progress) = (
+                    &invocation.server.database.runtime,
+                    &invocation.context.write,
+                );
+                write_path::finish_late(runtime, progress, running).await?
+            }
         },
         None => running.await,
     }
@@ -546,21 +477,16 @@ fn check_access(command: &Command, request: &Request<'_>) -> Result<(), Failure>
     Ok(())
 }
 
-/// Writes count by their statements.
-fn count(server: &Server, command: &Command, request: &Request<'_>) {
-    let counters = &server.counters;
-    let operations = match command.name {
-        "insert" | "update" | "delete" => request.statements().map_or(1, |count| count as u64),
-        _ => 1,
-    };
-    let counter = match command.name {
-        // They count their statements.
-        "insert" | "update" | "delete" | "bulkWrite" | "findAndModify" => return,
-        "find" => &counters.queries,
-        "getMore" => &counters.get_mores,
+fn count(server: &Server, command: &Command) {
+    let counters = &server.diagnostics.counters;
+    let counter = match command.class {
+        Class::Query => &counters.queries,
+        Class::GetMore => &counters.get_mores,
+        // They count their statements themselves.
+        class if class.writes_documents() => return,
         _ => &counters.commands,
     };
-    Counters::add(counter, operations);
+    Counters::add(counter, 1);
 }
 
 /// The write stands, but not as widely as was asked for.
@@ -599,7 +525,7 @@ fn failed_with(
     concern: Option<&WriteConcernError>,
     context: &Context,
 ) -> Reply {
-    Counters::add(&server.counters.failures, 1);
+    Counters::add(&server.diagnostics.counters.failures, 1);
     let mut fields = DocumentWriter::new();
     fields.double("ok", 0.0);
     failure.write_to(&mut fields);
@@ -611,8 +537,8 @@ fn failed_with(
         _ => write_labels(&mut fields, &computed_labels(failure, context)),
     }
     if failure.code.is_state_change() && failure.injected.is_none() {
-        let view = server.topology.view();
-        server.topology.write_version(&mut fields, &view);
+        let view = server.database.topology.view();
+        server.write_topology_version(&mut fields, &view);
     }
     let reply = finish(server, fields, context);
     // Who waits for no reply learns in no other way that this member does not take writes.
@@ -651,20 +577,21 @@ fn computed_labels(failure: &Failure, context: &Context) -> Vec<&'static str> {
     labels
 }
 
-/// A later reply of a streaming `hello`.
-pub(crate) fn handshake_reply(server: &Server, answer: Answer) -> Reply {
-    succeeded(server, answer, &Context::HANDSHAKE)
-}
-
-/// What a fail point answers in place of a later reply of a streaming `hello`.
-pub(crate) async fn injected_handshake(
-    server: &Server,
+/// A later reply of a streaming `hello`, or what a fail point answers in its place.
+pub(crate) async fn next_handshake(
+    server: &Arc<Server>,
     session: &Session,
-    name: &str,
-) -> Option<Reply> {
-    let fail_points = server.fail_points.as_ref()?;
-    let injected = fail_points.meet_command(name, session).await;
-    injected_reply(server, &injected, &Context::HANDSHAKE)
+    watch: &mut Watch,
+) -> Reply {
+    if let Some(fail_points) = &server.fail_points {
+        let name = if watch.legacy { "isMaster" } else { "hello" };
+        let injected = fail_points.meet_command(name, session).await;
+        if let Some(reply) = injected_reply(server, &injected, &Context::HANDSHAKE) {
+            return reply;
+        }
+    }
+    let answer = commands::hello::next(server, session, watch).await;
+    succeeded(server, answer, &Context::HANDSHAKE)
 }
 
 fn write_labels(fields: &mut DocumentWriter, labels: &[impl AsRef<str>]) {
@@ -697,4 +624,31 @@ fn finish(server: &Server, mut fields: DocumentWriter, context: &Context) -> Rep
         may_compress: context.may_compress,
         reservation: None,
     }
+}
+
+/// The name of the command in a message's body and what it is about.
+pub(super) fn name_of(body: &[u8]) -> String {
+    let command = RawDocument::from_bytes(body).ok().and_then(|body| {
+        let (name, target) = body.into_iter().next()?.ok()?;
+        let command = commands::find(name.as_str())?;
+        let database = body.get_str("$db").unwrap_or_default();
+        Some(match target {
+            RawBsonRef::String(collection) => {
+                format!(
+                    "{} on {:?}",
+                    command.name,
+                    format!("{database}.{collection}")
+                )
+            }
+            _ => format!("{} on {database:?}", command.name),
+        })
+    });
+    command.unwrap_or_else(|| "a message without a command".to_owned())
+}
+
+/// Whether an `aggregate` opens a stream.
+fn is_change_stream(request: &Request<'_>) -> bool {
+    let stages = request.documents("pipeline").ok().flatten();
+    let first = stages.and_then(|stages| stages.first()?.iter().next());
+    matches!(first, Some(Ok((name, _))) if name == "$changeStream")
 }

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use tls::{Encryption, Session};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use super::limits::{IDLE_BUFFER_BYTES_MAX, TLS_HANDSHAKE_TIMEOUT};
 use wire_protocol::frame::{HEADER_BYTES, Header};
+
+use crate::limits::{IDLE_BUFFER_BYTES_MAX, TLS_HANDSHAKE_TIMEOUT};
 
 /// Refusals are told this often at most: anybody can cause them.
 const REFUSALS_TOLD_EVERY: Duration = Duration::from_secs(10);

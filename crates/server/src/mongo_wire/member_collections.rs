@@ -2,19 +2,20 @@
 //! and in `local` the configuration, `system.replset`. They are made when they are read, and take
 //! every query and pipeline; `local.oplog.rs`, the third kind, is read as [`super::oplog`] says.
 
+use bson::oid::ObjectId;
 use bson::{RawDocumentBuf, rawdoc};
+use document::raw::DocumentWriter;
+use node::NodeStatus;
 use state_machine::{ExtendedSnapshot, Namespace, Snapshot};
 
-use super::commands::{Access, Command, replica_set_config};
-use super::failure::{Code, Failure};
-use super::oplog;
-use super::request::Request;
 use super::server::Server;
-use document::raw::DocumentWriter;
+use crate::command_entry::{Access, Entry};
+use crate::failure::{Code, Failure};
+use crate::request::Request;
+use crate::security::{CONFIGURATION, PROFILE};
 
 const LOCAL: &str = "local";
-pub(crate) const PROFILE: &str = "system.profile";
-pub(crate) const CONFIGURATION: &str = "system.replset";
+pub(crate) const OPLOG: &str = "oplog.rs";
 
 /// How much one of them holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +32,10 @@ pub(crate) fn is_profile(collection: &str) -> bool {
     collection == PROFILE
 }
 
+pub(crate) fn is_oplog(database: &str, collection: &str) -> bool {
+    database == LOCAL && collection == OPLOG
+}
+
 fn is_configuration(database: &str, collection: &str) -> bool {
     database == LOCAL && collection == CONFIGURATION
 }
@@ -42,7 +47,7 @@ pub(crate) fn size(
     collection: &str,
 ) -> Option<MemberCollectionSize> {
     if is_profile(collection) {
-        let profile = server.profiler.size(database)?;
+        let profile = server.diagnostics.profiler.size(database)?;
         return Some(MemberCollectionSize {
             documents: Some(profile.operations),
             bytes: profile.bytes,
@@ -56,7 +61,7 @@ pub(crate) fn size(
             bytes_max: None,
         });
     }
-    if oplog::is_name(database, collection) {
+    if is_oplog(database, collection) {
         let history = server.node.change_history();
         return Some(MemberCollectionSize {
             documents: None,
@@ -75,7 +80,7 @@ pub(crate) fn extend(
     below: &Snapshot,
 ) -> Result<Option<ExtendedSnapshot>, Failure> {
     let documents = match collection {
-        PROFILE => server.profiler.operations(database),
+        PROFILE => server.diagnostics.profiler.operations(database),
         _ if is_configuration(database, collection) => {
             vec![replica_set_config(server)]
         }
@@ -104,7 +109,7 @@ pub(crate) fn rows(
     name_only: bool,
 ) -> Result<Vec<(&'static str, RawDocumentBuf)>, Failure> {
     let mut rows = Vec::new();
-    for name in [oplog::COLLECTION, PROFILE, CONFIGURATION] {
+    for name in [OPLOG, PROFILE, CONFIGURATION] {
         let Some(size) = size(server, database, name) else {
             continue;
         };
@@ -127,14 +132,14 @@ pub(crate) fn rows(
 
 /// Refuses a command that would change one of them, or that reads one in a transaction. A profile can
 /// be dropped, and created with another size.
-pub(crate) fn check(command: &Command, request: &Request<'_>) -> Result<(), Failure> {
+pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failure> {
     let Some(collection) = request.target.as_str() else {
         return Ok(());
     };
     let shows = match collection {
         PROFILE => "the profiler's records",
         _ if is_configuration(request.database, collection) => "the members",
-        _ if oplog::is_name(request.database, collection) => "the replicated log",
+        _ if is_oplog(request.database, collection) => "the replicated log",
         _ => return Ok(()),
     };
     let name = format!("{}.{collection}", request.database);
@@ -156,4 +161,56 @@ pub(crate) fn check(command: &Command, request: &Request<'_>) -> Result<(), Fail
         )),
         _ => Ok(()),
     }
+}
+
+/// The membership in the shape of a replica set configuration.
+pub(crate) fn replica_set_config(server: &Server) -> RawDocumentBuf {
+    let status = server.node.status();
+    let mut fields = DocumentWriter::new();
+    fields.string("_id", &server.settings.replica_set);
+    fields.i32("version", server.database.topology.view().set_version);
+    fields.i64("term", i64::try_from(status.term.0).unwrap_or(i64::MAX));
+    fields.open_array("members");
+    for id in status.membership.members.keys() {
+        let Some(member) = status.member(*id) else {
+            continue;
+        };
+        let voter = status.membership.voters.contains(id);
+        fields.push_open_document();
+        fields.i32("_id", i32::try_from(id.0).unwrap_or(i32::MAX));
+        fields.string("host", &member.addresses.client);
+        fields.bool("arbiterOnly", false);
+        fields.bool("buildIndexes", true);
+        fields.bool("hidden", !voter);
+        let priority = status.membership.members[id].priority;
+        fields.double("priority", if voter { f64::from(priority) } else { 0.0 });
+        fields.open_document("tags");
+        fields.close();
+        fields.i64("secondaryDelaySecs", 0);
+        fields.i32("votes", i32::from(voter));
+        fields.close();
+    }
+    fields.close();
+    fields.i64("protocolVersion", 1);
+    fields.bool("writeConcernMajorityJournalDefault", true);
+    write_settings(server, &status, &mut fields);
+    fields.finish()
+}
+
+fn write_settings(server: &Server, status: &NodeStatus, fields: &mut DocumentWriter) {
+    fields.open_document("settings");
+    fields.i64(
+        "electionTimeoutMillis",
+        server.settings.election_timeout_ms as i64,
+    );
+    fields.i64(
+        "heartbeatIntervalMillis",
+        server.settings.heartbeat_ms as i64,
+    );
+    fields.open_document("getLastErrorModes");
+    fields.close();
+    if let Some(id) = status.cluster_id.first_chunk::<12>() {
+        fields.object_id("replicaSetId", ObjectId::from_bytes(*id));
+    }
+    fields.close();
 }

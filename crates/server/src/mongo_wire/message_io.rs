@@ -8,17 +8,18 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use database::spool::{SpoolWriter, Spooled};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use wire_protocol::compression;
+use wire_protocol::frame::{self, FrameError, HEADER_BYTES, Header, OP_COMPRESSED};
 
 use super::budget::{ExecutionReservation, Reservation};
 use super::clients::Client;
 use super::encryption::Encrypted;
-use super::limits::{IDLE_BUFFER_BYTES_MAX, READ_BYTES_MIN, STALL_TIMEOUT, UNCOUNTED_BYTES_MAX};
-use super::server::{Counters, Server};
-use super::spool::{SpoolWriter, Spooled};
-use wire_protocol::compression;
-use wire_protocol::frame::{self, FrameError, HEADER_BYTES, Header, OP_COMPRESSED};
+use super::server::Server;
+use crate::diagnostics::Counters;
+use crate::limits::{IDLE_BUFFER_BYTES_MAX, READ_BYTES_MIN, STALL_TIMEOUT, UNCOUNTED_BYTES_MAX};
 
 /// The buffer of a large message grows by this factor whenever it is full.
 const GROWTH_FACTOR: usize = 4;
@@ -116,8 +117,11 @@ impl<'s> MessageIo<'s> {
             // Boxed to keep the state of every other connection small.
             Box::pin(self.receive_large(header.length, peak_bytes)).await?
         };
-        Counters::add(&self.server.counters.requests, 1);
-        Counters::add(&self.server.counters.bytes_in, header.length as u64);
+        Counters::add(&self.server.diagnostics.counters.requests, 1);
+        Counters::add(
+            &self.server.diagnostics.counters.bytes_in,
+            header.length as u64,
+        );
         if self.input.is_empty() && header.length + self.input.capacity() > IDLE_BUFFER_BYTES_MAX {
             self.input = BytesMut::new();
         }
@@ -150,7 +154,7 @@ impl<'s> MessageIo<'s> {
             {
                 self.require_login()?;
                 let permit = self.client.spool_permit(length).await;
-                if let Ok(spool) = SpoolWriter::new(&server.spool, permit, &self.input) {
+                if let Ok(spool) = SpoolWriter::new(&server.database.spool, permit, &self.input) {
                     let missing = length - std::mem::take(&mut self.input).len();
                     drop(memory);
                     return self.receive_spooled(spool, missing, peak_bytes).await;
@@ -192,7 +196,10 @@ impl<'s> MessageIo<'s> {
         {
             memory = self.execution_memory(peak_bytes).await;
         }
-        Ok((spooled.read_all()?.into(), memory))
+        Ok((
+            spooled.read_all(&self.server.database.runtime)?.into(),
+            memory,
+        ))
     }
 
     async fn execution_memory(&self, bytes: usize) -> Memory {
@@ -291,7 +298,8 @@ impl<'s> MessageIo<'s> {
         self.require_login()?;
         self.output_memory = Reservation::default();
         let permit = self.client.try_spool_permit(unsent.len());
-        let spooled = permit.and_then(|permit| Spooled::write(&server.spool, permit, unsent).ok());
+        let spooled =
+            permit.and_then(|permit| Spooled::write(&server.database.spool, permit, unsent).ok());
         let Some(mut spooled) = spooled else {
             let memory = server.budget.try_reserve(&self.client, output.len());
             let _memory = memory.ok_or(Ending::Overloaded)?;
@@ -323,7 +331,7 @@ impl<'s> MessageIo<'s> {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
             written => written?,
         };
-        Counters::add(&self.server.counters.bytes_out, written as u64);
+        Counters::add(&self.server.diagnostics.counters.bytes_out, written as u64);
         Ok(written)
     }
 }

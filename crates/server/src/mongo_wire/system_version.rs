@@ -6,10 +6,10 @@ use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use query_language::filter::Filter;
 use state_machine::{Namespace, Snapshot};
 
-use super::failure::Failure;
-use super::security::{DATABASE, ROLES, USERS};
+use crate::failure::Failure;
+use crate::security::{DATABASE, ROLES, USERS, VERSION};
 
-pub(crate) const NAME: &str = "system.version";
+pub(crate) const NAME: &str = VERSION;
 /// MongoDB's number for users with SCRAM credentials.
 pub(crate) const SCHEMA: i32 = 5;
 

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bson::RawDocumentBuf;
+use database::{Acknowledgement, WriteConcern};
+use document::raw::DocumentWriter;
 use tokio::time::{Instant, sleep_until};
 
-use super::cluster_status;
-use super::dispatch::Invocation;
-use super::failure::Code;
-use super::request::{Acknowledgement, WriteConcern};
+use super::invocation::Invocation;
 use super::server::Server;
-use document::raw::DocumentWriter;
+use crate::diagnostics::cluster_status;
+use crate::failure::Code;
 
 /// How often the members' progress is looked at while waiting for more than a majority.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(20);
@@ -99,7 +99,7 @@ fn timed_out() -> WriteConcernError {
 
 async fn find_unmet(invocation: &Invocation<'_>) -> Option<WriteConcernError> {
     let concern = &invocation.request.options.write_concern;
-    if invocation.write.is_late() {
+    if invocation.context.write.is_late() {
         return Some(timed_out());
     }
     let wanted = match &concern.w {
@@ -122,7 +122,10 @@ async fn find_unmet(invocation: &Invocation<'_>) -> Option<WriteConcernError> {
     let deadline = concern
         .timeout_ms
         .map(|ms| Instant::now() + Duration::from_millis(ms));
-    let deadline = deadline.into_iter().chain(invocation.deadline).min();
+    let deadline = deadline
+        .into_iter()
+        .chain(invocation.context.deadline.map(Instant::from))
+        .min();
     missed_by(invocation.server, wanted, deadline).await
 }
 
@@ -139,7 +142,7 @@ pub(crate) async fn missed_by(
         if deadline.is_some_and(|deadline| now >= deadline) {
             return Some(timed_out());
         }
-        if !server.topology.view().is_primary() {
+        if !server.database.topology.view().is_primary() {
             return Some(WriteConcernError::new(
                 Code::PrimarySteppedDown,
                 "this member lost its leadership while waiting for replication",
@@ -153,7 +156,7 @@ pub(crate) async fn missed_by(
 /// How many members have applied `index`. On disk alone would not do: who waits for all members
 /// means to read any of them next.
 async fn replicated(server: &Arc<Server>, index: u64) -> usize {
-    let reports = cluster_status::collect(server).await;
+    let reports = cluster_status::collect(&server.diagnostics).await;
     reports
         .iter()
         .filter(|report| report.reachable && report.applied_index >= index)

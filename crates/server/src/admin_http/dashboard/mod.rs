@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bson::Bson;
 
 use super::{Response, header};
-use crate::mongo_wire::{Server, activity};
+use crate::diagnostics::{Diagnostics, activity};
 
 /// Where the page gets its data.
 pub(super) const ACTIVITY: &str = "/dashboard/activity";
@@ -42,13 +42,13 @@ pub(super) fn activity_query<'a>(method: &str, path: &'a str) -> Option<&'a str>
 }
 
 /// What goes on in the cluster; with `since=SECOND`, its course after that second.
-pub(super) async fn activity(server: &Arc<Server>, query: &str) -> Response {
+pub(super) async fn activity(diagnostics: &Arc<Diagnostics>, query: &str) -> Response {
     let mut fields = query.split('&');
     let since = fields.find_map(|field| field.strip_prefix("since="));
     let Ok(since) = since.map_or(Ok(0), str::parse) else {
         return Response::text(400, "since must be a Unix timestamp in seconds\n");
     };
-    match activity::document(server, since).await {
+    match activity::document(diagnostics, since).await {
         Ok(document) => Response {
             status: 200,
             content_type: "application/json",

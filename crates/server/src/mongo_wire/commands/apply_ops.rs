@@ -6,15 +6,17 @@
 
 use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
+use database::values;
+use document::raw::DocumentWriter;
 use state_machine::Namespace;
 
-use super::{Access, Command, Prepared};
-use crate::mongo_wire::dispatch::{self, Invocation};
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::unknown_field;
-use crate::mongo_wire::security::{Need, actions};
-use crate::mongo_wire::{oplog, values};
-use document::raw::DocumentWriter;
+use super::{Command, Prepared};
+use crate::command_entry::Access;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::oplog;
+use crate::request::unknown_field;
+use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
     access: Access::Write,
@@ -331,13 +333,16 @@ async fn write(
             command.append(cstr!("bypassDocumentValidation"), true);
         }
     }
-    let reply = dispatch::nested(invocation, operation.database, &command).await?;
+    let reply = super::nested(invocation, operation.database, &command).await?;
     if let Ok(errors) = reply.get_array("writeErrors")
         && let Some(RawBsonRef::Document(error)) = errors.into_iter().next().transpose()?
     {
         return Err(Failure::of_write_error(error)?);
     }
-    values::integer("n", reply.get("n")?.unwrap_or(RawBsonRef::Int32(0)))
+    Ok(values::integer(
+        "n",
+        reply.get("n")?.unwrap_or(RawBsonRef::Int32(0)),
+    )?)
 }
 
 /// Definitions of views are documents to MongoDB.
@@ -352,7 +357,7 @@ async fn change_view(
     };
     if operation.kind == "d" {
         let command = rawdoc! { "drop": view };
-        dispatch::nested(invocation, operation.database, &command).await?;
+        super::nested(invocation, operation.database, &command).await?;
         return Ok(true);
     }
     let namespace = Namespace::new(operation.database, view);
@@ -369,7 +374,7 @@ async fn change_view(
             command.append(CString::from(name), value);
         }
     }
-    dispatch::nested(invocation, operation.database, &command).await?;
+    super::nested(invocation, operation.database, &command).await?;
     Ok(true)
 }
 
@@ -418,7 +423,7 @@ async fn change_catalog(
         "renameCollection" | "applyOps" => "admin",
         _ => operation.database,
     };
-    match dispatch::nested(invocation, database, &command).await {
+    match super::nested(invocation, database, &command).await {
         Ok(_) => Ok(true),
         Err(failure) if Some(failure.code) == done_already => Ok(true),
         Err(failure) => Err(failure),

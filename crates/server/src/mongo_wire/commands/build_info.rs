@@ -1,13 +1,15 @@
 //! `buildInfo`: the MongoDB version whose behaviour is followed, and this program's own.
 
-use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::limits::{DOCUMENT_BYTES_MAX, MONGODB_VERSION};
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture};
+use crate::limits::{DOCUMENT_BYTES_MAX, MONGODB_VERSION};
+use crate::mongo_wire::invocation::Invocation;
+use crate::security::Needs;
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["buildinfo"],
-    ..Command::lenient("buildInfo", "versions", run)
+    ..Command::lenient("buildInfo", "versions", Needs::Nothing, run)
 };
 
 /// `8.0.0`

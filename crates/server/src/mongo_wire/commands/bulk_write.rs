@@ -8,6 +8,8 @@ use std::sync::atomic::AtomicU64;
 
 use bson::RawDocumentBuf;
 use bson::raw::RawDocument;
+use database::{values, write_path};
+use document::raw::DocumentWriter;
 use query::Hint;
 use query::write::{
     BulkStatement, DeleteStatement, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner,
@@ -15,15 +17,16 @@ use query::write::{
 use state_machine::Namespace;
 
 use super::count::write_count;
-use super::{Access, Command, Prepared, insert, update};
-use crate::mongo_wire::dispatch::{Answer, Invocation};
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, Request, unknown_field};
-use crate::mongo_wire::security::actions::Actions;
-use crate::mongo_wire::security::{Need, actions};
-use crate::mongo_wire::server::Counters;
-use crate::mongo_wire::{batches, values, write_path};
-use document::raw::DocumentWriter;
+use super::{Command, Prepared, insert, update};
+use crate::command_entry::{Access, Class, InTransaction};
+use crate::diagnostics::Counters;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::batches;
+use crate::mongo_wire::invocation::{Answer, Invocation};
+use crate::request::{Fields, Request, unknown_field};
+use crate::security::Need;
+use crate::security::actions;
+use crate::security::actions::Actions;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -44,6 +47,8 @@ pub(super) static COMMAND: Command = Command {
     access: Access::Write,
     admin_only: true,
     in_api_1: true,
+    class: Class::BulkWrite,
+    in_transaction: InTransaction::Statement,
     ..Command::parsed("bulkWrite", "write to several collections", prepare)
 };
 
@@ -96,9 +101,9 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
                 ..options.clone()
             };
             let planner = WritePlanner::bulk(options.clone(), statements);
-            let outcome = write_path::run_after(invocation, planner, first > 0).await?;
+            let outcome = write_path::run_after(&invocation.context, planner, first > 0).await?;
             for (position, (kind, outcome)) in kinds.iter().zip(outcome.statements).enumerate() {
-                Counters::add(kind.counter(&invocation.server.counters), 1);
+                Counters::add(kind.counter(&invocation.server.diagnostics.counters), 1);
                 totals.add(first + position, *kind, outcome, errors_only)?;
             }
             first += count;

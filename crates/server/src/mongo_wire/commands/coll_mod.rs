@@ -1,21 +1,22 @@
 //! `collMod`: other options for a collection or a view, and for one of its indexes.
 
 use bson::raw::{RawBsonRef, RawDocument};
+use database::{catalog, values, write_path};
+use document::raw::DocumentWriter;
 use state_machine::{
     CatalogReply, Command as Replicated, CommandError, IndexChange, Namespace, OWN_OPTIONS, Reply,
     Snapshot, parse_expire_after_seconds,
 };
 
 use super::collection_options::{self, IMAGES};
-use super::index_by_key::name_by_key;
 use super::view_definition::ViewDefinition;
-use super::{Access, Command, Prepared};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, unknown_field};
-use crate::mongo_wire::security::{Need, actions};
-use crate::mongo_wire::{read_point, values, write_path};
-use document::raw::DocumentWriter;
+use super::{Command, Prepared};
+use crate::command_entry::Access;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::read_point;
+use crate::request::{Fields, unknown_field};
+use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -41,6 +42,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
+    names_collection: true,
     ..Command::parsed("collMod", "modify a collection's options", prepare)
 };
 
@@ -60,7 +62,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         None => modify,
     };
     Ok(Prepared::new(need, async move {
-        let snapshot = read_point::leader_snapshot(invocation.server).await?;
+        let snapshot = read_point::leader_snapshot(&invocation.server.database).await?;
         let index = match request.document("index")? {
             Some(index) => Some(read_index(index, &snapshot, &namespace)?),
             None => None,
@@ -75,7 +77,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             index: index.clone(),
             namespace,
         };
-        match write_path::propose_for(invocation, &command).await? {
+        match write_path::propose_for(&invocation.context, &command).await? {
             Reply::Catalog(CatalogReply::Modified { index_before }) => {
                 let mut fields = DocumentWriter::new();
                 if let (Some(before), Some(after)) = (index_before, index) {
@@ -93,7 +95,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
                 Ok(fields.into())
             }
             Reply::Failed(error) => Err(error.into()),
-            other => Err(write_path::unexpected(&other)),
+            other => Err(write_path::unexpected(&other).into()),
         }
     }))
 }
@@ -173,7 +175,7 @@ fn by_key(
         let namespace = namespace.clone();
         return Err(CommandError::NamespaceNotFound { namespace }.into());
     }
-    name_by_key(key, snapshot, namespace)?.ok_or_else(|| {
+    catalog::index_name_by_key(key, snapshot, namespace)?.ok_or_else(|| {
         Failure::new(
             Code::IndexNotFound,
             format!("cannot find index for ns {namespace} by its key pattern"),

@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawBson, RawDocumentBuf};
+use database::values;
 use query_language::Context;
 use query_language::filter::Filter;
 use state_machine::catalog::View;
 use state_machine::{CollectionEntry, Namespace, OWN_OPTIONS, Snapshot};
 
 use super::view_definition::ViewDefinition;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Request, unknown_field};
-use crate::mongo_wire::values;
+use crate::failure::{Code, Failure};
+use crate::request::{Request, unknown_field};
 
 /// Databases that belong to the server.
 pub(super) const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];

@@ -3,17 +3,19 @@
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
+use database::{values, wall_ms};
+use document::raw::DocumentWriter;
 use state_machine::{CommandError, Namespace, Snapshot};
 
 use super::count::write_count;
-use super::{Access, Command, CommandFuture, member_collection_stats};
+use super::{Command, CommandFuture, member_collection_stats};
+use crate::command_entry::Access;
+use crate::failure::Failure;
 use crate::mongo_wire::batches::long;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::request::{Fields, unknown_field};
-use crate::mongo_wire::server::wall_ms;
-use crate::mongo_wire::{read_point, values};
-use document::raw::DocumentWriter;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::read_point;
+use crate::request::{Fields, unknown_field};
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["collstats"],
@@ -22,7 +24,12 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("collStats", "report collection statistics", run)
+    ..Command::new(
+        "collStats",
+        "report collection statistics",
+        Needs::Collection(actions!("collStats")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -122,7 +129,7 @@ fn write_latencies(
             (other, _) => return Err(unknown_field("$collStats.latencyStats", other)),
         }
     }
-    let latencies = &invocation.server.latencies;
+    let latencies = &invocation.server.diagnostics.latencies;
     let known = latencies.of(&namespace.database, &namespace.collection);
     fields.open_document("latencyStats");
     known.unwrap_or_default().write_to(fields, with_classes);

@@ -3,18 +3,20 @@
 
 use std::time::Duration;
 
+use database::Caller;
+use database::fsync_lock::flush;
+use database::values;
+use document::raw::DocumentWriter;
 use node::Part;
 use state_machine::{CommandError, Namespace};
 use tokio::time::sleep;
 
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::fsync_lock::flush;
-use crate::mongo_wire::request::{Fields, Request};
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
-use crate::mongo_wire::values;
-use document::raw::DocumentWriter;
+use crate::request::{Fields, Request};
+use crate::security::{Needs, actions};
 
 /// How often it is looked whether the engine is done.
 const LOOK_PERIOD: Duration = Duration::from_millis(50);
@@ -24,7 +26,12 @@ pub(super) static COMMAND: Command = Command {
         known: &["force", "dryRun", "freeSpaceTargetMB"],
         refused: &[],
     }),
-    ..Command::new("compact", "compact this member's SSTables", run)
+    ..Command::new(
+        "compact",
+        "compact this member's SSTables",
+        Needs::Collection(actions!("compact")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -34,7 +41,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let force = request.boolean("force")?;
         let only_estimate = request.boolean("dryRun")?;
         let least_bytes = least_bytes(request)?;
-        if server.topology.view().is_primary() && !force {
+        if server.database.topology.view().is_primary() && !force {
             return Err(Failure::new(
                 Code::IllegalOperation,
                 "compact slows down other operations and this member is the primary: run it on a \
@@ -43,7 +50,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         check_collection(server, &namespace)?;
         // What was deleted last has to be known to the tables first.
-        flush(server).await?;
+        flush(&server.database).await?;
         let mut fields = DocumentWriter::new();
         let estimate = estimated_bytes_freed(server);
         if only_estimate {
@@ -82,7 +89,7 @@ async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
         }
         if is_held_up() && !has_said {
             let sentence = "compact is blocked by a cursor, transaction or backup that reads an older snapshot";
-            server.notices.say(Part::Storage, sentence);
+            server.diagnostics.notices.say(Part::Storage, sentence);
             has_said = true;
         }
         sleep(LOOK_PERIOD).await;

@@ -1,13 +1,14 @@
 //! `configureFailPoint`, with `--enable-test-commands` only.
 
 use bson::raw::RawBsonRef;
+use database::values;
+use document::raw::DocumentWriter;
 
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::values;
-use document::raw::DocumentWriter;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -18,6 +19,7 @@ pub(super) static COMMAND: Command = Command {
     ..Command::new(
         "configureFailPoint",
         "configure a fail point for tests",
+        Needs::Cluster(actions!("setParameter")),
         run,
     )
 };

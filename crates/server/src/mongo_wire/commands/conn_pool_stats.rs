@@ -1,13 +1,19 @@
 //! `connPoolStats`: this member's connections to the others.
 
-use super::count::write_count;
-use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::server::Server;
 use document::raw::DocumentWriter;
 
-pub(super) static COMMAND: Command =
-    Command::lenient("connPoolStats", "report peer connection statistics", run);
+use super::count::write_count;
+use super::{Command, CommandFuture};
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::server::Server;
+use crate::security::{Needs, actions};
+
+pub(super) static COMMAND: Command = Command::lenient(
+    "connPoolStats",
+    "report peer connection statistics",
+    Needs::Cluster(actions!("connPoolStats")),
+    run,
+);
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {

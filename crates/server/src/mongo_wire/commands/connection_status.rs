@@ -1,12 +1,13 @@
 //! `connectionStatus`: who has logged in on this connection, and what he may do.
 
+use document::raw::DocumentWriter;
+
 use super::roles::write_privileges;
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::security;
-use crate::mongo_wire::security::roles::{resolve, write_names};
-use document::raw::DocumentWriter;
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::Fields;
+use crate::security::Needs;
+use crate::security::roles::{resolve, write_names};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -14,13 +15,18 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     in_api_1: true,
-    ..Command::new("connectionStatus", "show the authenticated user", run)
+    ..Command::new(
+        "connectionStatus",
+        "show the authenticated user",
+        Needs::Nothing,
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let (server, session) = (invocation.server, invocation.session);
-        let grants = security::grants(server, session)?;
+        let grants = invocation.subject().grants()?;
         let snapshot = server.node.reader().snapshot();
         let user = match session.login() {
             Some(login) => login.name.find(&snapshot)?,

@@ -1,16 +1,19 @@
 //! `count`.
 
+use database::values;
+use document::raw::DocumentWriter;
 use query::{CountRequest, Interrupt};
 use state_machine::Namespace;
 
-use super::find::{context, hint};
-use super::{Access, Command, CommandFuture};
+use super::{Command, CommandFuture};
+use crate::command_entry::{Access, Class, Threads};
+use crate::failure::Failure;
 use crate::mongo_wire::batches::long;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::{read_point, values, write_path};
-use document::raw::DocumentWriter;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::query_options::{context, hint};
+use crate::mongo_wire::read_point;
+use crate::request::{Fields, Request};
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -19,13 +22,20 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
-    ..Command::new("count", "count matching documents", run)
+    class: Class::DocumentRead,
+    threads: Threads::Query,
+    ..Command::new(
+        "count",
+        "count matching documents",
+        Needs::Collection(actions!("find")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = CountRequest {
-            interrupt: write_path::interrupt(invocation),
+            interrupt: invocation.context.interrupt(),
             ..parse(&invocation.request)?
         };
         let view = read_point::view(invocation).await?;

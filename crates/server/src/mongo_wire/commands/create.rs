@@ -2,23 +2,24 @@
 
 use bson::RawDocumentBuf;
 use bson::raw::{CStr, RawDocument, cstr};
+use database::{values, write_path};
 use document::Collation;
+use document::raw::DocumentWriter;
 use query_language::Context;
 use query_language::filter::Filter;
 use state_machine::{Command as Replicated, Namespace, OWN_OPTIONS, Reply, Snapshot};
 
 use super::collection_options::{self, IMAGES};
+use super::foreign_collation::adopted;
 use super::storage_options::{self, CLUSTERED_INDEX};
 use super::view_definition::ViewDefinition;
-use super::{Access, Command, Prepared};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, Request, says_nothing};
-use crate::mongo_wire::security::{Need, actions};
-use crate::mongo_wire::{member_collections, values, write_path};
-use document::raw::DocumentWriter;
-
-use super::foreign_collation::adopted;
+use super::{Command, Prepared};
+use crate::command_entry::{Access, InTransaction};
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::member_collections;
+use crate::request::{Fields, Request, says_nothing};
+use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -51,6 +52,8 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
+    in_transaction: InTransaction::Statement,
+    names_collection: true,
     ..Command::parsed("create", "create a collection or view", prepare)
 };
 
@@ -69,15 +72,19 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     Ok(Prepared::new(need, async move {
         if member_collections::is_profile(&namespace.collection) {
             let size = request.count("size")?.filter(|size| *size > 0);
-            invocation.server.profiler.create(request.database, size)?;
+            invocation
+                .server
+                .diagnostics
+                .profiler
+                .create(request.database, size)?;
             return Ok(DocumentWriter::new().into());
         }
         let snapshot = invocation.server.node.reader().snapshot();
         let command = plan(request, namespace, view, &snapshot)?;
-        match write_path::propose_for(invocation, &command).await? {
+        match write_path::propose_for(&invocation.context, &command).await? {
             Reply::Catalog(_) => Ok(DocumentWriter::new().into()),
             Reply::Failed(error) => Err(error.into()),
-            other => Err(write_path::unexpected(&other)),
+            other => Err(write_path::unexpected(&other).into()),
         }
     }))
 }

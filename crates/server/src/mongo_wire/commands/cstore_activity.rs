@@ -1,11 +1,13 @@
 //! `cstoreActivity`: what goes on in the cluster, as `cstore top` and the dashboard show it. Any member
 //! answers, asking the others. With `since`, the course of the last minutes begins after that second.
 
-use super::{Command, CommandFuture};
-use crate::mongo_wire::activity;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::request::Fields;
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture};
+use crate::diagnostics::activity;
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -16,6 +18,7 @@ pub(super) static COMMAND: Command = Command {
     ..Command::new(
         "cstoreActivity",
         "report rates, latencies, slow and running commands, and events",
+        Needs::Cluster(actions!("replSetGetStatus", "inprog", "top")),
         run,
     )
 };
@@ -27,7 +30,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         // Most of its time is the other members': it must not fill the log of slow commands.
         let control = invocation.session.operation.control_within(None);
         let document = control
-            .wait(activity::document(invocation.server, since))
+            .wait(activity::document(&invocation.server.diagnostics, since))
             .await?;
         let document = bson::serialize_to_raw_document_buf(&document)?;
         let mut fields = DocumentWriter::new();

@@ -2,46 +2,65 @@
 //! as many as the client asks for at a time. Any member answers; what was acknowledged before the
 //! backup began is in it, wherever it is taken.
 
+use database::{values, wall_ms};
+use document::raw::DocumentWriter;
 use node::hex;
 use state_machine::{Export, Snapshot};
 
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::server::wall_ms;
-use crate::mongo_wire::{read_point, values};
-use document::raw::DocumentWriter;
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::read_point;
+use crate::security::{Needs, needs};
 
 pub(super) static BEGIN: Command = Command {
     admin_only: true,
-    ..Command::new("cstoreBackup", "start a full backup", begin)
+    ..Command::new(
+        "cstoreBackup",
+        "start a full backup",
+        Needs::Several(needs::backup),
+        begin,
+    )
 };
 
 pub(super) static NEXT: Command = Command {
     admin_only: true,
-    ..Command::new("cstoreBackupNext", "read the next chunks of a backup", next)
+    ..Command::new(
+        "cstoreBackupNext",
+        "read the next chunks of a backup",
+        Needs::Several(needs::backup),
+        next,
+    )
 };
 
 pub(super) static END: Command = Command {
     admin_only: true,
-    ..Command::new("cstoreBackupEnd", "abort a backup", end)
+    ..Command::new(
+        "cstoreBackupEnd",
+        "abort a backup",
+        Needs::Several(needs::backup),
+        end,
+    )
 };
 
 fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
-        read_point::confirm(server, true, None).await?;
+        read_point::confirm(&server.database, true, None).await?;
         let taken_ms = wall_ms();
         let snapshot = server.node.reader().snapshot();
         let (documents, bytes) = size(&snapshot);
         let export = Export::without_members(snapshot).ok_or_else(|| {
             Failure::new(
-                crate::mongo_wire::failure::Code::InternalError,
+                crate::failure::Code::InternalError,
                 "the latest snapshot has no log position",
             )
         })?;
         let (index, term) = (export.applied().index, export.applied().term);
-        let id = server.backups.begin(export, &server.notices)?;
+        let id = server
+            .database
+            .backups
+            .begin(export, &server.diagnostics.notices)?;
         let mut fields = DocumentWriter::new();
         fields.i64("backup", id);
         fields.string("cluster_id", &hex(&server.node.status().cluster_id));
@@ -72,7 +91,7 @@ fn next<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let request = &invocation.request;
         let id = values::integer(request.name, request.target)?;
         let server = invocation.server;
-        let chunks = server.backups.next(id).await?;
+        let chunks = server.database.backups.next(id).await?;
         let mut fields = DocumentWriter::new();
         fields.open_array("chunks");
         for chunk in &chunks {
@@ -88,7 +107,7 @@ fn end<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let request = &invocation.request;
         let id = values::integer(request.name, request.target)?;
         let mut fields = DocumentWriter::new();
-        fields.bool("ended", invocation.server.backups.end(id));
+        fields.bool("ended", invocation.server.database.backups.end(id));
         Ok(fields.into())
     })
 }

@@ -7,23 +7,29 @@
 //! `errors`, which says where its indexes and documents disagree, and so has the whole, for data
 //! that nothing leads to. `currentOp` shows how far it has come.
 
+use document::raw::DocumentWriter;
 use node::hex;
 use state_machine::{ScanProgress, Snapshot};
 
 use super::{Command, CommandFuture};
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::mongo_wire::request::Fields;
-use document::raw::DocumentWriter;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
         known: &["atIndex", "verifyIndexes"],
         refused: &[],
     }),
-    ..Command::new("cstoreHash", "hash every collection at one log index", run)
+    ..Command::new(
+        "cstoreHash",
+        "hash every collection at one log index",
+        Needs::Cluster(actions!("serverStatus")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -32,7 +38,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let snapshot = match invocation.request.count("atIndex")? {
             None => server.node.reader().snapshot(),
             Some(index) => {
-                read_point::wait_applied(server, index).await?;
+                read_point::wait_applied(&server.database, index).await?;
                 server.node.reader().snapshot_at(index)?.ok_or_else(|| {
                     Failure::new(
                         Code::SnapshotUnavailable,

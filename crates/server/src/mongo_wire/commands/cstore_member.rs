@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bson::raw::RawBsonRef;
+use database::values;
+use document::raw::DocumentWriter;
 use node::{
     MembershipChange, MembershipOutcome, MembershipRefusal, NodeId, NodeStatus, RoleName,
     VOTERS_MAX,
@@ -19,14 +21,12 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Command, CommandFuture};
-use crate::mongo_wire::cluster_status;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::Fields;
+use crate::diagnostics::cluster_status;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
-use crate::mongo_wire::values;
-use crate::mongo_wire::write_path::settle;
-use document::raw::DocumentWriter;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 /// How long a command waits for what it asked for; then it says that it is under way, and is to be
 /// asked again. Whoever asks thus notices soon when this member is cut off.
@@ -41,9 +41,11 @@ pub(super) static REMOVE: Command = Command {
         refused: &[],
     }),
     admin_only: true,
+    is_audited: true,
     ..Command::new(
         "cstoreRemoveMembers",
         "remove members from the cluster",
+        Needs::Cluster(actions!("replSetConfigure")),
         run_remove,
     )
 };
@@ -54,9 +56,11 @@ pub(super) static PROMOTE: Command = Command {
         refused: &[],
     }),
     admin_only: true,
+    is_audited: true,
     ..Command::new(
         "cstorePromoteMember",
         "promote a learner to voter",
+        Needs::Cluster(actions!("replSetConfigure")),
         run_promote,
     )
 };
@@ -67,9 +71,11 @@ pub(super) static TRANSFER: Command = Command {
         refused: &[],
     }),
     admin_only: true,
+    is_audited: true,
     ..Command::new(
         "cstoreTransferLeadership",
         "transfer leadership to another member",
+        Needs::Cluster(actions!("replSetStateChange")),
         run_transfer,
     )
 };
@@ -88,7 +94,7 @@ fn run_remove<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             if remove.contains(&status.id) {
                 give_up_lead(server, &status, &remove).await?;
                 // The successor removes this member, when it is asked again there.
-                return Err(Failure::not_primary());
+                return Err(database::ErrorKind::NotLeader.into());
             }
             let change = match remove.len() {
                 1 => MembershipChange::Remove(*first),
@@ -167,7 +173,7 @@ fn one(invocation: &Invocation<'_>, field: &str) -> Result<Option<NodeId>, Failu
 }
 
 fn id_of(field: &str, value: RawBsonRef<'_>) -> Result<NodeId, Failure> {
-    values::count(field, value).map(NodeId)
+    Ok(NodeId(values::count(field, value)?))
 }
 
 /// The status of this member, if it leads.
@@ -175,7 +181,7 @@ fn leading(server: &Server) -> Result<Arc<NodeStatus>, Failure> {
     let status = server.node.status();
     match status.writable {
         true => Ok(status),
-        false => Err(Failure::not_primary()),
+        false => Err(database::ErrorKind::NotLeader.into()),
     }
 }
 
@@ -256,7 +262,7 @@ async fn give_up_lead(
             && !remove.contains(&id)
             && membership.members[&id].priority > 0
     };
-    let reports = cluster_status::collect(server).await;
+    let reports = cluster_status::collect(&server.diagnostics).await;
     let successor = reports
         .iter()
         .filter(|report| report.reachable && stays(&report.id))
@@ -277,7 +283,7 @@ async fn give_up_lead(
 }
 
 async fn hand_over(server: &Server, to: Option<NodeId>) -> Result<(), Failure> {
-    let mut views = server.topology.subscribe();
+    let mut views = server.database.topology.subscribe();
     views.borrow_and_update();
     server.node.transfer_leadership_to(to);
     let moved = async {
@@ -313,7 +319,7 @@ async fn change_members(server: &Server, change: MembershipChange) -> Result<u64
     let give_up = Instant::now() + ANSWER_TIMEOUT;
     loop {
         let (sender, receiver) = oneshot::channel();
-        let asked_in = server.topology.view();
+        let asked_in = server.database.topology.view();
         server.node.change_membership(
             change.clone(),
             Box::new(move |outcome| {
@@ -336,12 +342,12 @@ async fn change_members(server: &Server, change: MembershipChange) -> Result<u64
             ) => return Err(under_way(refusal.to_string())),
             MembershipOutcome::Refused(refusal) => return Err(explain(server, refusal)),
             MembershipOutcome::NotLeader { .. } => {
-                settle(&server.topology, &asked_in).await;
-                return Err(Failure::not_primary());
+                server.database.topology.settle(&asked_in).await;
+                return Err(database::ErrorKind::NotLeader.into());
             }
             MembershipOutcome::Unknown => {
-                settle(&server.topology, &asked_in).await;
-                return Err(Failure::outcome_unknown());
+                server.database.topology.settle(&asked_in).await;
+                return Err(database::ErrorKind::OutcomeUnknown.into());
             }
             MembershipOutcome::TooOld {
                 member,
@@ -354,7 +360,7 @@ async fn change_members(server: &Server, change: MembershipChange) -> Result<u64
                     member.0
                 )));
             }
-            MembershipOutcome::Stopping => return Err(Failure::shutting_down()),
+            MembershipOutcome::Stopping => return Err(database::ErrorKind::ShuttingDown.into()),
         }
     }
 }

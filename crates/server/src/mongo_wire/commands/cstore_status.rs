@@ -1,12 +1,14 @@
 //! `cstoreStatus`: the cluster as `cstore status` shows it. Any member answers, asking the others.
 
+use database::containment;
+use document::raw::DocumentWriter;
 use node::hex;
 use state_machine::{CollectionCounts, Snapshot};
 
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::{cluster_status, containment};
-use document::raw::DocumentWriter;
+use crate::diagnostics::cluster_status;
+use crate::mongo_wire::invocation::Invocation;
+use crate::security::{Needs, actions};
 
 /// Collections that are listed at most.
 const COLLECTIONS_MAX: usize = 20;
@@ -14,13 +16,14 @@ const COLLECTIONS_MAX: usize = 20;
 pub(super) static COMMAND: Command = Command::new(
     "cstoreStatus",
     "report members, roles and log positions",
+    Needs::Cluster(actions!("replSetGetStatus")),
     run,
 );
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
-        let members = cluster_status::collect(server).await;
+        let members = cluster_status::collect(&server.diagnostics).await;
         let status = server.node.status();
         let mut fields = DocumentWriter::new();
         fields.string("cluster_id", &hex(&status.cluster_id));
@@ -39,7 +42,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let collections = {
             let reader = server.node.reader();
             containment::blocking(
-                &server.notices,
+                &server.database,
                 "the search for the largest collections",
                 move || largest_collections(&reader.snapshot()),
             )

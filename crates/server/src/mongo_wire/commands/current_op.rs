@@ -6,25 +6,27 @@ use std::time::Duration;
 
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawBsonRef, RawDocument};
+use database::transactions::SessionTransaction;
+use database::{timestamp_of, values, wall_ms};
+use document::raw::DocumentWriter;
 use query_language::filter::Filter;
 
-use super::find::context;
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::operation::{CommandReport, Report, TransactionName};
-use crate::mongo_wire::request::unknown_field;
-use crate::mongo_wire::security::actions::Actions;
-use crate::mongo_wire::security::privileges::Target;
-use crate::mongo_wire::security::{may, unauthorized};
-use crate::mongo_wire::server::{Server, timestamp_of, wall_ms};
-use crate::mongo_wire::transactions::SessionTransaction;
-use crate::mongo_wire::values;
-use document::raw::DocumentWriter;
+use crate::command_entry::Threads;
+use crate::diagnostics::operation::{CommandReport, Report, TransactionName};
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::query_options::context;
+use crate::mongo_wire::server::Server;
+use crate::request::unknown_field;
+use crate::security::actions::Actions;
+use crate::security::privileges::Target;
+use crate::security::{Login, Needs, unauthorized};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::lenient("currentOp", "list running operations", run)
+    threads: Threads::Exempt,
+    ..Command::lenient("currentOp", "list running operations", Needs::Login, run)
 };
 
 /// Fields of the command that are no conditions on its rows.
@@ -68,7 +70,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
         }
         fields.close();
-        if invocation.server.fsync_lock.count() > 0 {
+        if invocation.server.database.fsync_lock.count() > 0 {
             fields.bool("fsyncLock", true);
             fields.string("info", "writes are blocked until db.fsyncUnlock()");
         }
@@ -136,15 +138,19 @@ pub(super) fn rows(
 /// A row for every command, and what else is wanted.
 fn all(invocation: &Invocation<'_>, wanted: Wanted) -> Result<Vec<RawDocumentBuf>, Failure> {
     let server = invocation.server;
-    if wanted.others && !may(invocation, Target::Cluster, Actions::of(&["inprog"]))? {
+    if wanted.others
+        && !invocation
+            .subject()
+            .may(Target::Cluster, Actions::of(&["inprog"]))?
+    {
         return Err(unauthorized("currentOp", &invocation.request));
     }
-    let mut reports = server.operations.reports();
-    let mut open = server.transactions.open();
+    let mut reports = server.diagnostics.operations.reports();
+    let mut open = server.database.transactions.open();
     if !wanted.others {
         let own = invocation.session.login();
         reports.retain(|report| report.owner == own);
-        open.retain(|transaction| transaction.owner == own);
+        open.retain(|transaction| Login::of(transaction.owner.as_ref()) == own.as_deref());
     }
     let mut waiting: HashMap<TransactionName, _> =
         open.into_iter().map(|it| (it.name(), it)).collect();
@@ -238,7 +244,7 @@ fn write_transaction(
 ) {
     let progress = &transaction.progress;
     let times = progress.times(transaction.began.elapsed(), running);
-    let lifetime = server.transactions.lifetime();
+    let lifetime = server.database.transactions.lifetime();
     let expiry_ms = transaction
         .began_ms
         .saturating_add(whole(lifetime.as_millis()));
@@ -274,15 +280,7 @@ fn write_command(report: &CommandReport, row: &mut DocumentWriter) -> Result<(),
     row.i32("opid", report.id);
     row.i64("secs_running", whole(report.running.as_secs().into()));
     row.i64("microsecs_running", whole(report.running.as_micros()));
-    let kind = match report.name {
-        "find" => "query",
-        "getMore" => "getmore",
-        "insert" => "insert",
-        "update" => "update",
-        "delete" => "remove",
-        _ => "command",
-    };
-    row.string("op", kind);
+    row.string("op", report.class.op());
     row.string("ns", &report.namespace);
     let command = RawDocumentBuf::try_from(&report.command)?;
     let command: &RawDocument = &command;

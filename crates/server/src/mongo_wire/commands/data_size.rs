@@ -4,19 +4,21 @@ use std::time::Instant;
 
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawBsonRef, RawDocument};
+use database::values;
+use document::raw::DocumentWriter;
 use query::{FindRequest, Hint};
 use state_machine::{CommandError, Namespace, Snapshot};
 
 use super::count::write_count;
-use super::find::context;
-use super::{Access, Command, Prepared};
+use super::{Command, Prepared};
+use crate::command_entry::Access;
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::security::Need;
-use crate::mongo_wire::{read_point, values, write_path};
-use document::raw::DocumentWriter;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::query_options::context;
+use crate::mongo_wire::read_point;
+use crate::request::{Fields, Request};
+use crate::security::Need;
 
 /// What a read by `min` and `max` says when nothing lies between them.
 const MIN_NOT_BELOW_MAX: Code = Code::Location(51175);
@@ -117,7 +119,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             _ => {
                 let mut find = FindRequest::new(namespace.clone(), RawDocumentBuf::new());
                 find.context = context(request)?;
-                find.interrupt = write_path::interrupt(invocation);
+                find.interrupt = invocation.context.interrupt();
                 if let Some((min, max)) = range {
                     let pattern = request.document("keyPattern")?;
                     narrow(&mut find, &snapshot, pattern, min, max)?;

@@ -1,16 +1,18 @@
 //! `dbHash`: a hash per collection of one database.
 
+use database::values;
+use document::raw::DocumentWriter;
 use node::hex;
 use state_machine::Snapshot;
 
-use super::{Access, Command, CommandFuture};
+use super::{Command, CommandFuture};
+use crate::command_entry::Access;
+use crate::failure::Failure;
 use crate::mongo_wire::batches::long;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::values;
-use document::raw::DocumentWriter;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["dbhash"],
@@ -19,7 +21,12 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("dbHash", "hash each collection of a database", run)
+    ..Command::new(
+        "dbHash",
+        "hash each collection of a database",
+        Needs::Database(actions!("dbHash")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -1,16 +1,17 @@
 //! `dbStats`.
 
+use document::raw::DocumentWriter;
 use state_machine::Snapshot;
 
-use super::collection_stats;
 use super::count::write_count;
-use super::{Access, Command, CommandFuture};
+use super::{Command, CommandFuture, collection_stats};
+use crate::command_entry::Access;
+use crate::failure::Failure;
 use crate::mongo_wire::batches::long;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::mongo_wire::request::Fields;
-use document::raw::DocumentWriter;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["dbstats"],
@@ -19,7 +20,12 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("dbStats", "report database statistics", run)
+    ..Command::new(
+        "dbStats",
+        "report database statistics",
+        Needs::Database(actions!("dbStats")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -1,17 +1,18 @@
 //! `getDefaultRWConcern` and `setDefaultRWConcern`: the concerns of commands that name none.
 
 use bson::raw::{RawBsonRef, RawDocument};
-
-use super::{Access, Command, CommandFuture};
-use crate::mongo_wire::concern_defaults::{self, Concerns, DefaultWriteConcern, ID, write_level};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{
-    Acknowledgement, Fields, ReadLevel, WriteConcern, unknown_field, write_concern,
+use database::{
+    Acknowledgement, ReadLevel, WriteConcern, timestamp_of, values, wall_ms, write_path,
 };
-use crate::mongo_wire::server::{timestamp_of, wall_ms};
-use crate::mongo_wire::{values, write_path};
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture};
+use crate::command_entry::Access;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::concern_defaults::{self, Concerns, DefaultWriteConcern, ID, write_level};
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::{Fields, unknown_field, write_concern};
+use crate::security::{Needs, actions};
 
 pub(super) static GET: Command = Command {
     fields: Some(Fields {
@@ -22,6 +23,7 @@ pub(super) static GET: Command = Command {
     ..Command::new(
         "getDefaultRWConcern",
         "get the default read and write concern",
+        Needs::Cluster(actions!("getDefaultRWConcern")),
         get,
     )
 };
@@ -36,6 +38,7 @@ pub(super) static SET: Command = Command {
     ..Command::new(
         "setDefaultRWConcern",
         "set the default read and write concern",
+        Needs::Cluster(actions!("setDefaultRWConcern")),
         set,
     )
 };
@@ -49,7 +52,7 @@ fn get<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 
 fn answer(invocation: &Invocation<'_>, in_memory: bool) -> Result<DocumentWriter, Failure> {
     let server = invocation.server;
-    let (concerns, known_since_ms) = server.concern_defaults.current(server)?;
+    let (concerns, known_since_ms) = server.concern_defaults.current(&server.node)?;
     let mut fields = DocumentWriter::new();
     // The least that a read has where nothing is set; on the primary it has more.
     write_level(concerns.read.unwrap_or(ReadLevel::Local), &mut fields);
@@ -84,10 +87,10 @@ fn set<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 "At least one of the \"defaultReadConcern\" or \"defaultWriteConcern\" fields must be present",
             ));
         }
-        if !server.topology.view().is_primary() {
-            return Err(Failure::not_primary());
+        if !server.database.topology.view().is_primary() {
+            return Err(database::ErrorKind::NotLeader.into());
         }
-        let mut concerns = Concerns::clone(&server.concern_defaults.current(server)?.0);
+        let mut concerns = Concerns::clone(&server.concern_defaults.current(&server.node)?.0);
         if let Some(read) = read {
             concerns.read = read_concern(read)?;
         }
@@ -97,7 +100,12 @@ fn set<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let time = timestamp_of(server.node.reader().applied_index());
         concerns.updated = Some((time, bson::DateTime::from_millis(wall_ms())));
         let operation = write_path::replacement(ID, concerns.to_document()?);
-        write_path::write_one(invocation, concern_defaults::namespace(), operation).await?;
+        write_path::write_one(
+            &invocation.context,
+            concern_defaults::namespace(),
+            operation,
+        )
+        .await?;
         answer(invocation, false).map(Into::into)
     })
 }

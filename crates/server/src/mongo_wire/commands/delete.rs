@@ -1,18 +1,19 @@
 //! `delete`.
 
 use bson::raw::RawDocument;
+use database::{values, write_path};
+use document::raw::DocumentWriter;
 use query::Hint;
 use query::write::{DeleteStatement, WritePlanner};
 
 use super::count::write_count;
-use super::{Access, Command, Prepared, insert};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, unknown_field};
-use crate::mongo_wire::security::{Need, actions};
-use crate::mongo_wire::server::Counters;
-use crate::mongo_wire::{values, write_path};
-use document::raw::DocumentWriter;
+use super::{Command, Prepared, insert};
+use crate::command_entry::{Access, Class, InTransaction};
+use crate::diagnostics::Counters;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::{Fields, unknown_field};
+use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -29,6 +30,8 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
+    class: Class::Remove,
+    in_transaction: InTransaction::Statement,
     ..Command::parsed("delete", "delete documents", prepare)
 };
 
@@ -38,10 +41,13 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let statements = deletes.into_iter().map(parse).collect::<Result<_, _>>()?;
     let need = Need::collection(&options.namespace, actions!("remove"));
     Ok(Prepared::new(need, async move {
-        let outcome =
-            write_path::run(invocation, WritePlanner::delete(options, statements)).await?;
+        let outcome = write_path::run(
+            &invocation.context,
+            WritePlanner::delete(options, statements),
+        )
+        .await?;
         let attempted = outcome.statements.len() as u64;
-        Counters::add(&invocation.server.counters.deletes, attempted);
+        Counters::add(&invocation.server.diagnostics.counters.deletes, attempted);
         let mut fields = DocumentWriter::new();
         write_count(&mut fields, "n", outcome.n());
         insert::write_errors(&outcome, &mut fields);

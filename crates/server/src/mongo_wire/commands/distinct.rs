@@ -1,17 +1,19 @@
 //! `distinct`.
 
 use bson::raw::RawBsonRef;
+use document::raw::DocumentWriter;
 use query::{DistinctRequest, Interrupt};
 use state_machine::Namespace;
 
-use super::find::{context, hint};
-use super::{Access, Command, CommandFuture};
+use super::{Command, CommandFuture};
+use crate::command_entry::{Access, Class, InTransaction, Threads};
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::{read_point, write_path};
-use document::raw::DocumentWriter;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::query_options::{context, hint};
+use crate::mongo_wire::read_point;
+use crate::request::{Fields, Request};
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -19,13 +21,22 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("distinct", "list the distinct values of a field", run)
+    class: Class::DocumentRead,
+    in_transaction: InTransaction::Statement,
+    threads: Threads::Query,
+    reads_snapshots: true,
+    ..Command::new(
+        "distinct",
+        "list the distinct values of a field",
+        Needs::Collection(actions!("find")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = DistinctRequest {
-            interrupt: write_path::interrupt(invocation),
+            interrupt: invocation.context.interrupt(),
             ..parse(&invocation.request)?
         };
         let view = read_point::view(invocation).await?;

@@ -1,13 +1,16 @@
 //! `drop`.
 
+use database::write_path;
+use document::raw::DocumentWriter;
 use state_machine::{CatalogReply, Command as Replicated, CommandError, Namespace, Reply};
 
 use super::count::write_count;
-use super::{Access, Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::{member_collections, write_path};
-use document::raw::DocumentWriter;
+use super::{Command, CommandFuture};
+use crate::command_entry::Access;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::member_collections;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -16,7 +19,12 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::new("drop", "drop a collection", run)
+    ..Command::new(
+        "drop",
+        "drop a collection",
+        Needs::Collection(actions!("dropCollection")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -26,14 +34,19 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let name = namespace.to_string();
         if member_collections::is_profile(&namespace.collection) {
             let mut fields = DocumentWriter::new();
-            if invocation.server.profiler.drop_profile(request.database)? {
+            if invocation
+                .server
+                .diagnostics
+                .profiler
+                .drop_profile(request.database)?
+            {
                 fields.i32("nIndexesWas", 0);
                 fields.string("ns", &name);
             }
             return Ok(fields.into());
         }
         let command = Replicated::DropCollection { namespace };
-        match write_path::propose_for(invocation, &command).await? {
+        match write_path::propose_for(&invocation.context, &command).await? {
             Reply::Catalog(CatalogReply::Dropped { indexes }) => {
                 let mut fields = DocumentWriter::new();
                 write_count(&mut fields, "nIndexesWas", u64::from(indexes));
@@ -45,7 +58,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 Ok(DocumentWriter::new().into())
             }
             Reply::Failed(error) => Err(error.into()),
-            other => Err(write_path::unexpected(&other)),
+            other => Err(write_path::unexpected(&other).into()),
         }
     })
 }

@@ -1,13 +1,15 @@
 //! `dropDatabase`.
 
+use database::{values, write_path};
+use document::raw::DocumentWriter;
 use state_machine::{CatalogReply, Command as Replicated, Reply};
 
-use super::{Access, Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::{values, write_path};
-use document::raw::DocumentWriter;
+use super::{Command, CommandFuture};
+use crate::command_entry::Access;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -16,7 +18,12 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::new("dropDatabase", "drop a database", run)
+    ..Command::new(
+        "dropDatabase",
+        "drop a database",
+        Needs::Database(actions!("dropDatabase")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -37,9 +44,13 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let command = Replicated::DropDatabase {
             database: database.to_owned(),
         };
-        match write_path::propose_for(invocation, &command).await? {
+        match write_path::propose_for(&invocation.context, &command).await? {
             Reply::Catalog(CatalogReply::DatabaseDropped { collections }) => {
-                invocation.server.profiler.empty_profile(database);
+                invocation
+                    .server
+                    .diagnostics
+                    .profiler
+                    .empty_profile(database);
                 let mut fields = DocumentWriter::new();
                 if collections > 0 {
                     fields.string("dropped", database);
@@ -47,7 +58,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 Ok(fields.into())
             }
             Reply::Failed(error) => Err(error.into()),
-            other => Err(write_path::unexpected(&other)),
+            other => Err(write_path::unexpected(&other).into()),
         }
     })
 }

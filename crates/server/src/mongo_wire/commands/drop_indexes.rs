@@ -1,16 +1,18 @@
 //! `dropIndexes`.
 
 use bson::raw::RawBsonRef;
+use database::{catalog, values, write_path};
+use document::raw::DocumentWriter;
 use state_machine::{CatalogReply, Command as Replicated, IndexSelection, Namespace, Reply};
 
 use super::count::write_count;
-use super::index_by_key::name_by_key;
-use super::{Access, Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::{read_point, values, write_path};
-use document::raw::DocumentWriter;
+use super::{Command, CommandFuture};
+use crate::command_entry::Access;
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::read_point;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["deleteIndexes"],
@@ -20,7 +22,12 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
-    ..Command::new("dropIndexes", "drop indexes", run)
+    ..Command::new(
+        "dropIndexes",
+        "drop indexes",
+        Needs::Collection(actions!("dropIndex")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -32,14 +39,14 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let namespace = Namespace::new(request.database, request.collection()?);
         let mut indexes = selection(index)?;
         if let IndexSelection::Key(key) = &indexes {
-            let snapshot = read_point::leader_snapshot(invocation.server).await?;
-            if let Some(name) = name_by_key(key, &snapshot, &namespace)? {
+            let snapshot = read_point::leader_snapshot(&invocation.server.database).await?;
+            if let Some(name) = catalog::index_name_by_key(key, &snapshot, &namespace)? {
                 indexes = IndexSelection::Names(vec![name]);
             }
         }
         let all = indexes == IndexSelection::All;
         let command = Replicated::DropIndexes { namespace, indexes };
-        match write_path::propose_for(invocation, &command).await? {
+        match write_path::propose_for(&invocation.context, &command).await? {
             Reply::Catalog(CatalogReply::IndexesDropped { indexes_before }) => {
                 let mut fields = DocumentWriter::new();
                 write_count(&mut fields, "nIndexesWas", u64::from(indexes_before));
@@ -49,7 +56,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 Ok(fields.into())
             }
             Reply::Failed(error) => Err(error.into()),
-            other => Err(write_path::unexpected(&other)),
+            other => Err(write_path::unexpected(&other).into()),
         }
     })
 }

@@ -7,6 +7,7 @@
 use bson::oid::ObjectId;
 use bson::raw::cstr;
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
+use database::wall_ms;
 use state_machine::{
     Command, Edition, Namespace, Operation, Reply, StateMachine, Statement, StatementResult,
     Transaction, WriteCommand, WriteTerms, check_index_specs,
@@ -15,9 +16,8 @@ use state_machine::{
 use super::create;
 use super::foreign_collation::adopted_index;
 use super::view_definition::ViewDefinition;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::request::Request;
-use crate::mongo_wire::server::wall_ms;
+use crate::failure::Failure;
+use crate::request::Request;
 
 /// An empty collection or view that exists only in memory.
 pub struct DryRunCollection {

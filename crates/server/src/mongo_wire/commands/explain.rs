@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use bson::oid::ObjectId;
 use bson::raw::RawDocument;
 use bson::{Bson, Document, RawDocumentBuf, Timestamp};
+use database::{values, wall_ms};
 use document::Collation;
+use document::raw::DocumentWriter;
 use query::write::{
     BulkStatement, Environment, FindAndModifyOperation, StatementOutcome, Step, WriteOptions,
     WritePlanner,
@@ -18,17 +20,17 @@ use query::{
 use state_machine::{Namespace, ReadableState};
 
 use super::{
-    Access, Command, Prepared, aggregate, bulk_write, count, delete, distinct, find,
-    find_and_modify, update,
+    Command, Prepared, aggregate, bulk_write, count, delete, distinct, find, find_and_modify,
+    update,
 };
+use crate::command_entry::{Access, Threads};
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
-use crate::mongo_wire::dispatch::{Answer, Invocation};
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::security::Need;
-use crate::mongo_wire::server::{Server, wall_ms};
-use crate::mongo_wire::{member_collections, read_point, values};
-use document::raw::DocumentWriter;
+use crate::mongo_wire::invocation::{Answer, Invocation};
+use crate::mongo_wire::server::Server;
+use crate::mongo_wire::{member_collections, read_point};
+use crate::request::{Fields, Request};
+use crate::security::Need;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -37,6 +39,8 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
+    threads: Threads::Query,
+    wraps_command: true,
     ..Command::parsed("explain", "show a command's execution plan", prepare)
 };
 
@@ -158,7 +162,8 @@ fn explained(
     match command.name {
         "find" => {
             let mut find = find::parse(&request)?.0;
-            find.context = find::spilling(server, &request, find.context)?;
+            find.context =
+                crate::mongo_wire::query_options::spilling(server, &request, find.context)?;
             read(ExplainedCommand::Find(find))
         }
         "aggregate" => aggregate::explained(server, &request),
@@ -256,7 +261,7 @@ fn of_statement(
         }
     };
     find.limit = (!multi).then_some(1);
-    find.context = find::context(request)?;
+    find.context = crate::mongo_wire::query_options::context(request)?;
     if let Some(collation) = collation {
         find.context = find.context.with_collation(Collation::parse(&collation)?);
     }
@@ -290,7 +295,7 @@ fn of_find_and_modify(request: &Request<'_>) -> Result<(ExplainedCommand, Need),
         sort: modify.sort,
         limit: Some(1),
         hint: modify.hint,
-        context: find::context(request)?,
+        context: crate::mongo_wire::query_options::context(request)?,
         ..FindRequest::new(namespace, modify.filter)
     };
     let write = ExplainedWrite {

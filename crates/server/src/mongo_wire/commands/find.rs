@@ -1,23 +1,16 @@
 //! `find`.
 
-use std::sync::Arc;
-
-use bson::oid::ObjectId;
-use document::Collation;
-use query::{FindRequest, Hint, Interrupt};
-use query_language::Context;
+use query::{FindRequest, Interrupt};
 use state_machine::Namespace;
 
-use super::{Access, Command, CommandFuture};
-use crate::mongo_wire::batches;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::oplog;
-use crate::mongo_wire::read_point;
-use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::server::{Server, wall_ms};
-use crate::mongo_wire::system_version;
-use crate::mongo_wire::values;
+use super::{Command, CommandFuture};
+use crate::command_entry::{Access, Class, InTransaction, Threads};
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::query_options::{context, hint, spilling};
+use crate::mongo_wire::{batches, oplog, read_point, system_version};
+use crate::request::{Fields, Request};
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -48,7 +41,16 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
-    ..Command::new("find", "find documents that match a filter", run)
+    class: Class::Query,
+    in_transaction: InTransaction::Statement,
+    threads: Threads::Query,
+    reads_snapshots: true,
+    ..Command::new(
+        "find",
+        "find documents that match a filter",
+        Needs::Collection(actions!("find")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -115,54 +117,4 @@ pub(super) fn parse(request: &Request<'_>) -> Result<(FindRequest, batches::Shap
         namespace,
     };
     Ok((find, shape))
-}
-
-/// What the expressions of a command may know: the time, random numbers, and its `let`.
-pub(crate) fn context(request: &Request<'_>) -> Result<Context, Failure> {
-    let unique = ObjectId::new().bytes();
-    let seed = unique
-        .iter()
-        .fold(0u64, |seed, byte| seed << 5 ^ seed >> 59 ^ u64::from(*byte));
-    let mut context = Context::at(wall_ms(), seed);
-    if let Some(collation) = collation(request)? {
-        context = context.with_collation(collation);
-    }
-    match request.document("let")? {
-        Some(variables) => Ok(context.with_let(variables)?),
-        None => Ok(context),
-    }
-}
-
-/// Lends memory to what sorts and groups, and disk space for what does not fit there, unless the
-/// client says `allowDiskUse: false`.
-pub(super) fn spilling(
-    server: &Server,
-    request: &Request<'_>,
-    context: Context,
-) -> Result<Context, Failure> {
-    let refused = match request.field("allowDiskUse")? {
-        Some(allowed) => !values::boolean("allowDiskUse", allowed)?,
-        None => false,
-    };
-    let context = context.with_memory(Arc::clone(&server.query_memory));
-    Ok(match refused {
-        true => context,
-        false => context.with_spill(server.spill.clone()),
-    })
-}
-
-/// `hint` of any command that reads.
-pub(super) fn hint(request: &Request<'_>) -> Result<Option<Hint>, Failure> {
-    match request.field("hint")? {
-        Some(value) => Ok(Hint::parse(value)?),
-        None => Ok(None),
-    }
-}
-
-/// The request's `collation`: outer `None` if it names none, inner if that is the simple one.
-pub(super) fn collation(request: &Request<'_>) -> Result<Option<Option<Collation>>, Failure> {
-    match request.document("collation")? {
-        Some(collation) if !collation.is_empty() => Ok(Some(Collation::parse(collation)?)),
-        _ => Ok(None),
-    }
 }

@@ -1,21 +1,22 @@
 //! `findAndModify`.
 
 use bson::raw::RawBsonRef;
+use database::{values, write_path};
+use document::raw::DocumentWriter;
 use query::write::{
     FindAndModifyOperation, FindAndModifyRequest, StatementOutcome, WriteOutcome, WritePlanner,
 };
 
 use super::count::write_count;
-use super::find::hint;
-use super::{Access, Command, Prepared, insert, update};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::security::actions;
-use crate::mongo_wire::security::actions::Actions;
-use crate::mongo_wire::server::Counters;
-use crate::mongo_wire::{values, write_path};
-use document::raw::DocumentWriter;
+use super::{Command, Prepared, insert, update};
+use crate::command_entry::{Access, Class, InTransaction};
+use crate::diagnostics::Counters;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::query_options::hint;
+use crate::request::{Fields, Request};
+use crate::security::actions;
+use crate::security::actions::Actions;
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["findandmodify"],
@@ -40,6 +41,8 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
+    class: Class::DocumentWrite,
+    in_transaction: InTransaction::Statement,
     ..Command::parsed(
         "findAndModify",
         "update or delete one document and return it",
@@ -54,14 +57,17 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let need = insert::need(&options, actions_of(&modify));
     Ok(Prepared::new(need, async move {
         let remove = matches!(modify.operation, FindAndModifyOperation::Remove);
-        let counters = &invocation.server.counters;
+        let counters = &invocation.server.diagnostics.counters;
         let counter = match remove {
             true => &counters.deletes,
             false => &counters.updates,
         };
         Counters::add(counter, 1);
-        let outcome =
-            write_path::run(invocation, WritePlanner::find_and_modify(options, modify)).await?;
+        let outcome = write_path::run(
+            &invocation.context,
+            WritePlanner::find_and_modify(options, modify),
+        )
+        .await?;
         answer(outcome, remove).map(Into::into)
     }))
 }

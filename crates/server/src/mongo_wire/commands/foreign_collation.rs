@@ -4,7 +4,7 @@
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
 
-use crate::mongo_wire::failure::Failure;
+use crate::failure::Failure;
 
 /// The version of all of MongoDB's collations, since there are any.
 const THEIR_VERSION: &str = "57.1";

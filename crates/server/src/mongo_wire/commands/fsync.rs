@@ -3,16 +3,17 @@
 
 use std::time::Duration;
 
+use database::fsync_lock::flush;
+use database::values;
+use document::raw::DocumentWriter;
 use node::Part;
 
 use super::count::write_count;
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::fsync_lock::flush;
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::values;
-use document::raw::DocumentWriter;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 /// How long the lock waits for writes under way if the client does not say it.
 const PATIENCE_DEFAULT: Duration = Duration::from_secs(90);
@@ -23,12 +24,22 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     admin_only: true,
-    ..Command::new("fsync", "flush to disk, and optionally block writes", run)
+    ..Command::new(
+        "fsync",
+        "flush to disk, and optionally block writes",
+        Needs::Cluster(actions!("fsync")),
+        run,
+    )
 };
 
 pub(super) static UNLOCK: Command = Command {
     admin_only: true,
-    ..Command::lenient("fsyncUnlock", "release an fsync lock", unlock)
+    ..Command::lenient(
+        "fsyncUnlock",
+        "release an fsync lock",
+        Needs::Cluster(actions!("unlock")),
+        unlock,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -43,17 +54,24 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         };
         let mut fields = DocumentWriter::new();
         if !request.boolean("lock")? {
-            flush(server).await?;
+            flush(&server.database).await?;
             let metrics = server.node.metrics();
             let files = metrics.engine.tables + metrics.log.segments;
             write_count(&mut fields, "numFiles", files);
             return Ok(fields.into());
         }
-        let count = server.fsync_lock.lock(server, patience).await?;
+        let count = server
+            .database
+            .fsync_lock
+            .lock(&server.database, patience)
+            .await?;
         if count == 1 {
             let text =
                 "locked by fsync: client writes on this member are blocked until fsyncUnlock";
-            server.notices.say(Part::Storage, text.to_owned());
+            server
+                .diagnostics
+                .notices
+                .say(Part::Storage, text.to_owned());
         }
         fields.string("info", "locked against writes until db.fsyncUnlock()");
         fields.i64("lockCount", count.into());
@@ -64,7 +82,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 fn unlock<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
-        let Some(left) = server.fsync_lock.unlock().await else {
+        let Some(left) = server.database.fsync_lock.unlock().await else {
             return Err(Failure::new(
                 Code::IllegalOperation,
                 "fsyncUnlock called when not locked",
@@ -72,6 +90,7 @@ fn unlock<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         };
         if left == 0 {
             server
+                .diagnostics
                 .notices
                 .say(Part::Storage, "unlocked by fsyncUnlock".to_owned());
         }

@@ -1,12 +1,19 @@
 //! `getCmdLineOpts`.
 
-use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture};
+use crate::mongo_wire::invocation::Invocation;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::new("getCmdLineOpts", "show the startup options", run)
+    ..Command::new(
+        "getCmdLineOpts",
+        "show the startup options",
+        Needs::Cluster(actions!("getCmdLineOpts")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

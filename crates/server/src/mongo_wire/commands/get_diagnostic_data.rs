@@ -1,16 +1,19 @@
 //! `getDiagnosticData`: what tools that record a member's state want at one moment. Nothing is
 //! recorded here: the sample is taken when it is asked for.
 
-use super::{Command, CommandFuture, conn_pool_stats, repl_set_get_status, server_status};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::server::wall_ms;
+use database::wall_ms;
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture, conn_pool_stats, repl_set_get_status, server_status};
+use crate::mongo_wire::invocation::Invocation;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
     ..Command::lenient(
         "getDiagnosticData",
         "report serverStatus, replSetGetStatus and connPoolStats together",
+        Needs::Cluster(actions!("serverStatus", "replSetGetStatus")),
         run,
     )
 };

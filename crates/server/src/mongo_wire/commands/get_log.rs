@@ -1,20 +1,26 @@
 //! `getLog`: the latest lines of the program's log, which are kept in memory.
 
 use bson::raw::RawBsonRef;
+use document::raw::DocumentWriter;
 
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
-use document::raw::DocumentWriter;
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::new("getLog", "return recent server log lines", run)
+    ..Command::new(
+        "getLog",
+        "return recent server log lines",
+        Needs::Cluster(actions!("getLog")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
-        let log = &invocation.server.log;
+        let log = &invocation.server.diagnostics.log;
         let (lines, total) = match invocation.request.target {
             RawBsonRef::String("*") => {
                 let mut fields = DocumentWriter::new();

@@ -1,13 +1,15 @@
 //! `getMore`.
 
+use database::values;
 use state_machine::Namespace;
 
-use super::{Access, Command, CommandFuture};
+use super::{Command, CommandFuture};
+use crate::command_entry::{Access, Class, InTransaction, Threads};
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::values;
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::Fields;
+use crate::security::Needs;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -16,7 +18,15 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Free,
     in_api_1: true,
-    ..Command::new("getMore", "read the next batch of a cursor", run)
+    class: Class::GetMore,
+    in_transaction: InTransaction::Statement,
+    threads: Threads::Query,
+    ..Command::new(
+        "getMore",
+        "read the next batch of a cursor",
+        Needs::Login,
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

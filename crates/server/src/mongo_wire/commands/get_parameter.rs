@@ -3,18 +3,24 @@
 use std::time::Duration;
 
 use bson::raw::RawBsonRef;
+use document::raw::DocumentWriter;
 
 use super::{Command, CommandFuture, log_verbosity};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::security::users::Mechanism;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::system_version;
-use document::raw::DocumentWriter;
+use crate::security::users::Mechanism;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::lenient("getParameter", "get server parameters", run)
+    ..Command::lenient(
+        "getParameter",
+        "get server parameters",
+        Needs::Cluster(actions!("getParameter")),
+        run,
+    )
 };
 
 /// What can be asked for.
@@ -73,14 +79,16 @@ fn write(server: &Server, name: &str, fields: &mut DocumentWriter) {
             mechanisms.for_each(|mechanism| fields.push_string(mechanism.name()));
             fields.close();
         }
-        log_verbosity::LEVEL => fields.i32(name, server.log.levels().all().verbosity()),
-        log_verbosity::VERBOSITY => log_verbosity::write(name, server.log.levels(), fields),
-        "requireApiVersion" => fields.bool(name, false),
-        "ttlMonitorEnabled" => fields.bool(name, server.ttl.pace().enabled),
-        "ttlMonitorSleepSecs" => fields.i32(name, seconds(server.ttl.pace().period)),
-        "transactionLifetimeLimitSeconds" => {
-            fields.i32(name, seconds(server.transactions.lifetime()));
+        log_verbosity::LEVEL => fields.i32(name, server.diagnostics.log.levels().all().verbosity()),
+        log_verbosity::VERBOSITY => {
+            log_verbosity::write(name, server.diagnostics.log.levels(), fields)
         }
-        _ => fields.i32(name, crate::mongo_wire::limits::SESSION_TIMEOUT_MINUTES),
+        "requireApiVersion" => fields.bool(name, false),
+        "ttlMonitorEnabled" => fields.bool(name, server.database.ttl.pace().enabled),
+        "ttlMonitorSleepSecs" => fields.i32(name, seconds(server.database.ttl.pace().period)),
+        "transactionLifetimeLimitSeconds" => {
+            fields.i32(name, seconds(server.database.transactions.lifetime()));
+        }
+        _ => fields.i32(name, crate::limits::SESSION_TIMEOUT_MINUTES),
     }
 }

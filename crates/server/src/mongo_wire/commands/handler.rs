@@ -4,21 +4,38 @@
 
 use std::future::Future;
 
-use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::{Answer, Invocation};
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::security::{self, Need};
+use super::{Command, CommandFuture, Run};
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::{Answer, Invocation};
+use crate::security::Need;
 
 /// Parses a command for an authenticated client that is not yet authorized. It must not change
 /// anything, and its errors must not depend on stored data.
 pub(super) type Prepare = for<'a> fn(&'a Invocation<'a>) -> Result<Prepared<'a>, Failure>;
 
 /// The entry point of a command.
-pub(super) enum Handler {
-    /// The dispatcher has checked the command's row in `security::needs`.
-    Fixed(for<'a> fn(&'a Invocation<'a>) -> CommandFuture<'a>),
+pub(crate) struct Handler(Start);
+
+enum Start {
+    /// The dispatcher has checked the privileges in the command's entry.
+    Fixed(Run),
     /// The privileges depend on the command's arguments.
     Parsed(Prepare),
+}
+
+impl Handler {
+    pub(super) const fn fixed(run: Run) -> Self {
+        Handler(Start::Fixed(run))
+    }
+
+    pub(super) const fn parsed(prepare: Prepare) -> Self {
+        Handler(Start::Parsed(prepare))
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_parsed(&self) -> bool {
+        matches!(self.0, Start::Parsed(_))
+    }
 }
 
 /// A parsed command: the privileges that it needs, and its work, which has not started.
@@ -40,19 +57,21 @@ impl<'a> Prepared<'a> {
 }
 
 impl Command {
-    /// Whether the command derives its privileges from its parsed arguments.
-    pub(crate) fn derives_privileges(&self) -> bool {
-        matches!(self.handler, Handler::Parsed(_))
-    }
-
-    /// Returns the work of a command that has passed [`security::authorize`].
+    /// Returns the work of a command that has passed [`crate::security::Subject::authorize`].
     pub(crate) fn start<'a>(&'a self, invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
-        match self.handler {
-            Handler::Fixed(run) => run(invocation),
+        match self.handler.0 {
+            Start::Fixed(run) => run(invocation),
             // Parsing evaluates expressions, so it belongs inside the future that can be interrupted.
-            Handler::Parsed(prepare) => Box::pin(async move {
+            Start::Parsed(prepare) => Box::pin(async move {
                 let Prepared { need, work } = prepare(invocation)?;
-                security::authorize_parsed(invocation, self, need)?;
+                let (request, clearance) = (&invocation.request, &invocation.clearance);
+                invocation.subject().authorize_parsed(
+                    self.name,
+                    &self.needs,
+                    request,
+                    need,
+                    clearance,
+                )?;
                 work.await
             }),
         }

@@ -9,47 +9,44 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bson::RawDocumentBuf;
 use bson::oid::ObjectId;
 use bson::raw::{RawBsonRef, RawDocument};
+use database::topology::{Kind, View};
+use database::{timestamp_of, values, wall_ms};
+use document::raw::DocumentWriter;
 use tokio::time::Instant;
+use wire_protocol::compression;
 
 use super::{Command, CommandFuture, sasl};
-use crate::mongo_wire::connection::Session;
-use crate::mongo_wire::dispatch::{self, Answer, Invocation, Reply};
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::limits;
+use crate::command_entry::{Class, Threads};
+use crate::failure::{Code, Failure};
+use crate::limits;
+use crate::mongo_wire::invocation::{Answer, Invocation, Watch};
 use crate::mongo_wire::read_point;
-use crate::mongo_wire::request::Request;
-use crate::mongo_wire::security::login;
-use crate::mongo_wire::security::users::{Mechanism, UserName};
-use crate::mongo_wire::server::{Server, timestamp_of, wall_ms};
-use crate::mongo_wire::topology::{Kind, View};
-use crate::mongo_wire::values;
-use document::raw::DocumentWriter;
-use wire_protocol::compression;
+use crate::mongo_wire::server::Server;
+use crate::mongo_wire::session::Session;
+use crate::request::Request;
+use crate::security::users::{Mechanism, UserName};
+use crate::security::{Needs, login};
 
 pub(super) static HELLO: Command = Command {
     in_api_1: true,
-    ..Command::lenient("hello", "report this member's role and topology", run)
+    class: Class::Handshake,
+    threads: Threads::Exempt,
+    ..Command::lenient(
+        "hello",
+        "report this member's role and topology",
+        Needs::Nothing,
+        run,
+    )
 };
 
 pub(super) static IS_MASTER: Command = Command {
     aliases: &["ismaster"],
-    ..Command::lenient("isMaster", "legacy form of hello", run)
+    class: Class::Handshake,
+    threads: Threads::Exempt,
+    ..Command::lenient("isMaster", "legacy form of hello", Needs::Nothing, run)
 };
-
-/// Whether `name` is one of the handshake's spellings.
-pub(crate) fn is_handshake(name: &str) -> bool {
-    matches!(name, "hello" | "isMaster" | "ismaster")
-}
-
-/// A `hello` that goes on answering.
-pub(crate) struct Watch {
-    legacy: bool,
-    seen: i64,
-    await_time: Duration,
-}
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
@@ -76,9 +73,9 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         };
         let await_time = Duration::from_millis(await_ms);
         if let Some((process, counter)) = known
-            && process == server.topology.process_id()
+            && process == server.process_id
         {
-            if counter > server.topology.view().counter {
+            if counter > server.database.topology.view().counter {
                 return Err(Failure::new(
                     Code::Location(31382),
                     "Received a topology version with a counter greater than the server's",
@@ -88,15 +85,15 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         if known.is_none() {
             if invocation.session.looks_once.load(Ordering::Relaxed) {
-                read_point::await_live_leader(server).await;
+                read_point::await_live_leader(&server.database).await;
             }
-            server.topology.await_leader().await;
+            server.database.topology.await_leader().await;
         }
         let has = |field| request.body.get(field).is_ok_and(|value| value.is_some());
         if has("speculativeAuthenticate") || has("saslSupportedMechs") {
-            login::know_latest_users(server).await;
+            login::know_latest_users(&server.database).await;
         }
-        let view = server.topology.view();
+        let view = server.database.topology.view();
         let mut fields = DocumentWriter::new();
         write(server, &view, legacy, invocation.session.id, &mut fields);
         write_compression(request.body, &mut fields)?;
@@ -114,28 +111,16 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-impl Watch {
-    /// The next reply of the stream: at the next change, or when the interval is over.
-    pub(crate) async fn next(&mut self, server: &Arc<Server>, session: &Session) -> Option<Reply> {
-        let name = if self.legacy { "isMaster" } else { "hello" };
-        if let Some(reply) = dispatch::injected_handshake(server, session, name).await {
-            return Some(reply);
-        }
-        wait_for_change(server, self.seen, self.await_time).await;
-        let view = server.topology.view();
-        self.seen = view.counter;
-        let mut fields = DocumentWriter::new();
-        write(server, &view, self.legacy, session.id, &mut fields);
-        let stream = Watch {
-            legacy: self.legacy,
-            seen: self.seen,
-            await_time: self.await_time,
-        };
-        let answer = Answer {
-            stream: Some(stream),
-            ..Answer::from(fields)
-        };
-        Some(dispatch::handshake_reply(server, answer))
+/// The next reply of a stream: at the next change, or when the interval is over.
+pub(crate) async fn next(server: &Arc<Server>, session: &Session, watch: &mut Watch) -> Answer {
+    wait_for_change(server, watch.seen, watch.await_time).await;
+    let view = server.database.topology.view();
+    watch.seen = view.counter;
+    let mut fields = DocumentWriter::new();
+    write(server, &view, watch.legacy, session.id, &mut fields);
+    Answer {
+        stream: Some(*watch),
+        ..Answer::from(fields)
     }
 }
 
@@ -165,8 +150,17 @@ pub(crate) fn remember_client(request: &Request<'_>, session: &Session) {
         session.looks_once.fetch_or(looks_once, Ordering::Relaxed);
     }
     if let Some(name) = name("application") {
-        *session.app_name.lock() = Some(name.to_owned());
+        *session.operation.app_name.lock() = Some(name.to_owned());
     }
+}
+
+/// Grows with the term, as drivers compare it: big-endian, behind a constant that sorts after
+/// old servers' ids.
+fn election_id(view: &View) -> ObjectId {
+    let mut bytes = [0; 12];
+    bytes[..4].copy_from_slice(&[0x7f, 0xff, 0xff, 0xff]);
+    bytes[4..].copy_from_slice(&view.term.to_be_bytes());
+    ObjectId::from_bytes(bytes)
 }
 
 fn parse_version(version: &RawDocument) -> Result<(ObjectId, i64), Failure> {
@@ -188,7 +182,7 @@ fn parse_version(version: &RawDocument) -> Result<(ObjectId, i64), Failure> {
 }
 
 async fn wait_for_change(server: &Server, seen: i64, await_time: Duration) {
-    let mut views = server.topology.subscribe();
+    let mut views = server.database.topology.subscribe();
     let changed = views.wait_for(|view| view.counter > seen);
     // Time being up is an answer too.
     let _ = tokio::time::timeout_at(Instant::now() + await_time, changed).await;
@@ -275,7 +269,7 @@ fn write(
         },
         view.is_primary(),
     );
-    server.topology.write_version(fields, view);
+    server.write_topology_version(fields, view);
     write_membership(server, view, fields);
     fields.i32("maxBsonObjectSize", limits::DOCUMENT_BYTES_MAX as i32);
     fields.i32("maxMessageSizeBytes", limits::MESSAGE_BYTES_MAX as i32);
@@ -313,7 +307,7 @@ fn write_membership(server: &Server, view: &View, fields: &mut DocumentWriter) {
     }
     fields.string("me", &view.me);
     if view.is_primary() {
-        fields.object_id("electionId", view.election_id());
+        fields.object_id("electionId", election_id(view));
     }
     if view.kind == Kind::Learner {
         fields.bool("passive", true);

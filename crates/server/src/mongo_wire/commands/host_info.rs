@@ -1,13 +1,20 @@
 //! `hostInfo`.
 
-use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::server::wall_ms;
+use database::wall_ms;
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture};
+use crate::mongo_wire::invocation::Invocation;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::new("hostInfo", "report host information", run)
+    ..Command::new(
+        "hostInfo",
+        "report host information",
+        Needs::Cluster(actions!("hostInfo")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

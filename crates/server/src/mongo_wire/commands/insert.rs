@@ -1,20 +1,23 @@
 //! `insert`.
 
+use database::{values, write_path};
+use document::raw::DocumentWriter;
 use query::write::{InsertRequest, WriteOptions, WriteOutcome, WritePlanner};
 use state_machine::Namespace;
 
 use super::count::write_count;
-use super::find::context;
-use super::{Access, Command, Prepared};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::limits::WRITE_BATCH_MAX;
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::security::actions::Actions;
-use crate::mongo_wire::security::{Need, actions};
-use crate::mongo_wire::server::Counters;
-use crate::mongo_wire::{oplog, values, write_path};
-use document::raw::DocumentWriter;
+use super::{Command, Prepared};
+use crate::command_entry::{Access, Class, InTransaction};
+use crate::diagnostics::Counters;
+use crate::failure::{Code, Failure};
+use crate::limits::WRITE_BATCH_MAX;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::oplog;
+use crate::mongo_wire::query_options::context;
+use crate::request::Fields;
+use crate::security::Need;
+use crate::security::actions;
+use crate::security::actions::Actions;
 
 /// Errors of one reply that have their text whatever its length.
 const ERROR_TEXTS_MIN: usize = 2;
@@ -35,6 +38,8 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
+    class: Class::Insert,
+    in_transaction: InTransaction::Statement,
     ..Command::parsed("insert", "insert documents", prepare)
 };
 
@@ -45,9 +50,9 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     Ok(Prepared::new(need, async move {
         let documents = documents.into_iter().map(ToOwned::to_owned).collect();
         let planner = WritePlanner::insert(options, InsertRequest { documents });
-        let outcome = write_path::run(invocation, planner).await?;
+        let outcome = write_path::run(&invocation.context, planner).await?;
         let attempted = outcome.statements.len() as u64;
-        Counters::add(&invocation.server.counters.inserts, attempted);
+        Counters::add(&invocation.server.diagnostics.counters.inserts, attempted);
         let mut fields = DocumentWriter::new();
         write_count(&mut fields, "n", outcome.n());
         write_errors(&outcome, &mut fields);
@@ -99,7 +104,7 @@ pub(super) fn options_on(
     if request.document("let")?.is_some() {
         options.terms.variables = context(request)?.constants();
     }
-    options.interrupt = write_path::interrupt(invocation);
+    options.interrupt = invocation.context.interrupt();
     Ok(options)
 }
 

@@ -1,13 +1,15 @@
 //! `killCursors`.
 
-use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::security::actions::Actions;
-use crate::mongo_wire::security::privileges::Target;
-use crate::mongo_wire::security::{may, unauthorized};
-use crate::mongo_wire::values;
+use database::values;
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture};
+use crate::command_entry::{InTransaction, Threads};
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::Fields;
+use crate::security::actions::Actions;
+use crate::security::privileges::Target;
+use crate::security::{Needs, Ownership, unauthorized};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -15,7 +17,9 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     in_api_1: true,
-    ..Command::new("killCursors", "close cursors", run)
+    in_transaction: InTransaction::LaterStatement,
+    threads: Threads::Exempt,
+    ..Command::new("killCursors", "close cursors", Needs::Login, run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -27,13 +31,17 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let (mut killed, mut not_found) = (Vec::new(), Vec::new());
         for id in values::array("cursors", listed)? {
             let id = values::integer("cursors", id?)?;
-            if let Some(ownership) = invocation.server.cursors.ownership(id)
-                && !ownership.is_of(invocation)
-                && !may(invocation, Target::Cluster, Actions::of(&["killAnyCursor"]))?
+            if let Some(owner) = invocation.server.database.cursors.owner(id)
+                && !invocation
+                    .subject()
+                    .is_owner(Ownership::user(owner.as_ref()))
+                && !invocation
+                    .subject()
+                    .may(Target::Cluster, Actions::of(&["killAnyCursor"]))?
             {
                 return Err(unauthorized("killCursors", request));
             }
-            if invocation.server.cursors.close(id) {
+            if invocation.server.database.cursors.close(id) {
                 killed.push(id);
             } else {
                 not_found.push(id);

@@ -1,14 +1,16 @@
 //! `killOp`: stops a command that reads, or that still searches for what it will write. The
 //! transaction of a statement ends with it.
 
-use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::security::actions::Actions;
-use crate::mongo_wire::security::privileges::Target;
-use crate::mongo_wire::security::{is_owner, may, unauthorized};
-use crate::mongo_wire::{transactions, values};
+use database::{transactions, values};
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture};
+use crate::command_entry::Threads;
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::Fields;
+use crate::security::actions::Actions;
+use crate::security::privileges::Target;
+use crate::security::{Needs, unauthorized};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -16,7 +18,8 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     admin_only: true,
-    ..Command::new("killOp", "kill a running operation", run)
+    threads: Threads::Exempt,
+    ..Command::new("killOp", "kill a running operation", Needs::Login, run)
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -27,16 +30,21 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         // ended.
         let server = invocation.server;
         let id = i32::try_from(values::integer("op", id)?);
-        if let Some(owner) = id.ok().and_then(|id| server.operations.owner_of(id))
-            && !(invocation.session.login().is_some() && is_owner(invocation, owner.as_ref()))
-            && !may(invocation, Target::Cluster, Actions::of(&["killop"]))?
+        if let Some(owner) = id
+            .ok()
+            .and_then(|id| server.diagnostics.operations.owner_of(id))
+            && !(invocation.session.login().is_some()
+                && invocation.subject().is_owner(owner.as_deref()))
+            && !invocation
+                .subject()
+                .may(Target::Cluster, Actions::of(&["killop"]))?
         {
             return Err(unauthorized("killOp", request));
         }
         if let Ok(id) = id
-            && let Some((session, number)) = server.operations.kill(id)
+            && let Some((session, number)) = server.diagnostics.operations.kill(id)
         {
-            transactions::kill(server, &session, number);
+            transactions::kill(&server.database, &session, number);
         }
         let mut fields = DocumentWriter::new();
         fields.string("info", "attempting to kill op");

@@ -1,16 +1,17 @@
 //! `listCollections`.
 
 use bson::RawDocumentBuf;
+use document::raw::DocumentWriter;
 use query_language::filter::Filter;
 use state_machine::{CollectionEntry, Namespace};
 
-use super::{Access, Command, Prepared, list_indexes, storage_options};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::security::{DATABASE, Need, Visible, actions};
+use super::{Command, Prepared, list_indexes, storage_options};
+use crate::command_entry::Access;
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::{batches, member_collections, read_point, system_version};
-use document::raw::DocumentWriter;
+use crate::request::Fields;
+use crate::security::{DATABASE, Need, Visible, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -19,6 +20,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
+    is_unprofiled: true,
     ..Command::parsed(
         "listCollections",
         "list the collections of a database",
@@ -38,7 +40,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     };
     Ok(Prepared::new(need, async move {
         let snapshot = read_point::snapshot(invocation).await?;
-        let visible = Visible::to(invocation)?;
+        let visible = Visible::to(invocation.subject())?;
         let mut found = Vec::new();
         let mut own = member_collections::rows(invocation.server, request.database, name_only)?;
         if request.database == DATABASE && system_version::exists(&snapshot) {

@@ -1,11 +1,17 @@
 //! `listCommands`.
 
-use super::{COMMANDS, Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
 use document::raw::DocumentWriter;
 
-pub(super) static COMMAND: Command =
-    Command::lenient("listCommands", "list the supported commands", run);
+use super::{COMMANDS, Command, CommandFuture};
+use crate::mongo_wire::invocation::Invocation;
+use crate::security::Needs;
+
+pub(super) static COMMAND: Command = Command::lenient(
+    "listCommands",
+    "list the supported commands",
+    Needs::Nothing,
+    run,
+);
 
 fn run<'a>(_: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async {

@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 
 use bson::RawDocumentBuf;
+use document::raw::DocumentWriter;
 use query_language::filter::Filter;
 use state_machine::Snapshot;
 
 use super::collection_options::INTERNAL_DATABASES;
-use super::{Access, Command, Prepared};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
+use super::{Command, Prepared};
+use crate::command_entry::Access;
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::security::{Need, Visible, actions};
-use document::raw::DocumentWriter;
+use crate::request::Fields;
+use crate::security::{Need, Visible, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -23,6 +24,7 @@ pub(super) static COMMAND: Command = Command {
     access: Access::Read,
     admin_only: true,
     in_api_1: true,
+    is_unprofiled: true,
     ..Command::parsed("listDatabases", "list the databases", prepare)
 };
 
@@ -39,7 +41,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     };
     Ok(Prepared::new(need, async move {
         let snapshot = read_point::snapshot(invocation).await?;
-        let visible = Visible::to(invocation)?;
+        let visible = Visible::to(invocation.subject())?;
         let mut fields = DocumentWriter::new();
         fields.open_array("databases");
         let mut total = 0;

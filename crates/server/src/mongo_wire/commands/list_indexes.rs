@@ -4,11 +4,13 @@ use bson::RawDocumentBuf;
 use bson::raw::cstr;
 use state_machine::{CollectionEntry, CommandError, IndexEntry, Namespace};
 
-use super::{Access, Command, CommandFuture, storage_options};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::request::Fields;
+use super::{Command, CommandFuture, storage_options};
+use crate::command_entry::Access;
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::{batches, member_collections, read_point, system_version};
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -17,7 +19,12 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
-    ..Command::new("listIndexes", "list the indexes of a collection", run)
+    ..Command::new(
+        "listIndexes",
+        "list the indexes of a collection",
+        Needs::Collection(actions!("listIndexes")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -2,12 +2,12 @@
 //! tells. Of MongoDB's components those are known that have lines here.
 
 use bson::raw::{RawBsonRef, RawDocument};
+use database::values;
+use document::raw::DocumentWriter;
 use node::Part;
 
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::values;
+use crate::failure::{Code, Failure};
 use crate::program_log::{Level, Levels, components, part_of_component};
-use document::raw::DocumentWriter;
 
 pub(super) const LEVEL: &str = "logLevel";
 pub(super) const VERBOSITY: &str = "logComponentVerbosity";

@@ -2,15 +2,14 @@
 
 use bson::RawDocumentBuf;
 use bson::raw::RawDocument;
+use database::{values, wall_ms};
+use document::raw::DocumentWriter;
 
 use super::collection_stats::scale;
 use super::count::write_count;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::member_collections::{self, MemberCollectionSize};
-use crate::mongo_wire::server::wall_ms;
-use crate::mongo_wire::values;
-use document::raw::DocumentWriter;
 
 /// The fields of `collStats`; `None` if the collection is none of them.
 pub(super) fn of_command(invocation: &Invocation<'_>) -> Result<Option<DocumentWriter>, Failure> {

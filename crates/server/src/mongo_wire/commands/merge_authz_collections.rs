@@ -6,17 +6,18 @@
 
 use bson::RawDocument;
 use bson::raw::RawBsonRef;
+use document::raw::DocumentWriter;
 use state_machine::Namespace;
 
-use super::{Access, Command, Prepared, roles};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::security::roles::{RoleName, RoleRecord, all_stored, made_in};
-use crate::mongo_wire::security::store::Change;
-use crate::mongo_wire::security::users::{self, User};
-use crate::mongo_wire::security::{DATABASE, Need, ROLES, USERS, actions};
-use document::raw::DocumentWriter;
+use super::{Command, Prepared, roles};
+use crate::command_entry::Access;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::{Fields, Request};
+use crate::security::roles::{RoleName, RoleRecord, all_stored, made_in};
+use crate::security::store::Change;
+use crate::security::users::{self, User};
+use crate::security::{DATABASE, Need, ROLES, USERS, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -25,6 +26,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     admin_only: true,
+    is_audited: true,
     ..Command::parsed(
         "_mergeAuthzCollections",
         "import users and roles from a dump",
@@ -48,7 +50,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     }
     let need = need([with_users, with_roles], replaces);
     Ok(Prepared::new(need, async move {
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         let mut new_roles = Vec::new();
         for document in stored(&change, with_roles)? {
             let (name, record) = role(&document).map_err(|error| named(error, &document))?;

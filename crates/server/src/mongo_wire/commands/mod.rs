@@ -4,7 +4,7 @@
 //! new one is a file here and a row in [`COMMANDS`]; a dialogue in `tests/dialogues/` shows what it
 //! answers.
 
-pub(crate) mod aggregate;
+mod aggregate;
 mod apply_ops;
 mod build_info;
 mod bulk_write;
@@ -47,7 +47,6 @@ mod get_parameter;
 mod handler;
 pub(crate) mod hello;
 mod host_info;
-mod index_by_key;
 mod insert;
 mod kill_cursors;
 mod kill_op;
@@ -83,106 +82,45 @@ mod whats_my_uri;
 
 pub use create::{RefusedOption, refused_options};
 pub use dry_run::{DryRunCollection, DryRunError};
-pub(crate) use find::context;
-pub(crate) use repl_set_get_config::config as replica_set_config;
 
 use std::future::Future;
 use std::pin::Pin;
 
+use bson::{RawDocument, RawDocumentBuf};
+
 use self::handler::{Handler, Prepare, Prepared};
-use super::dispatch::{Answer, Invocation};
-use super::failure::{Code, Failure};
-use super::request::{Fields, Request};
+use super::invocation::{Answer, Invocation};
+use crate::command_entry::Entry;
+use crate::failure::{Code, Failure};
+use crate::request::Request;
+use crate::security::{Clearance, Needs};
 
 /// A command's work.
 pub(crate) type CommandFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Answer, Failure>> + Send + 'a>>;
 
-/// Whether a command changes data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
-    /// Touches no data, or decides for itself.
-    Free,
-    /// Reads data: the command asks [`super::read_point`] for a snapshot.
-    Read,
-    /// Changes data through the log.
-    Write,
-}
+/// One command, with the function that runs it.
+pub(crate) type Command = Entry<Handler>;
 
-/// One command.
-pub(crate) struct Command {
-    pub name: &'static str,
-    /// Other spellings.
-    pub aliases: &'static [&'static str],
-    /// Its own fields, others being refused by name; `None`: of any name (see
-    /// [`Command::lenient`]).
-    pub fields: Option<Fields>,
-    pub access: Access,
-    pub admin_only: bool,
-    /// Part of MongoDB's Stable API, version 1.
-    pub in_api_1: bool,
-    pub help: &'static str,
-    handler: Handler,
-}
+type Run = for<'a> fn(&'a Invocation<'a>) -> CommandFuture<'a>;
 
 impl Command {
     /// A command of no fields that touches no data; the others change what differs.
-    const fn new(
-        name: &'static str,
-        help: &'static str,
-        run: for<'a> fn(&'a Invocation<'a>) -> CommandFuture<'a>,
-    ) -> Self {
-        Command::with_handler(name, help, Handler::Fixed(run))
+    const fn new(name: &'static str, help: &'static str, needs: Needs, run: Run) -> Self {
+        Command::with_defaults(name, help, needs, Handler::fixed(run))
     }
 
     /// Like [`Command::new`], for a command whose privileges depend on its arguments.
     const fn parsed(name: &'static str, help: &'static str, prepare: Prepare) -> Self {
-        Command::with_handler(name, help, Handler::Parsed(prepare))
-    }
-
-    const fn with_handler(name: &'static str, help: &'static str, handler: Handler) -> Self {
-        Command {
-            name,
-            aliases: &[],
-            fields: Some(Fields {
-                known: &[],
-                refused: &[],
-            }),
-            access: Access::Free,
-            admin_only: false,
-            in_api_1: false,
-            help,
-            handler,
-        }
+        Command::with_defaults(name, help, Needs::Parsed, Handler::parsed(prepare))
     }
 
     /// Like [`Command::new`], but ignores unknown fields, as MongoDB does: the
     /// handshake, and what came before there were rules for fields.
-    const fn lenient(
-        name: &'static str,
-        help: &'static str,
-        run: for<'a> fn(&'a Invocation<'a>) -> CommandFuture<'a>,
-    ) -> Self {
+    const fn lenient(name: &'static str, help: &'static str, needs: Needs, run: Run) -> Self {
         Command {
             fields: None,
-            ..Command::new(name, help, run)
-        }
-    }
-
-    /// Refuses a `writeConcern` of a command that writes nothing.
-    pub(crate) fn check_write_concern(&self, request: &Request<'_>) -> Result<(), Failure> {
-        let reads = match self.name {
-            "aggregate" => !aggregate::writes(request),
-            // It may explain a write that carries one.
-            "explain" => false,
-            _ => self.access == Access::Read,
-        };
-        match reads && request.options.names_write_concern {
-            true => Err(Failure::new(
-                Code::InvalidOptions,
-                format!("'{}' does not support writeConcern", self.name),
-            )),
-            false => Ok(()),
+            ..Command::new(name, help, needs, run)
         }
     }
 }
@@ -306,6 +244,44 @@ pub(crate) fn find(name: &str) -> Option<&'static Command> {
         .find(|command| command.name == name || command.aliases.contains(&name))
 }
 
+/// Runs a command as a part of another one, with the same client and privileges. Returns its reply
+/// without `ok`.
+pub(crate) fn nested<'a>(
+    outer: &'a Invocation<'a>,
+    database: &'a str,
+    body: &'a RawDocument,
+) -> Pin<Box<dyn Future<Output = Result<RawDocumentBuf, Failure>> + Send + 'a>> {
+    Box::pin(async move {
+        let mut request = Request::parse(body, &[], Some(database), false)?;
+        let command = named(request.name)?;
+        request.check_fields(command.name, command.fields.as_ref())?;
+        let clearance = Clearance::default();
+        outer
+            .subject()
+            .authorize(command.name, &command.needs, &request, &clearance)?;
+        let deadline = outer.context.deadline;
+        let invocation = Invocation::new(
+            outer.server,
+            outer.session,
+            command,
+            request,
+            clearance,
+            deadline,
+        );
+        let outcome = command.start(&invocation).await;
+        if invocation.context.write.has_proposed() {
+            outer.context.write.note_proposed();
+        }
+        Ok(outcome?.fields.finish())
+    })
+}
+
+/// Like [`find`], with the error for an unknown name.
+pub(crate) fn named(name: &str) -> Result<&'static Command, Failure> {
+    find(name)
+        .ok_or_else(|| Failure::new(Code::CommandNotFound, format!("no such command: '{name}'")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -318,6 +294,8 @@ mod tests {
                 assert!(names.insert(*name), "{name} stands twice");
                 assert!(find(name).is_some());
             }
+            let is_parsed = command.handler.is_parsed();
+            assert_eq!(command.needs.is_parsed(), is_parsed, "{}", command.name);
         }
         assert!(find("atlasVersion").is_none());
     }

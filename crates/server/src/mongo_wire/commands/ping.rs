@@ -1,12 +1,21 @@
 //! `ping`.
 
-use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture};
+use crate::command_entry::Threads;
+use crate::mongo_wire::invocation::Invocation;
+use crate::security::Needs;
 
 pub(super) static COMMAND: Command = Command {
     in_api_1: true,
-    ..Command::new("ping", "check that this member responds", run)
+    threads: Threads::Exempt,
+    ..Command::new(
+        "ping",
+        "check that this member responds",
+        Needs::Nothing,
+        run,
+    )
 };
 
 fn run<'a>(_: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -2,16 +2,18 @@
 //! there.
 
 use bson::raw::RawDocument;
+use document::raw::DocumentWriter;
 use query::FindRequest;
 use state_machine::Namespace;
 
-use super::find::context;
-use super::{Access, Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
+use super::{Command, CommandFuture};
+use crate::command_entry::Access;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::query_options::context;
 use crate::mongo_wire::read_point;
-use crate::mongo_wire::request::{Fields, Request};
-use document::raw::DocumentWriter;
+use crate::request::{Fields, Request};
+use crate::security::{Needs, actions};
 
 pub(super) static CLEAR: Command = Command {
     fields: Some(Fields {
@@ -19,22 +21,30 @@ pub(super) static CLEAR: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("planCacheClear", "clear a collection's plan cache", clear)
+    ..Command::new(
+        "planCacheClear",
+        "clear a collection's plan cache",
+        Needs::Collection(actions!("planCacheWrite")),
+        clear,
+    )
 };
 
 pub(super) static SET_FILTER: Command = Command::lenient(
     "planCacheSetFilter",
     "index filters are not supported",
+    Needs::Collection(actions!("planCacheIndexFilter")),
     no_filters,
 );
 pub(super) static LIST_FILTERS: Command = Command::lenient(
     "planCacheListFilters",
     "index filters are not supported",
+    Needs::Collection(actions!("planCacheIndexFilter")),
     no_filters,
 );
 pub(super) static CLEAR_FILTERS: Command = Command::lenient(
     "planCacheClearFilters",
     "index filters are not supported",
+    Needs::Collection(actions!("planCacheIndexFilter")),
     no_filters,
 );
 

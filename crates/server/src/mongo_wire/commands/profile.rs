@@ -4,18 +4,18 @@
 use std::sync::Arc;
 
 use bson::raw::RawBsonRef;
+use database::values;
+use document::raw::DocumentWriter;
 use query_language::filter::Filter;
 use state_machine::Namespace;
 
 use super::{Command, Prepared};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::member_collections::PROFILE;
-use crate::mongo_wire::profiler::{Level, OperationFilter, Rules};
-use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::security::{Need, actions};
-use crate::mongo_wire::values;
-use document::raw::DocumentWriter;
+use crate::diagnostics::profiler::{Level, OperationFilter, Rules};
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::{Fields, Request};
+use crate::security::PROFILE;
+use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -57,7 +57,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     );
     let need = need(request.database, is_query);
     Ok(Prepared::new(need, async move {
-        let before = server.profiler.rules(request.database);
+        let before = server.diagnostics.profiler.rules(request.database);
         let mut after = before.clone();
         after.level = level.unwrap_or(before.level);
         match change {
@@ -67,8 +67,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         }
         let mut fields = DocumentWriter::new();
         fields.i32("was", before.level.number());
-        fields.i32("slowms", server.slow_log.slow_ms());
-        fields.double("sampleRate", server.slow_log.sample_rate());
+        fields.i32("slowms", server.diagnostics.slow_log.slow_ms());
+        fields.double("sampleRate", server.diagnostics.slow_log.sample_rate());
         if let Some(filter) = &before.filter {
             fields.document("filter", &filter.given);
         }
@@ -80,10 +80,10 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             set(invocation, after)?;
         }
         if let Some(slow_ms) = slow_ms {
-            server.slow_log.set_slow_ms(slow_ms);
+            server.diagnostics.slow_log.set_slow_ms(slow_ms);
         }
         if let Some(rate) = rate {
-            server.slow_log.set_sample_rate(rate);
+            server.diagnostics.slow_log.set_sample_rate(rate);
         }
         Ok(fields.into())
     }))
@@ -100,7 +100,7 @@ fn need(database: &str, is_query: bool) -> Need {
 }
 
 fn set(invocation: &Invocation<'_>, rules: Rules) -> Result<(), Failure> {
-    let profiler = &invocation.server.profiler;
+    let profiler = &invocation.server.diagnostics.profiler;
     profiler.set_rules(invocation.request.database, rules)
 }
 

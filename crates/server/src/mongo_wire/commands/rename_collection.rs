@@ -1,14 +1,15 @@
 //! `renameCollection`.
 
+use database::{values, write_path};
+use document::raw::DocumentWriter;
 use state_machine::{Command as Replicated, Namespace, Reply};
 
-use super::{Access, Command, Prepared};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::security::{Need, actions};
-use crate::mongo_wire::{values, write_path};
-use document::raw::DocumentWriter;
+use super::{Command, Prepared};
+use crate::command_entry::Access;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::Fields;
+use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -33,10 +34,10 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             to,
             drop_target,
         };
-        match write_path::propose_for(invocation, &command).await? {
+        match write_path::propose_for(&invocation.context, &command).await? {
             Reply::Catalog(_) => Ok(DocumentWriter::new().into()),
             Reply::Failed(error) => Err(error.into()),
-            other => Err(write_path::unexpected(&other)),
+            other => Err(write_path::unexpected(&other).into()),
         }
     }))
 }

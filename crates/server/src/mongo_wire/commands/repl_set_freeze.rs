@@ -1,11 +1,13 @@
 //! `replSetFreeze`: only the end of a freeze, which members here are never in.
 
-use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::values;
+use database::values;
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture};
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -16,6 +18,7 @@ pub(super) static COMMAND: Command = Command {
     ..Command::new(
         "replSetFreeze",
         "unfreeze this member (only 0 is supported)",
+        Needs::Cluster(actions!("replSetStateChange")),
         run,
     )
 };

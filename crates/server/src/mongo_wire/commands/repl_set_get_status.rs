@@ -3,19 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Command, CommandFuture};
-use crate::mongo_wire::cluster_status;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::elections::ElectionTimes;
-use crate::mongo_wire::member_status::MemberStatus;
-use crate::mongo_wire::server::{Server, timestamp_of, wall_ms};
+use database::{timestamp_of, wall_ms};
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture};
+use crate::diagnostics::cluster_status;
+use crate::diagnostics::elections::ElectionTimes;
+use crate::diagnostics::member_status::MemberStatus;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::server::Server;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
     ..Command::lenient(
         "replSetGetStatus",
         "report each member's replication progress",
+        Needs::Cluster(actions!("replSetGetStatus")),
         run,
     )
 };
@@ -74,7 +78,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 
 /// Asks the others.
 pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
-    let reports = cluster_status::collect(server).await;
+    let reports = cluster_status::collect(&server.diagnostics).await;
     let status = server.node.status();
     let term = i64::try_from(status.term.0).unwrap_or(i64::MAX);
     fields.string("set", &server.settings.replica_set);
@@ -94,11 +98,11 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
         (status.membership.voters.len() / 2 + 1) as i32,
     );
     fields.i32("votingMembersCount", status.membership.voters.len() as i32);
-    if let Some(won) = server.elections.last() {
+    if let Some(won) = server.diagnostics.elections.last() {
         write_election(fields, &won, server.settings.election_timeout_ms);
     }
     let leader = reports.iter().find(|report| state(report).0 == 1);
-    let version = server.topology.view().set_version;
+    let version = server.database.topology.view().set_version;
     fields.open_array("members");
     for report in &reports {
         let (state, name) = state(report);

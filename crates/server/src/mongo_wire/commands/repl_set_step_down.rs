@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use document::raw::DocumentWriter;
 use tokio::time::timeout;
 
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::Fields;
-use document::raw::DocumentWriter;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 /// How long another member has to take over.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,9 +20,11 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     admin_only: true,
+    is_audited: true,
     ..Command::new(
         "replSetStepDown",
         "transfer leadership to another member",
+        Needs::Cluster(actions!("replSetStateChange")),
         run,
     )
 };
@@ -29,9 +32,9 @@ pub(super) static COMMAND: Command = Command {
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
-        let mut views = server.topology.subscribe();
+        let mut views = server.database.topology.subscribe();
         if !views.borrow_and_update().is_primary() {
-            return Err(Failure::not_primary());
+            return Err(database::ErrorKind::NotLeader.into());
         }
         server.node.transfer_leadership();
         let stepped_down = views.wait_for(|view| !view.is_primary());

@@ -2,82 +2,95 @@
 
 use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;
+use database::values;
+use document::raw::DocumentWriter;
 use state_machine::Snapshot;
 
 use super::users::{listed_roles, on_roles, optional_roles};
-use super::{Access, Command, CommandFuture, Handler, Prepared};
-use crate::mongo_wire::dispatch::{Answer, Invocation};
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::security::actions::Actions;
-use crate::mongo_wire::security::privileges::{Grants, Privilege, Resource, Target};
-use crate::mongo_wire::security::roles::{
+use super::{Command, CommandFuture, Prepared};
+use crate::command_entry::Access;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::{Answer, Invocation};
+use crate::mongo_wire::read_point;
+use crate::request::{Fields, Request};
+use crate::security::actions;
+use crate::security::actions::Actions;
+use crate::security::privileges::{Grants, Privilege, Resource, Target};
+use crate::security::roles::{
     RoleName, RoleRecord, built_in, made_in, record, resolve, write_names,
 };
-use crate::mongo_wire::security::store::Change;
-use crate::mongo_wire::security::{self, DATABASE, Need, ROLES, USERS, actions, unauthorized};
-use crate::mongo_wire::{read_point, values};
-use document::raw::DocumentWriter;
+use crate::security::store::Change;
+use crate::security::{self, DATABASE, Need, Needs, ROLES, USERS, unauthorized};
 
-const fn change(
-    name: &'static str,
-    help: &'static str,
-    known: &'static [&'static str],
-    handler: Handler,
-) -> Command {
+const fn change(known: &'static [&'static str], command: Command) -> Command {
     Command {
         fields: Some(Fields {
             known,
             refused: &["authenticationRestrictions"],
         }),
         access: Access::Write,
-        ..Command::with_handler(name, help, handler)
+        is_audited: true,
+        ..command
     }
 }
 
 pub(super) static CREATE: Command = change(
-    "createRole",
-    "create a role",
     &["privileges", "roles"],
-    Handler::Parsed(create),
+    Command::parsed("createRole", "create a role", create),
 );
 pub(super) static UPDATE: Command = change(
-    "updateRole",
-    "update a role",
     &["privileges", "roles"],
-    Handler::Parsed(update),
+    Command::parsed("updateRole", "update a role", update),
 );
-pub(super) static DROP: Command =
-    change("dropRole", "delete a role", &[], Handler::Fixed(drop_one));
-pub(super) static DROP_ALL: Command = change(
-    "dropAllRolesFromDatabase",
-    "remove all user-defined roles of a database",
+pub(super) static DROP: Command = change(
     &[],
-    Handler::Fixed(drop_all),
+    Command::new(
+        "dropRole",
+        "delete a role",
+        Needs::Database(actions!("dropRole")),
+        drop_one,
+    ),
+);
+pub(super) static DROP_ALL: Command = change(
+    &[],
+    Command::new(
+        "dropAllRolesFromDatabase",
+        "remove all user-defined roles of a database",
+        Needs::Database(actions!("dropRole")),
+        drop_all,
+    ),
 );
 pub(super) static GRANT_PRIVILEGES: Command = change(
-    "grantPrivilegesToRole",
-    "grant privileges to a role",
     &["privileges"],
-    Handler::Parsed(grant_privileges),
+    Command::parsed(
+        "grantPrivilegesToRole",
+        "grant privileges to a role",
+        grant_privileges,
+    ),
 );
 pub(super) static REVOKE_PRIVILEGES: Command = change(
-    "revokePrivilegesFromRole",
-    "revoke privileges from a role",
     &["privileges"],
-    Handler::Parsed(revoke_privileges),
+    Command::parsed(
+        "revokePrivilegesFromRole",
+        "revoke privileges from a role",
+        revoke_privileges,
+    ),
 );
 pub(super) static GRANT_ROLES: Command = change(
-    "grantRolesToRole",
-    "grant inherited roles to a role",
     &["roles"],
-    Handler::Parsed(grant_roles),
+    Command::parsed(
+        "grantRolesToRole",
+        "grant inherited roles to a role",
+        grant_roles,
+    ),
 );
 pub(super) static REVOKE_ROLES: Command = change(
-    "revokeRolesFromRole",
-    "revoke inherited roles from a role",
     &["roles"],
-    Handler::Parsed(revoke_roles),
+    Command::parsed(
+        "revokeRolesFromRole",
+        "revoke inherited roles from a role",
+        revoke_roles,
+    ),
 );
 pub(super) static INFO: Command = Command {
     fields: Some(Fields {
@@ -89,7 +102,12 @@ pub(super) static INFO: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new("rolesInfo", "list roles and their privileges", info)
+    ..Command::new(
+        "rolesInfo",
+        "list roles and their privileges",
+        Needs::Login,
+        info,
+    )
 };
 
 fn named(request: &Request<'_>) -> Result<RoleName, Failure> {
@@ -207,7 +225,7 @@ fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
         on_privileges(&made.privileges, actions!("grantRole")),
     ]);
     Ok(Prepared::new(need, async move {
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         if record(&change.snapshot, &name)?.is_some() {
             let text = format!("Role \"{name}\" already exists");
             return Err(Failure::new(Code::Location(51002), text));
@@ -239,7 +257,7 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
         ),
     ]);
     Ok(Prepared::new(need, async move {
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         let mut role = existing(&change, &name)?;
         role.privileges = privileges.unwrap_or(role.privileges);
         role.roles = roles.unwrap_or(role.roles);
@@ -250,7 +268,7 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
 fn drop_one<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let name = named(&invocation.request)?;
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         existing(&change, &name)?;
         remove(&change, &[name]).await?;
         Ok(DocumentWriter::new().into())
@@ -259,7 +277,7 @@ fn drop_one<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 
 fn drop_all<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         let all = made_in(&change.snapshot, Some(invocation.request.database))?;
         remove(&change, &all).await?;
         let mut fields = DocumentWriter::new();
@@ -298,7 +316,7 @@ fn grant_privileges<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, 
     let more = privileges(request)?.ok_or_else(|| request.missing("privileges"))?;
     let need = on_changed_privileges(&name, &more, actions!("grantRole"));
     Ok(Prepared::new(need, async move {
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         let mut role = existing(&change, &name)?;
         let mut grants = Grants(std::mem::take(&mut role.privileges));
         more.into_iter().for_each(|it| grants.add(it));
@@ -313,7 +331,7 @@ fn revoke_privileges<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>,
     let less = privileges(request)?.ok_or_else(|| request.missing("privileges"))?;
     let need = on_changed_privileges(&name, &less, actions!("revokeRole"));
     Ok(Prepared::new(need, async move {
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         let mut role = existing(&change, &name)?;
         for privilege in &mut role.privileges {
             for taken in less.iter().filter(|it| it.resource == privilege.resource) {
@@ -331,7 +349,7 @@ fn grant_roles<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failu
     let (name, more) = (named(request)?, listed_roles(request)?);
     let need = on_roles(&more, actions!("grantRole"));
     Ok(Prepared::new(need, async move {
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         let mut role = existing(&change, &name)?;
         for inherited in more {
             if !role.roles.contains(&inherited) {
@@ -347,7 +365,7 @@ fn revoke_roles<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Fail
     let (name, less) = (named(request)?, listed_roles(request)?);
     let need = on_roles(&less, actions!("revokeRole"));
     Ok(Prepared::new(need, async move {
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         let mut role = existing(&change, &name)?;
         role.roles.retain(|inherited| !less.contains(inherited));
         put(&change, &name, &role).await
@@ -395,7 +413,7 @@ fn info<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 
 fn may_view(invocation: &Invocation<'_>, database: &str) -> Result<bool, Failure> {
     let target = Target::Database(database.to_owned());
-    security::may(invocation, target, Actions::of(&["viewRole"]))
+    invocation.subject().may(target, Actions::of(&["viewRole"]))
 }
 
 /// Refuses whoever asks for roles that he neither has nor may look at.

@@ -1,30 +1,49 @@
 //! `saslStart`, `saslContinue`, `authenticate`, `logout`.
 
 use bson::raw::{RawBsonRef, RawDocument};
-
-use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::security::login::{self, Step};
-use crate::mongo_wire::security::users::EXTERNAL;
-use crate::mongo_wire::values;
+use database::values;
 use document::raw::DocumentWriter;
 
-pub(super) static START: Command =
-    Command::lenient("saslStart", "start SASL authentication", start);
-pub(super) static CONTINUE: Command =
-    Command::lenient("saslContinue", "continue SASL authentication", go_on);
+use super::{Command, CommandFuture};
+use crate::command_entry::Threads;
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
+use crate::security::Needs;
+use crate::security::login::{self, Step};
+use crate::security::users::EXTERNAL;
+
+pub(super) static START: Command = Command {
+    threads: Threads::Exempt,
+    has_secrets: true,
+    ..Command::lenient(
+        "saslStart",
+        "start SASL authentication",
+        Needs::Nothing,
+        start,
+    )
+};
+pub(super) static CONTINUE: Command = Command {
+    threads: Threads::Exempt,
+    has_secrets: true,
+    ..Command::lenient(
+        "saslContinue",
+        "continue SASL authentication",
+        Needs::Nothing,
+        go_on,
+    )
+};
 pub(super) static AUTHENTICATE: Command = Command::lenient(
     "authenticate",
     "authenticate with an X.509 certificate",
+    Needs::Nothing,
     authenticate,
 );
-pub(super) static LOGOUT: Command = Command::lenient("logout", "log out", logout);
+pub(super) static LOGOUT: Command = Command::lenient("logout", "log out", Needs::Nothing, logout);
 
 fn start<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
-        login::know_latest_users(invocation.server).await;
+        login::know_latest_users(&invocation.server.database).await;
         let step = begin(invocation, request.body, request.database)?;
         let mut fields = DocumentWriter::new();
         write(&step, &mut fields);
@@ -40,7 +59,7 @@ pub(super) fn begin_early(
 ) -> Result<Option<Step>, Failure> {
     let mechanism = options.get_str("mechanism")?;
     let payload = payload(options)?;
-    match login::needs_another_mechanism(invocation.server, database, mechanism, payload)? {
+    match login::needs_another_mechanism(invocation.subject(), database, mechanism, payload)? {
         true => Ok(None),
         false => begin(invocation, options, database).map(Some),
     }
@@ -57,8 +76,13 @@ fn begin(
         .get_document("options")
         .is_ok_and(|options| options.get_bool("skipEmptyExchange").unwrap_or(false));
     let payload = payload(options)?;
-    let (server, session) = (invocation.server, invocation.session);
-    login::start(server, session, database, mechanism, payload, skips_empty)
+    login::start(
+        invocation.subject(),
+        database,
+        mechanism,
+        payload,
+        skips_empty,
+    )
 }
 
 fn payload(options: &RawDocument) -> Result<&[u8], Failure> {
@@ -82,8 +106,7 @@ fn go_on<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let conversation = values::integer("conversationId", conversation)?;
         let conversation = i32::try_from(conversation).unwrap_or(-1);
         let payload = payload(request.body)?;
-        let (server, session) = (invocation.server, invocation.session);
-        let step = login::go_on(server, session, conversation, payload).await?;
+        let step = login::go_on(invocation.subject(), conversation, payload).await?;
         let mut fields = DocumentWriter::new();
         write(&step, &mut fields);
         Ok(fields.into())
@@ -109,7 +132,9 @@ pub(super) async fn by_certificate(
         return Err(login::not_enabled(mechanism));
     }
     let user = options.get_str("user").ok();
-    let user = login::by_certificate(invocation.server, invocation.session, user).await?;
+    let tls = invocation.session.tls.as_ref();
+    let certificate = tls.and_then(|tls| tls.certificate_subject.as_ref());
+    let user = login::by_certificate(invocation.subject(), certificate, user).await?;
     fields.string("dbname", EXTERNAL);
     fields.string("user", &user);
     Ok(())
@@ -117,7 +142,7 @@ pub(super) async fn by_certificate(
 
 fn logout<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
-        invocation.session.log_out();
+        invocation.session.operation.identity.log_out();
         Ok(DocumentWriter::new().into())
     })
 }

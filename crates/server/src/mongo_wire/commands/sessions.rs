@@ -5,31 +5,41 @@
 use std::hash::{BuildHasher, RandomState};
 
 use bson::raw::{RawBsonRef, RawDocument};
+use database::{transactions, values};
+use document::raw::DocumentWriter;
 use sha2::{Digest, Sha256};
 
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::limits::SESSION_TIMEOUT_MINUTES;
-use crate::mongo_wire::request::{Request, unknown_field};
-use crate::mongo_wire::security::actions::Actions;
-use crate::mongo_wire::security::privileges::Target;
-use crate::mongo_wire::security::{Login, may, own_session, session_of};
+use crate::failure::{Code, Failure};
+use crate::limits::SESSION_TIMEOUT_MINUTES;
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
-use crate::mongo_wire::{transactions, values};
-use document::raw::DocumentWriter;
+use crate::request::{Request, unknown_field};
+use crate::security::actions;
+use crate::security::actions::Actions;
+use crate::security::privileges::Target;
+use crate::security::{Login, Needs, Ownership, session_of};
 
 pub(super) static END: Command = Command {
     in_api_1: true,
-    ..Command::new("endSessions", "end sessions", close)
+    ..Command::new("endSessions", "end sessions", Needs::Login, close)
 };
 
-pub(super) static KILL: Command =
-    Command::lenient("killSessions", "kill sessions and their cursors", kill);
+pub(super) static KILL: Command = Command::lenient(
+    "killSessions",
+    "kill sessions and their cursors",
+    Needs::Login,
+    kill,
+);
 
 pub(super) static KILL_ALL: Command = Command {
     admin_only: true,
-    ..Command::lenient("killAllSessions", "kill all sessions", close_all)
+    ..Command::lenient(
+        "killAllSessions",
+        "kill all sessions",
+        Needs::Cluster(actions!("killAnySession")),
+        close_all,
+    )
 };
 
 pub(super) static KILL_ALL_BY_PATTERN: Command = Command {
@@ -37,22 +47,29 @@ pub(super) static KILL_ALL_BY_PATTERN: Command = Command {
     ..Command::lenient(
         "killAllSessionsByPattern",
         "kill sessions that match a pattern",
+        Needs::Cluster(actions!("killAnySession")),
         close_by_pattern,
     )
 };
 
 pub(super) static REFRESH: Command = Command {
     in_api_1: true,
-    ..Command::new("refreshSessions", "keep sessions alive", refresh)
+    ..Command::new(
+        "refreshSessions",
+        "keep sessions alive",
+        Needs::Login,
+        refresh,
+    )
 };
 
-pub(super) static START: Command = Command::lenient("startSession", "start a session", start);
+pub(super) static START: Command =
+    Command::lenient("startSession", "start a session", Needs::Login, start);
 
 fn close<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         for session in values::documents(invocation.request.name, invocation.request.target)? {
             if let Some(RawBsonRef::Binary(id)) = session.get("id")? {
-                let own = own_session(invocation.session, id.bytes);
+                let own = invocation.subject().own_session(id.bytes);
                 end(invocation.server, own.as_ref().map_or(id.bytes, |own| own));
             }
         }
@@ -68,11 +85,10 @@ fn kill<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let mut patterns = Vec::new();
         if sessions.is_empty() {
             patterns.push(Pattern::User(uid_of(invocation.session.login().as_deref())));
-        } else if may(
-            invocation,
-            Target::Cluster,
-            Actions::of(&["killAnySession"]),
-        )? {
+        } else if invocation
+            .subject()
+            .may(Target::Cluster, Actions::of(&["killAnySession"]))?
+        {
             for session in sessions {
                 patterns.push(Pattern::of_lsid(request, session)?);
             }
@@ -83,8 +99,8 @@ fn kill<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 }
 
 fn end(server: &Server, session: &[u8]) {
-    transactions::end_session(server, session);
-    server.cursors.close_session(session);
+    transactions::end_session(&server.database, session);
+    server.database.cursors.close_session(session);
 }
 
 fn close_all<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -130,12 +146,15 @@ fn end_matching(server: &Server, patterns: &[Pattern]) {
             }
         })
     };
-    for transaction in server.transactions.open() {
-        if matches(&transaction.session, transaction.owner.as_deref()) {
-            transactions::abort_quietly(server, &transaction);
+    for transaction in server.database.transactions.open() {
+        if matches(&transaction.session, Login::of(transaction.owner.as_ref())) {
+            transactions::abort_quietly(&server.database, &transaction);
         }
     }
-    server.cursors.close_sessions(matches);
+    server
+        .database
+        .cursors
+        .close_sessions(|session, owner| matches(session, Ownership::user(owner)));
 }
 
 /// How MongoDB identifies the user of a session: the SHA-256 of `user@db`, or of nothing.
@@ -162,11 +181,9 @@ impl Pattern {
     /// `{user, db}`.
     fn of_user(request: &Request<'_>, name: &RawDocument) -> Result<Pattern, Failure> {
         check_fields(request, name, &["user", "db"])?;
-        let text = |field| {
-            values::string(
-                field,
-                name.get(field)?.ok_or_else(|| request.missing(field))?,
-            )
+        let text = |field| -> Result<&str, Failure> {
+            let value = name.get(field)?.ok_or_else(|| request.missing(field))?;
+            Ok(values::string(field, value)?)
         };
         let name = format!("{}@{}", text("user")?, text("db")?);
         Ok(Pattern::User(Sha256::digest(name).into()))

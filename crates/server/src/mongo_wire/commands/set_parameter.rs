@@ -2,18 +2,25 @@
 
 use std::time::Duration;
 
-use super::get_parameter::seconds;
-use super::log_verbosity::Changes;
-use super::{Command, CommandFuture, log_verbosity};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::Request;
-use crate::mongo_wire::values;
+use database::values;
 use document::raw::DocumentWriter;
+
+use super::get_parameter::seconds;
+use super::log_verbosity::{self, Changes};
+use super::{Command, CommandFuture};
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::Request;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::lenient("setParameter", "set server parameters", run)
+    ..Command::lenient(
+        "setParameter",
+        "set server parameters",
+        Needs::Cluster(actions!("setParameter")),
+        run,
+    )
 };
 
 const TTL_PERIOD: &str = "ttlMonitorSleepSecs";
@@ -37,7 +44,10 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 format!("attempted to set unrecognized parameter [{other}]"),
             ));
         }
-        let (monitor, transactions) = (&invocation.server.ttl, &invocation.server.transactions);
+        let (monitor, transactions) = (
+            &invocation.server.database.ttl,
+            &invocation.server.database.transactions,
+        );
         let before = monitor.pace();
         // All of them are read before the first is changed.
         let period = period_of(request, TTL_PERIOD)?;
@@ -49,7 +59,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let level = level.map(Changes::of_level).transpose()?;
         let verbosity = request.field(log_verbosity::VERBOSITY)?;
         let verbosity = verbosity.map(Changes::of_verbosity).transpose()?;
-        let levels = invocation.server.log.levels();
+        let levels = invocation.server.diagnostics.log.levels();
         let mut fields = DocumentWriter::new();
         if period.is_some() {
             fields.i32("was", seconds(before.period));

@@ -5,11 +5,11 @@
 
 use bson::raw::{CStr, RawDocument, cstr};
 use bson::{RawDocumentBuf, rawdoc};
+use database::values;
 use state_machine::CollectionEntry;
 
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Request, unknown_field};
-use crate::mongo_wire::values;
+use crate::failure::{Code, Failure};
+use crate::request::{Request, unknown_field};
 
 pub(super) const CLUSTERED_INDEX: &str = "clusteredIndex";
 const ENGINE: &str = "storageEngine";

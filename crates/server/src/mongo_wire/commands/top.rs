@@ -1,12 +1,19 @@
 //! `top`: how long commands took on each collection, since the start of this member.
 
-use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture};
+use crate::mongo_wire::invocation::Invocation;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
-    ..Command::lenient("top", "report command time by collection", run)
+    ..Command::lenient(
+        "top",
+        "report command time by collection",
+        Needs::Cluster(actions!("top")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -14,7 +21,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let mut fields = DocumentWriter::new();
         fields.open_document("totals");
         fields.string("note", "times are in microseconds");
-        invocation.server.latencies.write_top(&mut fields);
+        invocation
+            .server
+            .diagnostics
+            .latencies
+            .write_top(&mut fields);
         fields.close();
         Ok(fields.into())
     })

@@ -1,11 +1,15 @@
 //! `commitTransaction` and `abortTransaction`. What comes before them are other commands, with the
 //! fields that every command may carry.
 
-use super::{Access, Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::request::Fields;
-use crate::mongo_wire::transactions;
+use database::transactions;
 use document::raw::DocumentWriter;
+
+use super::{Command, CommandFuture};
+use crate::command_entry::{Access, InTransaction};
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::transactions::name;
+use crate::request::Fields;
+use crate::security::Needs;
 
 /// Clients of sharded clusters say where to look for the outcome: here it stands in the log.
 const FIELDS: Fields = Fields {
@@ -18,7 +22,13 @@ pub(super) static COMMIT: Command = Command {
     access: Access::Write,
     admin_only: true,
     in_api_1: true,
-    ..Command::new("commitTransaction", "commit a transaction", commit)
+    in_transaction: InTransaction::End,
+    ..Command::new(
+        "commitTransaction",
+        "commit a transaction",
+        Needs::Login,
+        commit,
+    )
 };
 
 pub(super) static ABORT: Command = Command {
@@ -26,19 +36,27 @@ pub(super) static ABORT: Command = Command {
     access: Access::Write,
     admin_only: true,
     in_api_1: true,
-    ..Command::new("abortTransaction", "abort a transaction", abort)
+    in_transaction: InTransaction::End,
+    ..Command::new(
+        "abortTransaction",
+        "abort a transaction",
+        Needs::Login,
+        abort,
+    )
 };
 
 fn commit<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
-        transactions::commit(invocation).await?;
+        let (session, number) = name(&invocation.request)?;
+        transactions::commit(&invocation.context, session, number).await?;
         Ok(DocumentWriter::new().into())
     })
 }
 
 fn abort<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
-        transactions::abort(invocation)?;
+        let (session, number) = name(&invocation.request)?;
+        transactions::abort(&invocation.server.database, session, number)?;
         Ok(DocumentWriter::new().into())
     })
 }

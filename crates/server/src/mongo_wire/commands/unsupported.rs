@@ -1,22 +1,26 @@
 //! Commands of features that are not there, so that clients read why.
 
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::security::{Needs, actions};
 
 pub(super) static CREATE_SEARCH_INDEXES: Command = Command::lenient(
     "createSearchIndexes",
     "search indexes are not supported",
+    Needs::Collection(actions!("createSearchIndexes")),
     search,
 );
 pub(super) static UPDATE_SEARCH_INDEX: Command = Command::lenient(
     "updateSearchIndex",
     "search indexes are not supported",
+    Needs::Collection(actions!("updateSearchIndex")),
     search,
 );
 pub(super) static DROP_SEARCH_INDEX: Command = Command::lenient(
     "dropSearchIndex",
     "search indexes are not supported",
+    Needs::Collection(actions!("dropSearchIndex")),
     search,
 );
 

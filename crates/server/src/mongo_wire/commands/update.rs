@@ -2,17 +2,18 @@
 
 use bson::RawDocumentBuf;
 use bson::raw::RawDocument;
+use database::{values, write_path};
+use document::raw::DocumentWriter;
 use query::Hint;
 use query::write::{BulkStatement, UpdateStatement, WritePlanner};
 
 use super::count::write_count;
-use super::{Access, Command, Prepared, bulk_write, insert};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, unknown_field};
-use crate::mongo_wire::server::Counters;
-use crate::mongo_wire::{values, write_path};
-use document::raw::DocumentWriter;
+use super::{Command, Prepared, bulk_write, insert};
+use crate::command_entry::{Access, Class, InTransaction};
+use crate::diagnostics::Counters;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::{Fields, unknown_field};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -29,6 +30,8 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
+    class: Class::Update,
+    in_transaction: InTransaction::Statement,
     ..Command::parsed("update", "update documents", prepare)
 };
 
@@ -38,9 +41,10 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let statements: Vec<_> = updates.into_iter().map(parse).collect::<Result<_, _>>()?;
     let need = insert::need(&options, bulk_write::actions_of(&statements));
     Ok(Prepared::new(need, async move {
-        let outcome = write_path::run(invocation, WritePlanner::bulk(options, statements)).await?;
+        let outcome =
+            write_path::run(&invocation.context, WritePlanner::bulk(options, statements)).await?;
         let attempted = outcome.statements.len() as u64;
-        Counters::add(&invocation.server.counters.updates, attempted);
+        Counters::add(&invocation.server.diagnostics.counters.updates, attempted);
         let mut fields = DocumentWriter::new();
         write_count(&mut fields, "n", outcome.n());
         write_count(&mut fields, "nModified", outcome.modified());

@@ -1,32 +1,30 @@
 //! `createUser`, `updateUser`, `usersInfo` and what else is about users.
 
-use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;
+use database::values;
+use document::raw::DocumentWriter;
 use platform::{Entropy, OsEntropy};
 
 use super::roles::write_privileges;
-use super::{Access, Command, CommandFuture, Handler, Prepared};
-use crate::mongo_wire::dispatch::{Answer, Invocation};
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::security::actions::Actions;
-use crate::mongo_wire::security::roles::{RoleName, resolve, write_names};
-use crate::mongo_wire::security::store::Change;
-use crate::mongo_wire::security::users::{self, Credentials, EXTERNAL, Mechanism, User, UserName};
-use crate::mongo_wire::security::{Need, USERS, actions, unauthorized};
-use crate::mongo_wire::{read_point, values};
-use document::raw::DocumentWriter;
+use super::{Command, CommandFuture, Prepared};
+use crate::command_entry::Access;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::{Answer, Invocation};
+use crate::mongo_wire::read_point;
+use crate::request::{Fields, Request};
+use crate::security::actions;
+use crate::security::actions::Actions;
+use crate::security::roles::{RoleName, resolve, write_names};
+use crate::security::store::Change;
+use crate::security::users::{self, Credentials, EXTERNAL, Mechanism, User, UserName};
+use crate::security::{Need, Needs, USERS, unauthorized};
 
-const fn change(
-    name: &'static str,
-    help: &'static str,
-    fields: Fields,
-    handler: Handler,
-) -> Command {
+const fn change(fields: Fields, command: Command) -> Command {
     Command {
         fields: Some(fields),
         access: Access::Write,
-        ..Command::with_handler(name, help, handler)
+        is_audited: true,
+        ..command
     }
 }
 
@@ -43,37 +41,46 @@ const NONE: Fields = Fields {
     refused: &[],
 };
 
-pub(super) static CREATE: Command = change(
-    "createUser",
-    "create a user",
-    WHOLE,
-    Handler::Parsed(create),
-);
-pub(super) static UPDATE: Command = change(
-    "updateUser",
-    "update a user",
-    WHOLE,
-    Handler::Parsed(update),
-);
-pub(super) static DROP: Command =
-    change("dropUser", "delete a user", NONE, Handler::Fixed(drop_one));
-pub(super) static DROP_ALL: Command = change(
-    "dropAllUsersFromDatabase",
-    "delete all users of a database",
+pub(super) static CREATE: Command = Command {
+    has_secrets: true,
+    needs: Needs::ParsedOrFirstUser,
+    ..change(
+        WHOLE,
+        Command::parsed("createUser", "create a user", create),
+    )
+};
+pub(super) static UPDATE: Command = Command {
+    has_secrets: true,
+    ..change(
+        WHOLE,
+        Command::parsed("updateUser", "update a user", update),
+    )
+};
+pub(super) static DROP: Command = change(
     NONE,
-    Handler::Fixed(drop_all),
+    Command::new(
+        "dropUser",
+        "delete a user",
+        Needs::Database(actions!("dropUser")),
+        drop_one,
+    ),
+);
+pub(super) static DROP_ALL: Command = change(
+    NONE,
+    Command::new(
+        "dropAllUsersFromDatabase",
+        "delete all users of a database",
+        Needs::Database(actions!("dropUser")),
+        drop_all,
+    ),
 );
 pub(super) static GRANT: Command = change(
-    "grantRolesToUser",
-    "grant roles to a user",
     ROLES,
-    Handler::Parsed(grant),
+    Command::parsed("grantRolesToUser", "grant roles to a user", grant),
 );
 pub(super) static REVOKE: Command = change(
-    "revokeRolesFromUser",
-    "revoke roles from a user",
     ROLES,
-    Handler::Parsed(revoke),
+    Command::parsed("revokeRolesFromUser", "revoke roles from a user", revoke),
 );
 pub(super) static INFO: Command = Command {
     fields: Some(Fields {
@@ -134,7 +141,7 @@ fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
                 ));
             }
         };
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         // Nobody was there when this was allowed; by now somebody may be.
         let is_first = invocation.session.login().is_none() && invocation.server.settings.auth;
         if is_first && users::ever_existed(&change.snapshot) {
@@ -210,7 +217,7 @@ async fn credentials(
         mechanisms.into_iter().map(of).collect::<Option<Vec<_>>>()
     };
     let derived = tokio::task::spawn_blocking(derive).await;
-    let derived = derived.map_err(|_| Failure::shutting_down())?;
+    let derived = derived.map_err(|_| database::ErrorKind::ShuttingDown)?;
     let unfit = || {
         Failure::bad_value(
             "the password has characters that SCRAM-SHA-256 does not allow (RFC 4013)",
@@ -260,7 +267,7 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let need = Need::all(needs);
     Ok(Prepared::new(need, async move {
         let credentials = credentials(request, &name, password).await?;
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         let mut user = existing(&change, &name)?;
         match (credentials, mechanisms) {
             (Some(credentials), _) => user.credentials = credentials,
@@ -306,7 +313,7 @@ fn existing(change: &Change<'_>, name: &UserName) -> Result<User, Failure> {
 fn drop_one<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let name = named(&invocation.request)?;
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         existing(&change, &name)?;
         change.remove(USERS, &name.id()).await?;
         Ok(DocumentWriter::new().into())
@@ -315,7 +322,7 @@ fn drop_one<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 
 fn drop_all<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         let mut removed = 0;
         for user in users::all(&change.snapshot)? {
             if user.name.database == invocation.request.database {
@@ -334,7 +341,7 @@ fn grant<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let (name, roles) = (named(request)?, listed_roles(request)?);
     let need = on_roles(&roles, actions!("grantRole"));
     Ok(Prepared::new(need, async move {
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         let mut user = existing(&change, &name)?;
         check_roles(&change, &roles)?;
         for role in roles {
@@ -351,7 +358,7 @@ fn revoke<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let (name, roles) = (named(request)?, listed_roles(request)?);
     let need = on_roles(&roles, actions!("revokeRole"));
     Ok(Prepared::new(need, async move {
-        let change = Change::begin(invocation).await?;
+        let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         let mut user = existing(&change, &name)?;
         // A role that the user holds can be revoked even if it could no longer be granted.
         for role in roles.iter().filter(|role| !user.roles.contains(role)) {

@@ -1,15 +1,17 @@
 //! `validate`: whether a collection's indexes say what its documents say. Reads the whole
 //! collection.
 
+use document::raw::DocumentWriter;
 use state_machine::{CommandError, Namespace};
 
 use super::count::write_count;
-use super::{Access, Command, CommandFuture};
+use super::{Command, CommandFuture};
+use crate::command_entry::Access;
 use crate::mongo_wire::batches::long;
-use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::mongo_wire::request::Fields;
-use document::raw::DocumentWriter;
+use crate::request::Fields;
+use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -23,7 +25,12 @@ pub(super) static COMMAND: Command = Command {
         ],
     }),
     access: Access::Read,
-    ..Command::new("validate", "check that indexes match the documents", run)
+    ..Command::new(
+        "validate",
+        "check that indexes match the documents",
+        Needs::Collection(actions!("validate")),
+        run,
+    )
 };
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -3,14 +3,14 @@
 //! Reading a view needs no privilege on its sources, so those are checked when it is defined.
 
 use bson::raw::{RawArray, RawBsonRef};
+use database::values;
 use query_language::Context;
 use query_language::aggregation::foreign_reads;
 use state_machine::Namespace;
 
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::Request;
-use crate::mongo_wire::security::{Need, actions};
-use crate::mongo_wire::values;
+use crate::failure::{Code, Failure};
+use crate::request::Request;
+use crate::security::{Need, actions};
 
 /// The parts of a view definition that a command gives; at least one is present.
 #[derive(Clone, Copy)]

@@ -1,11 +1,17 @@
 //! `whatsmyuri`.
 
-use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
 use document::raw::DocumentWriter;
 
-pub(super) static COMMAND: Command =
-    Command::lenient("whatsmyuri", "show the client's address", run);
+use super::{Command, CommandFuture};
+use crate::mongo_wire::invocation::Invocation;
+use crate::security::Needs;
+
+pub(super) static COMMAND: Command = Command::lenient(
+    "whatsmyuri",
+    "show the client's address",
+    Needs::Nothing,
+    run,
+);
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {

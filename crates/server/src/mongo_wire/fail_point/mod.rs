@@ -8,15 +8,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bson::raw::{RawBsonRef, RawDocument};
+use database::values;
 use parking_lot::Mutex;
 
 use self::transactional_write::TransactionalWrite;
-pub(crate) use self::transactional_write::WriteCut;
-use super::connection::Session;
-use super::failure::{Code, Failure};
-use super::request::Request;
-use super::values;
+use super::session::Session;
 use super::write_concern::WriteConcernError;
+use crate::failure::{Code, Failure};
+use crate::request::Request;
+
+pub(crate) use self::transactional_write::WriteCut;
 
 /// The fail points that are set; at most one of each.
 #[derive(Debug, Default)]
@@ -197,7 +198,7 @@ impl FailPoints {
         {
             return None;
         }
-        if point.app_name.is_some() && point.app_name != *session.app_name.lock() {
+        if point.app_name.is_some() && point.app_name != *session.operation.app_name.lock() {
             return None;
         }
         point.mode.fires().then(|| point.clone())

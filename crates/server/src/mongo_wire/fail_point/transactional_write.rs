@@ -9,11 +9,11 @@
 use std::collections::BTreeMap;
 
 use bson::raw::RawDocument;
+use database::values;
 use state_machine::SessionStamp;
 
 use super::Mode;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::values;
+use crate::failure::{Code, Failure};
 
 /// The fail point, set.
 #[derive(Debug)]

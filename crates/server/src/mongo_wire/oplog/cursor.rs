@@ -1,18 +1,18 @@
 //! The source of an oplog cursor. It builds one entry at a time in either direction.
 
 use bson::RawDocumentBuf;
+use database::change_streams::{
+    FedEntry, HistoryReader, LargeEventGate, Limiter, Look, Scan, Tail,
+};
+use database::{Database, Error};
+use document::{DocumentError, ErrorKind};
 use query::{Row, large_rows};
 use query_language::aggregation::Pipeline;
 use tokio::sync::watch;
 
 use super::entry::{self, EntryWriter};
+use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::mongo_wire::batches;
-use crate::mongo_wire::change_streams::{
-    FedEntry, HistoryReader, LargeEventGate, Limiter, Look, Scan, Tail,
-};
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::limits::DOCUMENT_BYTES_MAX;
-use crate::mongo_wire::server::Server;
 
 /// Log entries in a window of a backward read. Most clients want only the newest.
 const WINDOW_ENTRIES_MIN: u64 = 4;
@@ -80,9 +80,11 @@ impl Window {
     }
 
     /// Lists the window's entries in the next chunk.
-    fn list(&mut self, server: &Server, reader: &mut HistoryReader) -> Result<(), Failure> {
+    fn list(&mut self, database: &Database, reader: &mut HistoryReader) -> Result<(), Error> {
         reader.seek(self.listed);
-        let scan = reader.read(server)?.ok_or_else(|| reader.lost(server))?;
+        let scan = reader
+            .read(database)?
+            .ok_or_else(|| reader.lost(database))?;
         let indexes = scan
             .chunk
             .after(self.listed)
@@ -97,7 +99,7 @@ impl Window {
 }
 
 impl Output {
-    fn push(&mut self, entry: RawDocumentBuf) -> Result<(), Failure> {
+    fn push(&mut self, entry: RawDocumentBuf) -> Result<(), Error> {
         let passed = self
             .pipeline
             .run(Box::new(std::iter::once(Ok(entry))))
@@ -112,26 +114,26 @@ impl Output {
 
 impl OplogCursor {
     /// Does a bounded amount of work.
-    fn step(&mut self, server: &Server) -> Result<Look, Failure> {
+    fn step(&mut self, database: &Database) -> Result<Look, Error> {
         let has_advanced = match &mut self.direction {
             Direction::Forward { end } => {
                 let end = *end;
-                self.push_beginning()? || self.scan_up_to(server, end)?
+                self.push_beginning()? || self.scan_up_to(database, end)?
             }
             Direction::Tailing { .. } => {
-                self.reader.skip(server, 0);
+                self.reader.skip(database, 0);
                 if !self.push_beginning()? {
-                    return self.scan(server, u64::MAX);
+                    return self.scan(database, u64::MAX);
                 }
                 true
             }
             Direction::Backward(window) if window.listed < window.end => {
-                window.list(server, &mut self.reader).map(|()| true)?
+                window.list(database, &mut self.reader).map(|()| true)?
             }
             Direction::Backward(window) => match window.indexes.pop() {
                 Some(index) => {
                     self.reader.seek(index - 1);
-                    self.scan_up_to(server, index)?
+                    self.scan_up_to(database, index)?
                 }
                 None => window.move_back() || self.push_beginning()?,
             },
@@ -143,7 +145,7 @@ impl OplogCursor {
         })
     }
 
-    fn push_beginning(&mut self) -> Result<bool, Failure> {
+    fn push_beginning(&mut self) -> Result<bool, Error> {
         let Some(since) = self.beginning.take() else {
             return Ok(false);
         };
@@ -152,17 +154,17 @@ impl OplogCursor {
     }
 
     /// Like [`Self::scan`] for a cursor that cannot wait: missing history is an error, not its end.
-    fn scan_up_to(&mut self, server: &Server, end: u64) -> Result<bool, Failure> {
+    fn scan_up_to(&mut self, database: &Database, end: u64) -> Result<bool, Error> {
         let has_more = self.reader.after() < end;
-        if has_more && self.scan(server, end)? == Look::UpToDate {
-            return Err(self.reader.lost(server));
+        if has_more && self.scan(database, end)? == Look::UpToDate {
+            return Err(self.reader.lost(database));
         }
         Ok(has_more)
     }
 
     /// Scans one chunk until an entry matches or `end` is passed.
-    fn scan(&mut self, server: &Server, end: u64) -> Result<Look, Failure> {
-        let Some(mut scan) = self.reader.read(server)? else {
+    fn scan(&mut self, database: &Database, end: u64) -> Result<Look, Error> {
+        let Some(mut scan) = self.reader.read(database)? else {
             return Ok(Look::UpToDate);
         };
         if scan.chunk.is_fragment {
@@ -178,7 +180,7 @@ impl OplogCursor {
         }
         let entries = scan.chunk.after(self.reader.after()).iter();
         for fed in entries.take_while(|fed| fed.index <= end) {
-            batches::long(true, || self.push_entry(server, &scan, fed))?;
+            batches::long(true, || self.push_entry(database, &scan, fed))?;
             if self.output.ready.is_some() || scan.chunk.is_fragment {
                 self.reader.seek(fed.index);
                 return Ok(Look::ReadOn);
@@ -189,38 +191,41 @@ impl OplogCursor {
     }
 
     /// Builds the entry that starts with `fed`, reading the rest of its record if it is large.
-    fn push_entry(&mut self, server: &Server, scan: &Scan, fed: &FedEntry) -> Result<(), Failure> {
-        let mut rest = self.reader.rest_of_record(server, &scan.chunk)?;
+    fn push_entry(
+        &mut self,
+        database: &Database,
+        scan: &Scan,
+        fed: &FedEntry,
+    ) -> Result<(), Error> {
+        let mut rest = self.reader.rest_of_record(database, &scan.chunk)?;
         let mut writer = EntryWriter::new(fed, rest.is_some());
         writer.push(fed)?;
         let mut oversized = None;
         while let Some(chunk) = rest {
             if writer.bytes() > DOCUMENT_BYTES_MAX && oversized.is_none() {
-                oversized = Some(server.changes.quotas.oversized_entry.acquire_blocking()?);
+                oversized = Some(database.changes.quotas.oversized_entry.acquire_blocking()?);
             }
             if writer.bytes() > ENTRY_BYTES_MAX {
-                return Err(Failure::new(
-                    Code::BSONObjectTooLarge,
+                return Err(DocumentError::new(ErrorKind::BsonObjectTooLarge,
                     format!(
                         "the oplog entry at log index {} exceeds {ENTRY_BYTES_MAX} bytes; use a change stream",
                         fed.index
-                    ),
-                ));
+                    ),).into());
             }
             chunk.after(0).iter().try_for_each(|fed| writer.push(fed))?;
-            rest = self.reader.rest_of_record(server, &chunk)?;
+            rest = self.reader.rest_of_record(database, &chunk)?;
         }
         self.output.push(writer.finish(fed)?)
     }
 }
 
 impl Tail for OplogCursor {
-    fn look(&mut self) -> Result<Look, Failure> {
-        let server = self.reader.server()?;
+    fn look(&mut self) -> Result<Look, Error> {
+        let database = self.reader.database()?;
         if self.output.ready.is_some() {
             return Ok(Look::Ended);
         }
-        let look = self.step(&server)?;
+        let look = self.step(&database)?;
         Ok(if self.output.ready.is_some() {
             Look::Ended
         } else {

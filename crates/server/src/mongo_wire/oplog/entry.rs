@@ -2,13 +2,12 @@
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
+use database::change_streams::FedEntry;
+use database::{Error, timestamp_of};
+use document::raw::DocumentWriter;
 use state_machine::{Change, ChangeKind};
 
 use super::difference;
-use crate::mongo_wire::change_streams::FedEntry;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::server::timestamp_of;
-use document::raw::DocumentWriter;
 
 /// Builds the oplog entry of one log entry, whose changes may come in several pieces.
 pub(super) struct EntryWriter {
@@ -42,7 +41,7 @@ impl EntryWriter {
         }
     }
 
-    pub(super) fn push(&mut self, piece: &FedEntry) -> Result<(), Failure> {
+    pub(super) fn push(&mut self, piece: &FedEntry) -> Result<(), Error> {
         for operation in piece.changed.changes.iter().flat_map(Operation::all_of) {
             if self.is_apply_ops {
                 self.entry.push_open_document();
@@ -59,7 +58,7 @@ impl EntryWriter {
         self.entry.len()
     }
 
-    pub(super) fn finish(self, first: &FedEntry) -> Result<RawDocumentBuf, Failure> {
+    pub(super) fn finish(self, first: &FedEntry) -> Result<RawDocumentBuf, Error> {
         let mut entry = self.entry;
         if self.is_apply_ops {
             entry.close();
@@ -75,7 +74,7 @@ impl EntryWriter {
 
 /// The entry that stands before all changes that are kept: a log that nobody has written to yet is not
 /// empty either.
-pub(super) fn beginning(since: u64) -> Result<RawDocumentBuf, Failure> {
+pub(super) fn beginning(since: u64) -> Result<RawDocumentBuf, Error> {
     let mut entry = DocumentWriter::new();
     entry.string("op", "n");
     entry.string("ns", "");
@@ -111,7 +110,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    fn write(&self, entry: &mut DocumentWriter) -> Result<(), Failure> {
+    fn write(&self, entry: &mut DocumentWriter) -> Result<(), Error> {
         write_operation(entry, self.change, self.index)
     }
 }
@@ -120,7 +119,7 @@ fn write_operation(
     entry: &mut DocumentWriter,
     change: &Change,
     index: Option<&RawDocument>,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     let namespace = change.namespace.to_string();
     let mut begin = |operation: &str, namespace: &str| {
         entry.string("op", operation);
@@ -174,7 +173,7 @@ fn write_command(
     entry: &mut DocumentWriter,
     change: &Change,
     index: Option<&RawDocument>,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     let collection = &change.namespace.collection;
     entry.open_document("o");
     match &change.kind {
@@ -215,7 +214,7 @@ fn write_command(
     Ok(())
 }
 
-fn write_fields(entry: &mut DocumentWriter, fields: &RawDocument) -> Result<(), Failure> {
+fn write_fields(entry: &mut DocumentWriter, fields: &RawDocument) -> Result<(), Error> {
     for field in fields {
         let (name, value) = field?;
         entry.value(name.as_str(), value);

@@ -12,34 +12,29 @@ mod replay;
 
 use bson::raw::{RawArrayBuf, RawBsonRef, RawDocument};
 use bson::rawdoc;
+use database::change_streams::{
+    HistoryReader, Interest, LargeEventGate, Tail, admit, await_backfill,
+};
+use database::cursors::Source;
+use database::{index_of, values};
 use query_language::aggregation::Pipeline;
 use state_machine::Namespace;
 
+use self::cursor::{Direction, OplogCursor, Output, Window};
 use super::batches::{self, Shape};
-use super::change_streams::{HistoryReader, Interest, LargeEventGate, Tail, admit, await_backfill};
-use super::commands::context;
-use super::cursors::Source;
-use super::dispatch::{Answer, Invocation};
-use super::failure::{Code, Failure};
+use super::invocation::{Answer, Invocation};
+use super::member_collections::{OPLOG, is_oplog};
+use super::query_options::context;
 use super::read_point;
-use super::request::Request;
-use super::server::index_of;
-use super::values;
-use cursor::{Direction, OplogCursor, Output, Window};
-pub(crate) use replay::update_of;
+use crate::failure::{Code, Failure};
+use crate::request::Request;
 
-/// Its name in `local`.
-pub(crate) const COLLECTION: &str = "oplog.rs";
+pub(crate) use replay::update_of;
 
 /// Whether a command is about it.
 pub(crate) fn is_meant(request: &Request<'_>) -> bool {
     let collection = request.target.as_str();
-    collection.is_some_and(|collection| is_name(request.database, collection))
-}
-
-/// Whether this is its name.
-pub(crate) fn is_name(database: &str, collection: &str) -> bool {
-    collection == COLLECTION && database == "local"
+    collection.is_some_and(|collection| is_oplog(request.database, collection))
 }
 
 /// Runs `find`.
@@ -66,13 +61,15 @@ pub(crate) async fn find(
     };
     let (server, awaits) = (invocation.server, request.boolean("awaitData")?);
     let end = read_point::snapshot(invocation).await?.as_of();
-    read_point::wait_applied(server, end).await?;
+    read_point::wait_applied(&server.database, end).await?;
     let bound = first_time(filter)?;
-    let history = await_backfill(server, |history| bound.is_none_or(|it| it >= history.since));
+    let history = await_backfill(&server.database, |history| {
+        bound.is_none_or(|it| it >= history.since)
+    });
     let (since, bound) = (history.await?.since, bound.unwrap_or(0));
     let first = bound.max(since);
     let cursor = OplogCursor {
-        reader: HistoryReader::new(invocation, Interest::Everything, first),
+        reader: HistoryReader::new(&invocation.context, Interest::Everything, first),
         direction: if is_backward {
             Direction::Backward(Window::new(first, end))
         } else if is_tailable {
@@ -82,10 +79,10 @@ pub(crate) async fn find(
         },
         beginning: (bound < since.max(1)).then_some(since.max(1)),
         output,
-        gate: LargeEventGate::new(invocation),
+        gate: LargeEventGate::new(&invocation.context),
     };
     shape.may_be_long = true;
-    let namespace = Namespace::new("local", COLLECTION);
+    let namespace = Namespace::new("local", OPLOG);
     let _admitted = admit(cursor.limiter()).await?;
     let source = Source::Tail(Box::new(cursor));
     batches::first_of(invocation, shape, namespace, |_| Ok(source))
@@ -150,7 +147,7 @@ fn pipeline(invocation: &Invocation<'_>, filter: &RawDocument) -> Result<Pipelin
 
 /// What a write to it is answered.
 pub(crate) fn refuse_writing(namespace: &Namespace) -> Result<(), Failure> {
-    match is_name(&namespace.database, &namespace.collection) {
+    match is_oplog(&namespace.database, &namespace.collection) {
         true => Err(Failure::new(
             Code::InvalidNamespace,
             "cannot write to local.oplog.rs: it is a read-only view of the replicated log",

@@ -7,9 +7,9 @@
 
 use bson::raw::{CString, RawArrayBuf, RawBsonRef, RawDocument, cstr};
 use bson::{RawBson, RawDocumentBuf, rawdoc};
+use database::values;
 
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::values;
+use crate::failure::{Code, Failure};
 
 /// Places up to which an array is filled up; MongoDB's own limit.
 const PLACE_MAX: usize = 1_500_000;

@@ -6,7 +6,7 @@ use bson::{Bson, Document, doc};
 
 use super::harness::{TestClient, TestServer};
 use crate::mongo_wire::commands::{self, Command};
-use crate::mongo_wire::request::ANY_COMMANDS;
+use crate::request::ANY_COMMANDS;
 
 /// A request that the command answers, on a server with `test.c` and a view `test.v`. Commands that
 /// are not here answer `{name: 1}`, or fail alike whatever their arguments are.

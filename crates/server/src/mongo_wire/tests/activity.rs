@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use super::admin_port::get_with;
 use super::harness::{TestClient, TestServer};
 use crate::admin_http;
-use crate::mongo_wire::activity;
+use crate::diagnostics::activity;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -39,7 +39,7 @@ fn numbers(reply: &Document, column: &str) -> Vec<i64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_and_writes_are_seen_by_second_and_by_collection() {
     let server = TestServer::start().await;
-    tokio::spawn(activity::run(server.server.clone()));
+    tokio::spawn(activity::run(server.server.diagnostics.clone()));
     let mut client = server.connect().await;
     for number in 0..5 {
         let insert = doc! {"insert": "c", "documents": [{"_id": number}], "$db": "shop"};
@@ -95,7 +95,10 @@ async fn slow_commands_are_told_without_values_and_only_with_the_token() {
     client.command(&find).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
-    tokio::spawn(admin_http::serve(server.server.clone(), listener));
+    tokio::spawn(admin_http::serve(
+        server.server.diagnostics.clone(),
+        listener,
+    ));
     let path = "/dashboard/activity?since=0";
     assert!(
         get_with(&address, path, "")

@@ -53,7 +53,10 @@ async fn metrics_keep_their_names_and_kinds() {
     let server = TestServer::start().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
-    tokio::spawn(admin_http::serve(server.server.clone(), listener));
+    tokio::spawn(admin_http::serve(
+        server.server.diagnostics.clone(),
+        listener,
+    ));
     let ready = get(&address, "/health/ready").await;
     assert!(ready.starts_with("HTTP/1.1 200 OK"), "{ready}");
     let response = get(&address, "/metrics").await;
@@ -79,7 +82,10 @@ async fn metrics_can_ask_for_a_token_and_health_never_does() {
     let server = TestServer::start_with(ask).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
-    tokio::spawn(admin_http::serve(server.server.clone(), listener));
+    tokio::spawn(admin_http::serve(
+        server.server.diagnostics.clone(),
+        listener,
+    ));
     for (head, status) in [
         ("", "401"),
         ("Authorization: Bearer wrong\r\n", "401"),
@@ -98,7 +104,10 @@ async fn idle_connections_do_not_delay_a_health_probe() {
     let server = TestServer::start().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
-    tokio::spawn(admin_http::serve(server.server.clone(), listener));
+    tokio::spawn(admin_http::serve(
+        server.server.diagnostics.clone(),
+        listener,
+    ));
     let mut idle = Vec::new();
     // The last round exceeds the connection limit.
     for round in 0..3 {

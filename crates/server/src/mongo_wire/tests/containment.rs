@@ -3,10 +3,11 @@
 use std::pin::pin;
 
 use bson::{doc, rawdoc};
+use database::{containment, write_path};
 use state_machine::{Command, Namespace, Operation, Statement, WriteCommand, WriteTerms};
 
 use super::harness::TestServer;
-use crate::mongo_wire::{containment, dispatch, write_path};
+use crate::mongo_wire::dispatch;
 
 /// Earlier versions stored a field's name with a zero byte in it, where it came as a string.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,7 +34,7 @@ async fn a_document_that_is_no_valid_bson_is_named_by_whoever_meets_it() {
             operation: Operation::Insert { document },
         }],
     });
-    write_path::propose(&server.server, &command)
+    write_path::propose(&server.server.database, &command)
         .await
         .expect("it is applied");
 
@@ -207,8 +208,7 @@ async fn a_time_limit_ends_one_long_evaluation() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_panic_ends_its_command_alone() {
     let server = TestServer::start().await;
-    let notices = server.server.notices.clone();
-    let blocking = containment::blocking(&notices, "a question", || {
+    let blocking = containment::blocking(&server.server.database, "a question", || {
         panic!("{}", "a secret".to_owned())
     });
     let ended: Result<(), _> = blocking.await;
@@ -219,10 +219,7 @@ async fn a_panic_ends_its_command_alone() {
         "{lines}"
     );
     let command = rawdoc! { "find": "c", "filter": { "name": "a secret" }, "$db": "test" };
-    assert_eq!(
-        containment::name_of(command.as_bytes()),
-        "find on \"test.c\""
-    );
+    assert_eq!(dispatch::name_of(command.as_bytes()), "find on \"test.c\"");
     let state = server.server.clone();
     let body = command.as_bytes().to_vec();
     let answering = tokio::spawn(async move {

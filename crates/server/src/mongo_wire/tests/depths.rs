@@ -4,7 +4,7 @@
 use bson::{Bson, Document, doc};
 
 use super::harness::{TestClient, TestServer};
-use crate::mongo_wire::request::COMMAND_NESTING_MAX;
+use crate::request::COMMAND_NESTING_MAX;
 
 type Build = fn(usize) -> Document;
 

@@ -7,10 +7,10 @@ use bson::{Document, doc};
 use tempfile::TempDir;
 use test_certificates::Authority;
 use tls::{ClientOptions, ClientTls, Credentials, Encryption};
+use wire_protocol::frame;
 
 use super::admin_port::get_with;
 use super::harness::TestServer;
-use wire_protocol::frame;
 
 struct Files {
     directory: TempDir,
@@ -249,7 +249,10 @@ async fn the_admin_port_offers_tls_and_can_require_it() {
             .await
             .expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
-        tokio::spawn(crate::admin_http::serve(server.server.clone(), listener));
+        tokio::spawn(crate::admin_http::serve(
+            server.server.diagnostics.clone(),
+            listener,
+        ));
         for (header, status) in [(TOKEN, "200"), ("", "401")] {
             let socket = std::net::TcpStream::connect(&address).expect("it listens");
             let mut stream = files

@@ -1,9 +1,9 @@
 //! Cursors whose batches follow by themselves or come too late, and writes whose connection breaks.
 
 use bson::{Document, doc};
+use wire_protocol::frame::{EXHAUST_ALLOWED, MORE_TO_COME};
 
 use super::harness::TestServer;
-use wire_protocol::frame::{EXHAUST_ALLOWED, MORE_TO_COME};
 
 async fn server_with_documents(count: i32) -> TestServer {
     let server = TestServer::start().await;

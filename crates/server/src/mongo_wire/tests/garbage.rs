@@ -2,9 +2,9 @@
 //! client.
 
 use bson::{Document, doc};
+use wire_protocol::frame::{self, HEADER_BYTES, OP_MSG};
 
 use super::harness::{TestClient, TestServer};
-use wire_protocol::frame::{self, HEADER_BYTES, OP_MSG};
 
 fn code(reply: &Document) -> i32 {
     reply.get_i32("code").expect("an error has a code")
@@ -197,6 +197,7 @@ async fn a_client_that_never_reads_holds_up_itself_alone() {
     assert!(other.is_served().await);
     let asked = server
         .server
+        .diagnostics
         .counters
         .queries
         .load(std::sync::atomic::Ordering::Relaxed);

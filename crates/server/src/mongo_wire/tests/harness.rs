@@ -16,11 +16,11 @@ use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use wire_protocol::frame::{self, HEADER_BYTES, Header};
 
 use crate::mongo_wire::Server;
 use crate::program_log::{Levels, LogFormat, ProgramLog};
 use crate::settings::Settings;
-use wire_protocol::frame::{self, HEADER_BYTES, Header};
 
 pub(super) struct TestServer {
     pub server: Arc<Server>,
@@ -107,8 +107,11 @@ impl TestServer {
             lines.lock().push(line.to_owned());
         });
         let server = Server::new(node, settings, log);
-        tokio::spawn(server.clone().accept(listener));
-        let mut views = server.topology.subscribe();
+        tokio::spawn(crate::mongo_wire::listener::accept(
+            server.clone(),
+            listener,
+        ));
+        let mut views = server.database.topology.subscribe();
         let ready = views.wait_for(|view| view.is_primary());
         ready.await.expect("the server lives");
         TestServer {

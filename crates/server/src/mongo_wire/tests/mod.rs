@@ -26,7 +26,6 @@ mod slow_operations;
 mod upkeep;
 mod writes;
 mod wrong_uses;
-
 use node::{Membership, NodeId, NodeStatus, RoleName, Term};
 
 /// What a node of a cluster of one says.

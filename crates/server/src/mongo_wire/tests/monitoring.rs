@@ -1,9 +1,9 @@
 //! The handshake and the streaming `hello` that drivers follow fail-overs with.
 
 use bson::{Bson, Document, doc};
+use wire_protocol::frame::{self, EXHAUST_ALLOWED, HEADER_BYTES, MORE_TO_COME, OP_QUERY};
 
 use super::harness::TestServer;
-use wire_protocol::frame::{self, EXHAUST_ALLOWED, HEADER_BYTES, MORE_TO_COME, OP_QUERY};
 
 fn without_version(command: Document) -> Document {
     let mut command = command;
@@ -66,7 +66,7 @@ async fn a_waiting_hello_is_told_of_a_change_and_then_goes_on_by_itself() {
         .await;
     let mut other = server.connect().await;
     assert!(other.is_served().await, "a waiting hello holds up nobody");
-    server.server.topology.announce_stop();
+    server.server.database.topology.announce_stop();
     let (flags, reply) = client.message().await.expect("a push");
     assert_eq!(flags, MORE_TO_COME);
     assert_eq!(
@@ -165,7 +165,7 @@ async fn a_member_that_does_not_lead_refuses_a_write_that_would_find_nothing() {
     let mut status = (*server.server.node.status()).clone();
     status.role = node::RoleName::Follower;
     status.leader = None;
-    server.server.topology.update(&status);
+    server.server.database.topology.update(&status);
     let refused = client.command(&delete).await;
     assert_eq!(refused.get_i32("code").ok(), Some(10107), "{refused}");
     server.stop().await;

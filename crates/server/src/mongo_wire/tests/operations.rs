@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bson::{Bson, Document, doc};
+use database::ClientId;
 
 use super::harness::{TestClient, TestServer};
-use crate::mongo_wire::clients::ClientId;
-use crate::mongo_wire::limits::CLIENT_THREADS_MAX;
+use crate::limits::CLIENT_THREADS_MAX;
 
 /// Anything here takes a moment; what takes this long is not coming.
 const PATIENCE: Duration = Duration::from_secs(20);

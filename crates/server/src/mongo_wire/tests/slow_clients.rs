@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bson::{Document, doc};
+use database::ClientId;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
+use wire_protocol::{compression, frame};
 
 use super::harness::{TestClient, TestServer};
 use crate::mongo_wire::budget::Reservation;
-use crate::mongo_wire::clients::ClientId;
-use wire_protocol::{compression, frame};
 
 /// Shorter than the timeout that disconnects a stalled client.
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -124,14 +124,15 @@ async fn slow_senders_are_spooled_and_can_finish() {
         client.send(&message).await;
         slow.push((client, rest, document));
     }
-    until(|| server.server.spool.used_bytes() > 2 * MIB as u64).await;
+    until(|| server.server.database.spool.used_bytes() > 2 * MIB as u64).await;
     assert!(server.server.budget.taken() <= limit);
     round_trip(&server, &document(0, 2 * MIB)).await;
     for (mut client, rest, document) in slow {
         finish_insert(&mut client, &rest, &document).await;
     }
     drop(taken);
-    until(|| server.server.budget.taken() == 0 && server.server.spool.used_bytes() == 0).await;
+    until(|| server.server.budget.taken() == 0 && server.server.database.spool.used_bytes() == 0)
+        .await;
     server.stop().await;
 }
 
@@ -154,11 +155,11 @@ async fn unread_replies_are_spooled_and_can_be_read_later() {
         .collect();
     let mut slow = server.connect().await;
     slow.send_command(&find(1), 0).await;
-    until(|| server.server.spool.used_bytes() > 0).await;
+    until(|| server.server.database.spool.used_bytes() > 0).await;
     assert_eq!(server.server.budget.taken(), limit);
     round_trip(&server, &document(0, MIB)).await;
     assert!(batch(&slow.reply().await.expect("a reply")) == [&large]);
-    until(|| server.server.spool.used_bytes() == 0).await;
+    until(|| server.server.database.spool.used_bytes() == 0).await;
     server.stop().await;
 }
 
@@ -265,7 +266,7 @@ async fn one_address_cannot_take_every_connection() {
             open.push(client);
         }
         drop(open);
-        until(|| server.server.connections_open() == 0).await;
+        until(|| server.server.diagnostics.connections_open() == 0).await;
     }
     assert!(
         server

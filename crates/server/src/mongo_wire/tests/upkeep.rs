@@ -252,7 +252,7 @@ async fn the_end_of_a_session_ends_the_batch_that_waits_in_it() {
     let reply = tokio::time::timeout(PATIENCE, watcher.reply()).await;
     let reply = reply.expect("it ends").expect("a reply");
     assert_eq!(reply.get_i32("code").ok(), Some(237), "{reply}");
-    assert_eq!(server.server.cursors.count(), 0);
+    assert_eq!(server.server.database.cursors.count(), 0);
     server.stop().await;
 }
 

@@ -2,12 +2,11 @@
 //! who learns of a new primary.
 
 use bson::{Bson, Document, RawDocumentBuf, Timestamp, doc};
-
 use node::RoleName;
+use wire_protocol::frame::MORE_TO_COME;
 
 use super::harness::{TestClient, TestServer};
 use super::status;
-use wire_protocol::frame::MORE_TO_COME;
 
 const EMPTY: Timestamp = Timestamp {
     time: 0,
@@ -157,9 +156,9 @@ async fn an_unacknowledged_write_to_a_member_that_leads_no_more_ends_the_connect
     };
     client.send_command(&update, MORE_TO_COME).await;
     assert!(client.is_served().await);
-    let term = server.server.topology.view().term;
+    let term = server.server.database.topology.view().term;
     let deposed = status(RoleName::Follower, term + 1, false);
-    server.server.topology.update(&deposed);
+    server.server.database.topology.update(&deposed);
     client.send_command(&update, MORE_TO_COME).await;
     assert_eq!(client.reply().await, None);
     server.stop().await;

@@ -9,9 +9,9 @@
 use std::path::Path;
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
+use wire_protocol::frame::write_message;
 
 use super::harness::{TestClient, TestServer};
-use wire_protocol::frame::write_message;
 
 pub(super) fn command(json: &str) -> Document {
     let json: serde_json::Value =

@@ -2,14 +2,14 @@
 
 use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;
+use database::wall_ms;
+use document::raw::DocumentWriter;
 use query::IndexUsage;
 use state_machine::{IndexEntry, Namespace};
 
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::mongo_wire::server::wall_ms;
-use document::raw::DocumentWriter;
 
 /// A row for each index, those that are being built too; none for a collection that does not exist.
 pub(super) async fn rows(

@@ -1,31 +1,34 @@
 //! `aggregate`.
 
 mod index_stats;
-mod merge;
 mod plan_cache_stats;
 mod sources;
-mod writing;
 
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawArray, RawArrayBuf};
+use database::change_streams::{self, ChangeStream, Scope, StreamOptions, Tail, admit};
+use database::cursors::Rows;
+use database::pipeline_output::{self, Output};
+use database::values;
+use document::raw::DocumentWriter;
 use query::{AggregateRequest, ExplainedCommand, Interrupt};
 use query_language::Context;
 use query_language::aggregation::{foreign_reads, reads_only_input};
 use state_machine::{Namespace, Snapshot};
 
 use self::sources::SourcePipeline;
-use self::writing::Output;
-use super::find::{context, hint, spilling};
-use super::{Access, Command, Prepared};
+use super::{Command, Prepared};
+use crate::command_entry::{Access, Class, InTransaction, Threads};
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::{self, Shape};
-use crate::mongo_wire::change_streams::{self, StreamOptions};
-use crate::mongo_wire::cursors::Rows;
-use crate::mongo_wire::dispatch::{Answer, Invocation};
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::{Fields, Request};
-use crate::mongo_wire::security::Need;
+use crate::mongo_wire::invocation::{Answer, Invocation};
+use crate::mongo_wire::query_options::{context, hint, spilling};
 use crate::mongo_wire::server::Server;
-use crate::mongo_wire::{member_collections, read_point, values, write_path};
+use crate::mongo_wire::{member_collections, read_point};
+use crate::request::{Fields, Request};
+use crate::security::Need;
+use crate::security::actions;
+use crate::security::actions::Actions;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -43,6 +46,12 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
+    class: Class::DocumentRead,
+    in_transaction: InTransaction::Statement,
+    threads: Threads::QueryOfCollection,
+    writes_if: Some(writes),
+    reads_snapshots: true,
+    names_collection: true,
     ..Command::parsed("aggregate", "run an aggregation pipeline", prepare)
 };
 
@@ -56,19 +65,26 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     }
     let pipeline = pipeline(request)?;
     if let Some(options) = change_streams::options(&pipeline)? {
-        let options = StreamOptions::parse(request, options)?;
-        return Ok(Prepared::new(options.need(), async move {
-            change_streams::open(invocation, options, &pipeline[1..]).await
+        let collection = request
+            .target
+            .as_str()
+            .map(|_| request.collection())
+            .transpose()?;
+        let options = StreamOptions::parse(request.database, collection, options)?;
+        return Ok(Prepared::new(stream_need(&options.scope), async move {
+            let evaluation = context(request)?;
+            let stream =
+                ChangeStream::open(&invocation.context, options, &pipeline[1..], &evaluation)
+                    .await?;
+            let _admitted = admit(stream.limiter()).await?;
+            batches::first_changes(invocation, stream)
         }));
     }
-    let output = Output::parse(request, &pipeline)?;
-    if output.is_some() && invocation.transaction.is_some() {
-        return Err(Failure::new(
-            Code::OperationNotSupportedInTransaction,
-            "$out and $merge cannot be used in a transaction",
-        ));
+    let output = parse_output(request, &pipeline)?;
+    if output.is_some() {
+        Output::check_allowed(&invocation.context)?;
     }
-    let write_need = output.as_ref().map_or(Need::LOGIN, Output::need);
+    let write_need = output.as_ref().map_or(Need::LOGIN, output_need);
     let stages = &pipeline[..pipeline.len() - usize::from(output.is_some())];
     if let Some(source) = SourcePipeline::parse(invocation, stages)? {
         let need = source.need(invocation)?.and(write_need);
@@ -77,6 +93,58 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let aggregate = parse(invocation.server, request, stages)?;
     let need = read_need(invocation.server, &aggregate)?.and(write_need);
     Ok(Prepared::new(need, run(invocation, aggregate, output)))
+}
+
+fn stream_need(scope: &Scope) -> Need {
+    let actions = actions!("changeStream", "find");
+    match scope {
+        Scope::Collection(namespace) => Need::collection(namespace, actions),
+        Scope::Database(database) => Need::database(database, actions),
+        Scope::Cluster => Need::any_database(actions),
+    }
+}
+
+/// The final `$out` or `$merge`, if there is one.
+fn parse_output(
+    request: &Request<'_>,
+    pipeline: &[&RawDocument],
+) -> Result<Option<Output>, Failure> {
+    let mut output = Output::parse(request.database, pipeline, &context(request)?)?;
+    if let Some(output) = &mut output {
+        output.bypass_validation = request.boolean("bypassDocumentValidation")?;
+    }
+    Ok(output)
+}
+
+fn output_need(output: &Output) -> Need {
+    let (namespace, effects) = output.target();
+    let actions = Actions::default()
+        .and_if(effects.inserts, actions!("insert"))
+        .and_if(effects.updates, actions!("update"))
+        .and_if(effects.removes, actions!("remove"));
+    Need::collection(namespace, actions.bypassing(output.bypass_validation))
+}
+
+/// Writes the rows of a pipeline over `source`; the reply is an empty cursor.
+async fn write_output(
+    invocation: &Invocation<'_>,
+    output: Output,
+    source: Namespace,
+    rows: impl FnOnce(&Snapshot) -> Result<Rows, Failure> + Send,
+) -> Result<Answer, Failure> {
+    let evaluation = context(&invocation.request)?;
+    pipeline_output::run(&invocation.context, output, &source, &evaluation, rows).await?;
+    let mut fields = DocumentWriter::new();
+    fields.open_document("cursor");
+    fields.open_array("firstBatch");
+    fields.close();
+    fields.i64("id", 0);
+    fields.string("ns", &source.to_string());
+    fields.close();
+    Ok(Answer {
+        wrote: true,
+        ..Answer::from(fields)
+    })
 }
 
 /// The privileges to read the input of a pipeline and every collection that its stages name.
@@ -120,7 +188,7 @@ async fn run_source(
     let name = request.target.as_str().unwrap_or(NO_COLLECTION);
     let namespace = Namespace::new(request.database, name);
     match output {
-        Some(output) => writing::run(invocation, output, namespace, |_| Ok(rows)).await,
+        Some(output) => write_output(invocation, output, namespace, |_| Ok(rows)).await,
         None => batches::first(invocation, shape(request)?, namespace, |_| Ok(rows)),
     }
 }
@@ -133,7 +201,7 @@ async fn run(
     let request = &invocation.request;
     let mut shape = shape(request)?;
     if let Some(output) = output {
-        aggregate.interrupt = write_path::interrupt(invocation);
+        aggregate.interrupt = invocation.context.interrupt();
         let namespace = aggregate.namespace.clone();
         let rows = |snapshot: &Snapshot| {
             let extended = member_collections::extend_for(invocation.server, request, snapshot)?;
@@ -142,7 +210,7 @@ async fn run(
                 None => Box::new(query::aggregate(snapshot, aggregate)?) as Rows,
             })
         };
-        return writing::run(invocation, output, namespace, rows).await;
+        return write_output(invocation, output, namespace, rows).await;
     }
     let view = read_point::view(invocation).await?;
     shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);
@@ -163,7 +231,7 @@ async fn run(
 }
 
 /// Whether the last stage is one that writes.
-pub(crate) fn writes(request: &Request<'_>) -> bool {
+fn writes(request: &Request<'_>) -> bool {
     let stages = request.documents("pipeline").ok().flatten();
     let last = stages.and_then(|stages| stages.last()?.iter().next());
     matches!(last, Some(Ok((name, _))) if name == "$out" || name == "$merge")
@@ -174,7 +242,7 @@ fn pipeline<'a>(request: &Request<'a>) -> Result<Vec<&'a RawDocument>, Failure> 
         .field("pipeline")?
         .ok_or_else(|| request.missing("pipeline"))?;
     match listed {
-        RawBsonRef::Array(_) => values::documents("pipeline", listed),
+        RawBsonRef::Array(_) => Ok(values::documents("pipeline", listed)?),
         _ => Err(Failure::type_mismatch(
             "'pipeline' option must be specified as an array",
         )),
@@ -187,10 +255,10 @@ pub(super) fn explained(
     request: &Request<'_>,
 ) -> Result<(ExplainedCommand, Need), Failure> {
     let mut stages = pipeline(request)?;
-    let output = Output::parse(request, &stages)?;
+    let output = parse_output(request, &stages)?;
     let shown = stages.pop_if(|_| output.is_some()).map(ToOwned::to_owned);
     let aggregate = parse(server, request, &stages)?;
-    let write_need = output.as_ref().map_or(Need::LOGIN, Output::need);
+    let write_need = output.as_ref().map_or(Need::LOGIN, output_need);
     let need = read_need(server, &aggregate)?.and(write_need);
     Ok((ExplainedCommand::Aggregate(aggregate, shown), need))
 }

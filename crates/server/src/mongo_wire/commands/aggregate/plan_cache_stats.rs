@@ -2,12 +2,13 @@
 
 use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;
+use database::values;
+use document::raw::DocumentWriter;
 use state_machine::Namespace;
 
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::{read_point, values};
-use document::raw::DocumentWriter;
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::read_point;
 
 /// A row for each entry.
 pub(super) async fn rows(

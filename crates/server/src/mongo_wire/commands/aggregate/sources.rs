@@ -3,23 +3,19 @@
 
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawArrayBuf, RawDocumentBuf};
+use database::cursors::Rows;
+use database::{values, wall_ms};
+use document::raw::DocumentWriter;
 use query::{QueryError, Row};
 use query_language::aggregation::Pipeline;
 
-use super::super::collection_stats;
-use super::super::current_op;
-use super::super::find::context;
-use super::super::unsupported;
-use super::index_stats;
-use super::plan_cache_stats;
-use crate::mongo_wire::cursors::Rows;
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::{Code, Failure};
-use crate::mongo_wire::request::unknown_field;
-use crate::mongo_wire::security::{Need, actions, needs};
-use crate::mongo_wire::server::wall_ms;
-use crate::mongo_wire::values;
-use document::raw::DocumentWriter;
+use super::{index_stats, plan_cache_stats};
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::commands::{collection_stats, current_op, unsupported};
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::query_options::context;
+use crate::request::unknown_field;
+use crate::security::{Need, actions, needs};
 
 /// A parsed pipeline that begins with such a stage.
 pub(super) struct SourcePipeline<'a> {

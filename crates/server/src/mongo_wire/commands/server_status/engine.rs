@@ -40,7 +40,7 @@ pub(super) fn write_counterparts(source: &Source<'_>, fields: &mut DocumentWrite
     fields.close();
     // There are no tickets: as many work at once as there are clients.
     let active = source.active;
-    let (_, queued) = source.server.queue.lengths();
+    let (_, queued) = source.server.database.queue.lengths();
     fields.open_document("concurrentTransactions");
     for (name, out) in [
         ("write", active.writers.saturating_sub(queued)),

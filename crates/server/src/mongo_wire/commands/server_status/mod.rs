@@ -9,19 +9,25 @@ mod process;
 mod replication;
 
 use bson::raw::RawBsonRef;
+use database::{values, wall_ms};
+use document::raw::DocumentWriter;
 use node::Metrics;
 
 use super::{Command, CommandFuture};
-use crate::mongo_wire::dispatch::Invocation;
-use crate::mongo_wire::failure::Failure;
-use crate::mongo_wire::operation::ActiveCommands;
-use crate::mongo_wire::request::Request;
-use crate::mongo_wire::server::{Counters, Server, wall_ms};
-use crate::mongo_wire::values;
-use document::raw::DocumentWriter;
+use crate::diagnostics::Counters;
+use crate::diagnostics::operation::ActiveCommands;
+use crate::failure::Failure;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::server::Server;
+use crate::request::Request;
+use crate::security::{Needs, actions};
 
-pub(super) static COMMAND: Command =
-    Command::lenient("serverStatus", "report server statistics", run);
+pub(super) static COMMAND: Command = Command::lenient(
+    "serverStatus",
+    "report server statistics",
+    Needs::Cluster(actions!("serverStatus")),
+    run,
+);
 
 /// What a section is written from.
 struct Source<'a> {
@@ -83,7 +89,7 @@ fn write(
     histograms: bool,
     wanted: impl Fn(&str) -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
-    let uptime = server.started.elapsed();
+    let uptime = server.diagnostics.started.elapsed();
     fields.string("host", &server.settings.advertise);
     fields.string("version", &super::build_info::version());
     fields.string("process", "cstore");
@@ -95,7 +101,7 @@ fn write(
     let source = Source {
         server,
         metrics: server.node.metrics(),
-        active: server.operations.active(),
+        active: server.diagnostics.operations.active(),
         histograms,
     };
     for (name, write_section) in SECTIONS {

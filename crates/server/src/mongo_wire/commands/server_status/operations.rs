@@ -1,12 +1,12 @@
 //! Clients and what they do.
 
-use super::super::count::write_count;
 use super::{Counters, DocumentWriter, Source, number, read};
-use crate::mongo_wire::transactions;
+use crate::diagnostics::transaction_totals;
+use crate::mongo_wire::commands::count::write_count;
 
 /// Failed commands, and those that a fault of the program has ended.
 pub(super) fn write_asserts(source: &Source<'_>, fields: &mut DocumentWriter) {
-    let counters = &source.server.counters;
+    let counters = &source.server.diagnostics.counters;
     let faults = read(&counters.faults);
     fields.i64("regular", faults);
     fields.i64("warning", 0);
@@ -17,10 +17,10 @@ pub(super) fn write_asserts(source: &Source<'_>, fields: &mut DocumentWriter) {
 
 pub(super) fn write_connections(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
-    let open = server.connections_open();
+    let open = server.diagnostics.connections_open();
     let available = server.settings.connections_max.saturating_sub(open);
-    let created = Counters::read(&server.counters.connections_created);
-    let refused = Counters::read(&server.counters.connections_refused);
+    let created = Counters::read(&server.diagnostics.counters.connections_created);
+    let refused = Counters::read(&server.diagnostics.counters.connections_refused);
     let active = source.active.readers + source.active.writers + source.active.others;
     write_count(fields, "current", open as u64);
     write_count(fields, "available", available as u64);
@@ -36,7 +36,7 @@ pub(super) fn write_flow_control(source: &Source<'_>, fields: &mut DocumentWrite
     fields.bool("isLagged", server.node.is_throttled());
     fields.i64(
         "timeAcquiringMicros",
-        read(&server.counters.throttled_micros),
+        read(&server.database.throttled_micros),
     );
 }
 
@@ -45,8 +45,11 @@ pub(super) fn write_flow_control(source: &Source<'_>, fields: &mut DocumentWrite
 pub(super) fn write_global_lock(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
     let active = source.active;
-    let (readers, writers) = server.queue.lengths();
-    fields.i64("totalTime", number(server.started.elapsed().as_micros()));
+    let (readers, writers) = server.database.queue.lengths();
+    fields.i64(
+        "totalTime",
+        number(server.diagnostics.started.elapsed().as_micros()),
+    );
     for (name, readers, writers) in [
         ("currentQueue", readers, writers),
         (
@@ -64,19 +67,19 @@ pub(super) fn write_global_lock(source: &Source<'_>, fields: &mut DocumentWriter
 }
 
 pub(super) fn write_network(source: &Source<'_>, fields: &mut DocumentWriter) {
-    let counters = &source.server.counters;
+    let counters = &source.server.diagnostics.counters;
     fields.i64("bytesIn", read(&counters.bytes_in));
     fields.i64("bytesOut", read(&counters.bytes_out));
     fields.i64("numRequests", read(&counters.requests));
 }
 
 pub(super) fn write_latencies(source: &Source<'_>, fields: &mut DocumentWriter) {
-    let latencies = source.server.latencies.all();
+    let latencies = source.server.diagnostics.latencies.all();
     latencies.write_to(fields, source.histograms);
 }
 
 pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
-    let counters = &source.server.counters;
+    let counters = &source.server.diagnostics.counters;
     for (name, counter) in [
         ("insert", &counters.inserts),
         ("query", &counters.queries),
@@ -92,7 +95,7 @@ pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
 /// By MongoDB's names; what it has beyond these concerns prepared transactions, which only sharded
 /// clusters know.
 pub(super) fn write_transactions(source: &Source<'_>, fields: &mut DocumentWriter) {
-    let totals = transactions::totals(source.server);
+    let totals = transaction_totals(&source.server.diagnostics);
     for (name, value) in [
         ("currentActive", totals.active),
         ("currentInactive", totals.open - totals.active),
@@ -108,14 +111,14 @@ pub(super) fn write_transactions(source: &Source<'_>, fields: &mut DocumentWrite
 pub(super) fn write_metrics(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
     fields.open_document("cursor");
-    fields.i64("timedOut", number(server.cursors.timed_out()));
+    fields.i64("timedOut", number(server.database.cursors.timed_out()));
     fields.open_document("open");
-    fields.i64("total", number(server.cursors.count()));
+    fields.i64("total", number(server.database.cursors.count()));
     fields.close();
     fields.close();
     fields.open_document("ttl");
-    fields.i64("deletedDocuments", read(&server.ttl.deleted));
-    fields.i64("passes", read(&server.ttl.passes));
-    fields.i64("subPasses", read(&server.ttl.rounds));
+    fields.i64("deletedDocuments", read(&server.database.ttl.deleted));
+    fields.i64("passes", read(&server.database.ttl.passes));
+    fields.i64("subPasses", read(&server.database.ttl.rounds));
     fields.close();
 }

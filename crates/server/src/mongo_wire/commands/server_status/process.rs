@@ -3,7 +3,7 @@
 use platform::process_usage;
 
 use super::{DocumentWriter, Source, number};
-use crate::mongo_wire::memory_use;
+use crate::diagnostics::memory_use;
 
 /// In MiB.
 pub(super) fn write_memory(_: &Source<'_>, fields: &mut DocumentWriter) {

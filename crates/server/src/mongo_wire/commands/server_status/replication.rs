@@ -1,13 +1,13 @@
 //! The member's place in its cluster.
 
+use database::topology::Kind;
 use node::REPLICATION_MICROS_BOUNDS;
 
 use super::{DocumentWriter, Source, number};
-use crate::mongo_wire::elections::Attempts;
-use crate::mongo_wire::topology::Kind;
+use crate::diagnostics::elections::Attempts;
 
 pub(super) fn write_elections(source: &Source<'_>, fields: &mut DocumentWriter) {
-    let counts = source.server.elections.counts();
+    let counts = source.server.diagnostics.elections.counts();
     let mut attempts = |name: &str, attempts: Attempts| {
         fields.open_document(name);
         fields.i64("called", number(attempts.called));
@@ -36,7 +36,7 @@ pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
 
 pub(super) fn write_members(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
-    let view = server.topology.view();
+    let view = server.database.topology.view();
     fields.string("setName", &server.settings.replica_set);
     fields.bool("isWritablePrimary", view.is_primary());
     // Its older name, which `mongostat` looks for.

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bson::{Bson, DateTime, Document, Uuid, doc};
+use database::ttl;
 
 use super::harness::{TestClient, TestServer};
-use crate::mongo_wire::server::Counters;
-use crate::mongo_wire::ttl;
+use crate::diagnostics::Counters;
 
 /// A connection that runs all of its commands in one transaction, or in none.
 struct Actor {
@@ -218,8 +218,8 @@ async fn a_ttl_deletion_aborts_only_the_strict_transactions_that_read_the_docume
         strict.succeed(increment(id)).await;
         open.push((id, strict, expected));
     }
-    let monitor = tokio::spawn(ttl::run(server.server.clone()));
-    until(async || Counters::read(&server.server.ttl.deleted) == 1).await;
+    let monitor = tokio::spawn(ttl::run(server.server.database.clone()));
+    until(async || Counters::read(&server.server.database.ttl.deleted) == 1).await;
     monitor.abort();
     for (id, mut strict, expected) in open {
         assert_eq!(strict.run(commit()).await, expected, "transaction {id}");
@@ -239,7 +239,7 @@ async fn one_ttl_pass_deletes_more_than_fits_in_a_log_entry() {
     client
         .succeed(doc! {"createIndexes": "c", "indexes": [index]})
         .await;
-    assert!(ttl::pass(&server.server).await.is_ok());
+    assert!(ttl::pass(&server.server.database).await.is_ok());
     assert_eq!(client.run(doc! {"count": "c"}).await, "ok n=0");
     server.stop().await;
 }

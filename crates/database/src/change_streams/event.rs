@@ -1,0 +1,264 @@
+//! One change as an event, with MongoDB's fields in MongoDB's order.
+
+use bson::RawDocumentBuf;
+use bson::raw::{RawBsonRef, RawDocument};
+use document::difference::Difference;
+use document::raw::DocumentWriter;
+use state_machine::{Change, ChangeKind, ChangedEntry, Namespace};
+
+use super::chunk::FedEntry;
+use super::options::{Image, StreamOptions};
+use super::token::Token;
+use crate::{Error, ErrorKind, timestamp_of};
+
+/// Finds the document of an `_id` as it is now.
+pub(super) type Lookup<'a> =
+    dyn Fn(&Change, RawBsonRef<'_>) -> Result<Option<RawDocumentBuf>, Error> + 'a;
+
+/// The type of a change; `None` for one that is told only to those who ask for all.
+pub(super) fn name(kind: &ChangeKind, is_expanded: bool) -> Option<&'static str> {
+    let expanded = |name| is_expanded.then_some(name);
+    match kind {
+        ChangeKind::Insert { .. } => Some("insert"),
+        ChangeKind::Update { .. } => Some("update"),
+        ChangeKind::Replace { .. } => Some("replace"),
+        ChangeKind::Delete { .. } => Some("delete"),
+        ChangeKind::Drop => Some("drop"),
+        ChangeKind::DropDatabase => Some("dropDatabase"),
+        ChangeKind::Rename { .. } => Some("rename"),
+        ChangeKind::Create { .. } => expanded("create"),
+        ChangeKind::Modify { .. } => expanded("modify"),
+        ChangeKind::CreateIndexes { .. } => expanded("createIndexes"),
+        ChangeKind::DropIndexes { .. } => expanded("dropIndexes"),
+    }
+}
+
+/// The event of a change.
+pub(super) fn of_change(
+    options: &StreamOptions,
+    token: &Token,
+    entry: &FedEntry,
+    change: &Change,
+    lookup: &Lookup<'_>,
+) -> Result<RawDocumentBuf, Error> {
+    let mut event = DocumentWriter::with_capacity(512);
+    let name = name(&change.kind, true).unwrap_or_default();
+    begin(&mut event, token, name, entry.index, &entry.changed);
+    if options.is_expanded && !matches!(change.kind, ChangeKind::DropDatabase) {
+        event.uuid("collectionUUID", &change.uuid);
+    }
+    write_transaction(&mut event, &entry.changed);
+    match &change.kind {
+        ChangeKind::Insert { document } | ChangeKind::Replace { document, .. } => {
+            event.document("fullDocument", document);
+        }
+        ChangeKind::Update { id, images, .. } => {
+            let after = images.as_ref().map(|images| &*images.1);
+            let id = id.as_raw_bson_ref();
+            write_after(&mut event, options, change, id, after, lookup)?;
+        }
+        _ => {}
+    }
+    write_namespace(&mut event, "ns", &change.namespace);
+    write_rest(&mut event, options, change)?;
+    Ok(event.finish())
+}
+
+/// The event after which a stream has nothing more to tell.
+pub(super) fn invalidate(token: &Token, entry: &FedEntry) -> Result<RawDocumentBuf, Error> {
+    let mut event = DocumentWriter::new();
+    begin(&mut event, token, "invalidate", entry.index, &entry.changed);
+    Ok(event.finish())
+}
+
+fn begin(
+    event: &mut DocumentWriter,
+    token: &Token,
+    name: &str,
+    index: u64,
+    changed: &ChangedEntry,
+) {
+    event.document("_id", &token.document());
+    event.string("operationType", name);
+    event.timestamp("clusterTime", timestamp_of(index));
+    event.date("wallTime", changed.time_ms);
+}
+
+fn write_transaction(event: &mut DocumentWriter, changed: &ChangedEntry) {
+    let Some(session) = &changed.transaction else {
+        return;
+    };
+    event.i64("txnNumber", session.txn_number);
+    event.open_document("lsid");
+    if let Ok(id) = session.lsid.as_slice().try_into() {
+        event.uuid("id", id);
+    }
+    event.close();
+}
+
+fn write_namespace(event: &mut DocumentWriter, field: &str, namespace: &Namespace) {
+    event.open_document(field);
+    event.string("db", &namespace.database);
+    if !namespace.collection.is_empty() {
+        event.string("coll", &namespace.collection);
+    }
+    event.close();
+}
+
+/// `fullDocument` of an update.
+fn write_after(
+    event: &mut DocumentWriter,
+    options: &StreamOptions,
+    change: &Change,
+    id: RawBsonRef<'_>,
+    after: Option<&RawDocument>,
+    lookup: &Lookup<'_>,
+) -> Result<(), Error> {
+    match (options.full_document, after) {
+        (Image::Default, _) => {}
+        (Image::Lookup, _) => match lookup(change, id)? {
+            Some(document) => event.document("fullDocument", &document),
+            None => event.null("fullDocument"),
+        },
+        (_, Some(document)) => event.document("fullDocument", document),
+        (Image::WhenAvailable, None) => event.null("fullDocument"),
+        (Image::Required, None) => {
+            return Err(ErrorKind::MissingImage("post-image", change.namespace.clone()).into());
+        }
+    }
+    Ok(())
+}
+
+fn write_rest(
+    event: &mut DocumentWriter,
+    options: &StreamOptions,
+    change: &Change,
+) -> Result<(), Error> {
+    let is_expanded = options.is_expanded;
+    match &change.kind {
+        ChangeKind::Insert { document } => write_key(event, id_of(document)),
+        ChangeKind::Replace { document, before } => {
+            write_key(event, id_of(document));
+            write_before(event, options, change, before.as_deref())?;
+        }
+        ChangeKind::Update {
+            id,
+            difference,
+            images,
+        } => {
+            write_key(event, id.as_raw_bson_ref());
+            write_difference(event, difference, is_expanded);
+            let before = images.as_ref().map(|images| &*images.0);
+            write_before(event, options, change, before)?;
+        }
+        ChangeKind::Delete { id, before } => {
+            write_key(event, id.as_raw_bson_ref());
+            write_before(event, options, change, before.as_deref())?;
+        }
+        ChangeKind::Rename { to, dropped } => {
+            write_namespace(event, "to", to);
+            if is_expanded {
+                event.open_document("operationDescription");
+                write_namespace(event, "to", to);
+                if let Some(dropped) = dropped {
+                    event.uuid("dropTarget", dropped);
+                }
+                event.close();
+            }
+        }
+        ChangeKind::Create { options } => {
+            event.string(
+                "nsType",
+                if options.get("viewOn")?.is_some() {
+                    "view"
+                } else {
+                    "collection"
+                },
+            );
+            event.open_document("operationDescription");
+            for option in options {
+                let (name, value) = option?;
+                event.value(name.as_str(), value);
+            }
+            write_id_index(event);
+            event.close();
+        }
+        ChangeKind::Modify { options, before } => {
+            event.document("operationDescription", options);
+            event.open_document("stateBeforeChange");
+            event.document("collectionOptions", before);
+            event.close();
+        }
+        ChangeKind::CreateIndexes { indexes } | ChangeKind::DropIndexes { indexes } => {
+            event.open_document("operationDescription");
+            event.open_array("indexes");
+            indexes.iter().for_each(|index| event.push_document(index));
+            event.close();
+            event.close();
+        }
+        ChangeKind::Drop | ChangeKind::DropDatabase => {}
+    }
+    Ok(())
+}
+
+fn write_id_index(event: &mut DocumentWriter) {
+    event.open_document("idIndex");
+    event.i32("v", 2);
+    event.open_document("key");
+    event.i32("_id", 1);
+    event.close();
+    event.string("name", "_id_");
+    event.close();
+}
+
+fn id_of(document: &RawDocument) -> RawBsonRef<'_> {
+    let id = document.get("_id").ok().flatten();
+    id.unwrap_or(RawBsonRef::Null)
+}
+
+fn write_key(event: &mut DocumentWriter, id: RawBsonRef<'_>) {
+    event.open_document("documentKey");
+    event.value("_id", id);
+    event.close();
+}
+
+/// `fullDocumentBeforeChange`.
+fn write_before(
+    event: &mut DocumentWriter,
+    options: &StreamOptions,
+    change: &Change,
+    before: Option<&RawDocument>,
+) -> Result<(), Error> {
+    match (options.before_change, before) {
+        (Image::Default, _) => {}
+        (_, Some(document)) => event.document("fullDocumentBeforeChange", document),
+        (Image::Required, None) => {
+            return Err(ErrorKind::MissingImage("pre-image", change.namespace.clone()).into());
+        }
+        (_, None) => event.null("fullDocumentBeforeChange"),
+    }
+    Ok(())
+}
+
+fn write_difference(event: &mut DocumentWriter, difference: &Difference, is_expanded: bool) {
+    event.open_document("updateDescription");
+    event.document("updatedFields", &difference.updated);
+    event.open_array("removedFields");
+    difference
+        .removed
+        .iter()
+        .for_each(|path| event.push_string(path));
+    event.close();
+    event.open_array("truncatedArrays");
+    for (path, length) in &difference.truncated {
+        event.push_open_document();
+        event.string("field", path);
+        event.i32("newSize", *length);
+        event.close();
+    }
+    event.close();
+    if is_expanded {
+        event.document("disambiguatedPaths", &difference.ambiguous);
+    }
+    event.close();
+}

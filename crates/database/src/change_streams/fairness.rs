@@ -1,0 +1,130 @@
+//! Per-client limits on reading the change history. A client is a user at an IP address; it queues
+//! behind its own reads only. All queues are first in, first out, and hold at most one waiter per
+//! connection.
+
+use std::collections::HashMap;
+use std::pin::pin;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use query_language::interruption;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::limits::CLIENT_THREADS_MAX;
+use crate::{ClientId, Error, ErrorKind, Runtime, block_on};
+
+/// Threads that one client's lagging readers may occupy, and as many for its up-to-date ones.
+const THREADS_MAX: usize = 32;
+// Leaves threads for the same client's other commands.
+const _: () = assert!(2 * THREADS_MAX < CLIENT_THREADS_MAX);
+/// Chunks that one client's lagging readers scan in parallel.
+const TURNS_MAX: usize = 2;
+/// Batches with large events that are built in parallel, one per client.
+const LARGE_BATCHES_MAX: usize = 3;
+/// How often a waiting command checks whether it was killed or timed out.
+const INTERRUPT_PERIOD: Duration = Duration::from_millis(100);
+
+/// The quotas of all clients.
+pub struct Quotas {
+    runtime: Runtime,
+    clients: Mutex<HashMap<ClientId, Weak<Quota>>>,
+    /// Shared by all clients: held while an oplog entry over the document limit is in memory.
+    pub oversized_entry: Limiter,
+    /// Shared by all clients; see [`super::LargeEventGate`].
+    pub large_events: Limiter,
+}
+
+/// The quota of one client.
+pub struct Quota {
+    /// For readers that are behind.
+    pub lagging_threads: Limiter,
+    /// For readers that are up to date.
+    pub live_threads: Limiter,
+    /// Held per chunk, so that a short read does not wait for the end of a long one.
+    pub turns: Limiter,
+    /// For batches with large events.
+    pub large_events: Limiter,
+}
+
+/// A semaphore whose waiters can be interrupted.
+#[derive(Clone)]
+pub struct Limiter(Arc<Semaphore>, Runtime);
+
+impl Quotas {
+    pub(super) fn new(runtime: &Runtime) -> Self {
+        Quotas {
+            runtime: runtime.clone(),
+            clients: Mutex::default(),
+            oversized_entry: Limiter::new(1, runtime),
+            large_events: Limiter::new(LARGE_BATCHES_MAX, runtime),
+        }
+    }
+
+    /// The quota that all readers of one client share.
+    pub fn of(&self, client: ClientId) -> Arc<Quota> {
+        let mut clients = self.clients.lock();
+        if let Some(quota) = clients.get(&client).and_then(Weak::upgrade) {
+            return quota;
+        }
+        if clients.len() == clients.capacity() {
+            clients.retain(|_, quota| quota.strong_count() > 0);
+        }
+        let runtime = &self.runtime;
+        let quota = Arc::new(Quota {
+            lagging_threads: Limiter::new(THREADS_MAX, runtime),
+            live_threads: Limiter::new(THREADS_MAX, runtime),
+            turns: Limiter::new(TURNS_MAX, runtime),
+            large_events: Limiter::new(1, runtime),
+        });
+        clients.insert(client, Arc::downgrade(&quota));
+        quota
+    }
+}
+
+impl Limiter {
+    fn new(permits: usize, runtime: &Runtime) -> Limiter {
+        Limiter(Arc::new(Semaphore::new(permits)), runtime.clone())
+    }
+
+    /// A permit, if one is free.
+    pub fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
+        self.0.clone().try_acquire_owned().ok()
+    }
+
+    pub(super) async fn acquire(&self) -> Result<OwnedSemaphorePermit, Error> {
+        let permit = interruptibly(&self.1, self.0.clone().acquire_owned()).await?;
+        permit.map_err(|_| ErrorKind::ShuttingDown.into())
+    }
+
+    /// Blocks the thread until a permit is free.
+    pub fn acquire_blocking(&self) -> Result<OwnedSemaphorePermit, Error> {
+        match self.try_acquire() {
+            Some(permit) => Ok(permit),
+            None => self.1.blocking(true, || block_on(self.acquire())),
+        }
+    }
+}
+
+/// Waits, without occupying a thread, until a batch may run; see [`super::Tail::limiter`].
+pub async fn admit(limiter: Option<Limiter>) -> Result<Option<OwnedSemaphorePermit>, Error> {
+    match limiter {
+        Some(limiter) => limiter.acquire().await.map(Some),
+        None => Ok(None),
+    }
+}
+
+/// Awaits `work` unless the running command is killed or times out first.
+pub(super) async fn interruptibly<T>(
+    runtime: &Runtime,
+    work: impl Future<Output = T>,
+) -> Result<T, Error> {
+    let mut work = pin!(work);
+    loop {
+        if let Ok(done) = runtime.timeout(INTERRUPT_PERIOD, &mut work).await {
+            return Ok(done);
+        }
+        // The largest step count forces a check.
+        interruption::count(usize::MAX)?;
+    }
+}

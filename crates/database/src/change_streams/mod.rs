@@ -1,0 +1,59 @@
+//! Change streams: what the log's entries have changed, told to clients as they happen.
+//!
+//! ```text
+//! node's history ── chunk (decoded) ── feed (shared cache) ── reader (one cursor's position)
+//!   ── stream (scope, options, pipeline) ── a cursor's batches
+//! ```
+//!
+//! Every member tells the same events under the same tokens, for a token names a place in the log.
+//! Only what a majority has is applied, and only what is applied is told.
+
+pub(crate) mod backfill;
+mod chunk;
+mod event;
+mod fairness;
+mod feed;
+mod large_events;
+mod options;
+mod reader;
+mod split;
+mod stream;
+pub mod subscriptions;
+mod tail;
+mod token;
+pub mod transfer;
+
+use bson::raw::RawDocument;
+
+use crate::{Error, values};
+
+pub use chunk::{Chunk, FedEntry};
+pub use fairness::{Limiter, Quota, Quotas, admit};
+pub use feed::ChangeFeed;
+pub use large_events::{LargeEventGate, LargeEventPermit};
+pub use options::{Image, Scope, StreamOptions};
+pub use reader::{HistoryReader, Scan, await_backfill};
+pub use stream::ChangeStream;
+pub use subscriptions::Interest;
+pub use tail::{Look, Tail, await_rows};
+
+/// The options of a pipeline that is a change stream.
+pub fn options<'a>(pipeline: &[&'a RawDocument]) -> Result<Option<&'a RawDocument>, Error> {
+    const STAGE: &str = "$changeStream";
+    for (place, stage) in pipeline.iter().enumerate() {
+        let Some(first) = stage.iter().next() else {
+            continue;
+        };
+        let (name, value) = first?;
+        if name == STAGE && place > 0 {
+            return Err(Error::numbered(
+                40602,
+                format!("{STAGE} is only valid as the first stage in a pipeline"),
+            ));
+        }
+        if name == STAGE {
+            return Ok(Some(values::document(STAGE, value)?));
+        }
+    }
+    Ok(None)
+}

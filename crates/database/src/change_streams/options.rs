@@ -1,0 +1,214 @@
+//! What a client asks of its stream: which changes, from where on, and with which documents.
+
+use bson::raw::{RawBsonRef, RawDocument};
+use document::DocumentError;
+use state_machine::{Change, ChangeKind, Namespace};
+
+use super::token::Token;
+use crate::{Error, ErrorKind, index_of, values};
+
+/// Databases whose changes are nobody's business but the server's.
+const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
+
+/// From here on the first half of a timestamp is a time of day, as MongoDB's are: no log has so many
+/// entries that one of ours comes so far.
+const CLOCK_SECONDS_MIN: u32 = 1_000_000_000;
+
+/// Which collections a stream is about.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Scope {
+    /// One collection.
+    Collection(Namespace),
+    /// The user collections of one database.
+    Database(String),
+    /// All user collections.
+    Cluster,
+}
+
+impl Scope {
+    pub(super) fn holds(&self, namespace: &Namespace) -> bool {
+        let is_visible = || !namespace.collection.starts_with("system.");
+        match self {
+            Scope::Collection(own) => own == namespace,
+            Scope::Database(own) => *own == namespace.database && is_visible(),
+            Scope::Cluster => {
+                !INTERNAL_DATABASES.contains(&namespace.database.as_str()) && is_visible()
+            }
+        }
+    }
+}
+
+/// Which document comes with an event beside what the event itself has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Image {
+    /// None; of inserts and replacements, the document.
+    Default,
+    /// As it is when the event is read.
+    Lookup,
+    /// As it was, if the collection keeps that.
+    WhenAvailable,
+    /// As it was, or the stream ends.
+    Required,
+}
+
+/// Where a stream begins.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Start {
+    Now,
+    /// At the first change of this entry.
+    At(u64),
+    /// At the first change from this time on, milliseconds since the epoch.
+    AtClock(i64),
+    After(Token),
+}
+
+/// The options of a change stream.
+#[derive(Debug, Clone, PartialEq)]
+pub struct StreamOptions {
+    /// What it watches.
+    pub scope: Scope,
+    pub(super) start: Start,
+    /// `fullDocument` of update events.
+    pub full_document: Image,
+    /// `fullDocumentBeforeChange`.
+    pub before_change: Image,
+    /// Changes of collections and indexes too, and more about each.
+    pub(super) is_expanded: bool,
+}
+
+/// What an event looks like, whatever it is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct EventShape {
+    full_document: Image,
+    before_change: Image,
+    is_expanded: bool,
+}
+
+impl StreamOptions {
+    /// Streams for which this is the same tell a change by the same event. `None` of one that shows
+    /// the document as it is by now.
+    pub(super) fn shape_of(&self, change: &Change) -> Option<EventShape> {
+        let is_update = matches!(change.kind, ChangeKind::Update { .. });
+        (!is_update || self.full_document != Image::Lookup).then_some(EventShape {
+            full_document: self.full_document,
+            before_change: self.before_change,
+            is_expanded: self.is_expanded,
+        })
+    }
+
+    /// A stream of `scope` from now on, with the default events.
+    pub fn new(scope: Scope) -> Self {
+        StreamOptions {
+            scope,
+            start: Start::Now,
+            full_document: Image::Default,
+            before_change: Image::Default,
+            is_expanded: false,
+        }
+    }
+
+    /// Parses the argument of a `$changeStream` stage on the database `name`, or on its `collection`.
+    pub fn parse(name: &str, collection: Option<&str>, given: &RawDocument) -> Result<Self, Error> {
+        let (is_admin, is_internal) = (name == "admin", INTERNAL_DATABASES.contains(&name));
+        let mut options = StreamOptions::new(match collection {
+            Some(collection) => Scope::Collection(Namespace::new(name, collection)),
+            None => Scope::Database(name.to_owned()),
+        });
+        let mut starts = 0;
+        for element in values::given(given, OPTIONAL) {
+            let (name, value) = element?;
+            match name {
+                "fullDocument" => options.full_document = full_document(value)?,
+                "fullDocumentBeforeChange" => options.before_change = before_change(value)?,
+                "showExpandedEvents" => options.is_expanded = values::boolean(name, value)?,
+                "allChangesForCluster" if values::boolean(name, value)? => {
+                    if !is_admin || collection.is_some() {
+                        return Err(Error::invalid_options(
+                            "A $changeStream with 'allChangesForCluster:true' may only be opened on the 'admin' database, and with no collection name",
+                        ));
+                    }
+                    options.scope = Scope::Cluster;
+                }
+                "resumeAfter" | "startAfter" => {
+                    let token = Token::parse(values::document(name, value)?)?;
+                    if name == "resumeAfter" && token.is_invalidation {
+                        return Err(ErrorKind::InvalidResumeToken("Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification: use 'startAfter'").into());
+                    }
+                    options.start = Start::After(token);
+                    starts += 1;
+                }
+                "startAtOperationTime" => {
+                    let RawBsonRef::Timestamp(time) = value else {
+                        return Err(DocumentError::type_mismatch(
+                            "'startAtOperationTime' must be a timestamp",
+                        )
+                        .into());
+                    };
+                    options.start = match time.time {
+                        seconds if seconds >= CLOCK_SECONDS_MIN => {
+                            Start::AtClock(i64::from(seconds) * 1_000)
+                        }
+                        _ => Start::At(index_of(time)),
+                    };
+                    starts += 1;
+                }
+                "allChangesForCluster" | "showSystemEvents" | "showMigrationEvents" => {}
+                other => return Err(values::unknown_field("$changeStream", other).into()),
+            }
+        }
+        if starts > 1 {
+            return Err(Error::numbered(
+                40674,
+                "Only one type of resume option is allowed, but multiple were found.",
+            ));
+        }
+        if let Scope::Collection(namespace) = &options.scope
+            && namespace.collection.starts_with("system.")
+        {
+            return Err(Error::invalid(
+                document::ErrorKind::InvalidNamespace,
+                format!("$changeStream may not be opened on the internal {namespace} collection"),
+            ));
+        }
+        if is_internal && options.scope != Scope::Cluster {
+            return Err(Error::invalid(
+                document::ErrorKind::InvalidNamespace,
+                format!("$changeStream may not be opened on the internal {name} database"),
+            ));
+        }
+        Ok(options)
+    }
+}
+
+const OPTIONAL: &[&str] = &[
+    "fullDocument",
+    "fullDocumentBeforeChange",
+    "showExpandedEvents",
+    "allChangesForCluster",
+    "resumeAfter",
+    "startAfter",
+    "startAtOperationTime",
+];
+
+fn full_document(value: RawBsonRef<'_>) -> Result<Image, Error> {
+    match values::string("$changeStream.fullDocument", value)? {
+        "default" => Ok(Image::Default),
+        "updateLookup" => Ok(Image::Lookup),
+        "whenAvailable" => Ok(Image::WhenAvailable),
+        "required" => Ok(Image::Required),
+        other => Err(DocumentError::bad_value(format!(
+            "Enumeration value '{other}' for field '$changeStream.fullDocument' is not a valid value."
+        )).into()),
+    }
+}
+
+fn before_change(value: RawBsonRef<'_>) -> Result<Image, Error> {
+    match values::string("$changeStream.fullDocumentBeforeChange", value)? {
+        "off" => Ok(Image::Default),
+        "whenAvailable" => Ok(Image::WhenAvailable),
+        "required" => Ok(Image::Required),
+        other => Err(DocumentError::bad_value(format!(
+            "Enumeration value '{other}' for field '$changeStream.fullDocumentBeforeChange' is not a valid value."
+        )).into()),
+    }
+}

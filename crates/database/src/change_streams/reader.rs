@@ -1,0 +1,207 @@
+//! One cursor's position in the change history.
+//!
+//! A reader gets the chunk at its position, waits for it, or fails with code 286. It owns no history
+//! between reads, so an idle cursor costs the same wherever it stopped.
+
+use std::sync::{Arc, Weak};
+
+use node::HistorySize;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+
+use super::chunk::{Chunk, ChunkStart, ReadError, history_lost};
+use super::fairness::{Limiter, Quota, interruptibly};
+use super::subscriptions::{Interest, Subscription};
+use crate::{Database, Error, ErrorKind, OperationContext};
+
+/// Reads the history chunk by chunk.
+pub struct HistoryReader {
+    position: ChunkStart,
+    /// The chunk last read, until the cache evicts it.
+    chunk: Weak<Chunk>,
+    /// The end of the history when the reader was opened.
+    opened_at: u64,
+    subscription: Subscription,
+    quota: Arc<Quota>,
+    backfill_rounds: watch::Receiver<u64>,
+    /// The backfill round in which the last read found its position missing.
+    missing_in_round: Option<u64>,
+}
+
+/// A chunk and, for a lagging reader, its client's turn to scan it.
+pub struct Scan {
+    /// The changes.
+    pub chunk: Arc<Chunk>,
+    /// Held until the scan ends.
+    pub turn: Option<OwnedSemaphorePermit>,
+}
+
+impl HistoryReader {
+    /// Starts after the log index `after`.
+    pub fn new(context: &OperationContext<'_>, interest: Interest, after: u64) -> HistoryReader {
+        let database = context.database;
+        HistoryReader {
+            position: ChunkStart::after(after),
+            chunk: Weak::new(),
+            opened_at: database.node.change_history().until,
+            subscription: Subscription::new(database, interest),
+            quota: database.changes.quotas.of(context.caller.client_id()),
+            backfill_rounds: database.changes.backfill_rounds.subscribe(),
+            missing_in_round: None,
+        }
+    }
+
+    /// The database, unless it has been dropped.
+    pub fn database(&self) -> Result<Arc<Database>, Error> {
+        self.subscription
+            .database
+            .upgrade()
+            .ok_or_else(|| ErrorKind::ShuttingDown.into())
+    }
+
+    /// The last log index that has been read completely.
+    pub fn after(&self) -> u64 {
+        self.position.at.after
+    }
+
+    /// Continues after log index `index`.
+    pub fn seek(&mut self, index: u64) {
+        self.position = ChunkStart::after(index);
+    }
+
+    /// Continues after the chunk that was just read.
+    pub fn advance(&mut self, chunk: &Chunk) {
+        assert!(
+            chunk.covers(self.position.at),
+            "history is read without gaps"
+        );
+        self.position = chunk.next.clone();
+    }
+
+    /// Moves past `done`, and past the entries known not to concern this reader.
+    pub fn skip(&mut self, database: &Database, done: u64) {
+        let index = self
+            .subscription
+            .skippable(&database.changes.subscriptions, done.max(self.after()));
+        if index > self.after() {
+            self.seek(index);
+        }
+    }
+
+    /// The chunk at the current position; `None` until it has been written or fetched.
+    pub fn read(&mut self, database: &Database) -> Result<Option<Scan>, Error> {
+        self.missing_in_round = None;
+        if let Some(chunk) = self
+            .chunk
+            .upgrade()
+            .filter(|chunk| chunk.covers(self.position.at))
+        {
+            return Ok(Some(Scan { chunk, turn: None }));
+        }
+        let is_lagging = self.is_lagging(database, self.after());
+        let turn = is_lagging
+            .then(|| self.quota.turns.acquire_blocking())
+            .transpose()?;
+        let round = *self.backfill_rounds.borrow();
+        match database.changes.chunk(database, &self.position, is_lagging) {
+            Ok(chunk) => {
+                self.chunk = chunk.as_ref().map(Arc::downgrade).unwrap_or_default();
+                Ok(chunk.map(|chunk| Scan { chunk, turn }))
+            }
+            Err(ReadError::Failed(failure)) => Err(failure),
+            Err(ReadError::Lost) => {
+                self.check_retained(database)?;
+                self.missing_in_round = Some(round);
+                Ok(None)
+            }
+        }
+    }
+
+    /// Takes the client's turn even if the reader is up to date, before expensive work.
+    pub fn take_turn(&self, scan: &mut Scan) -> Result<(), Error> {
+        if scan.turn.is_none() {
+            scan.turn = Some(self.quota.turns.acquire_blocking()?);
+        }
+        Ok(())
+    }
+
+    /// The next chunk of the record that `chunk` ends within; `None` if it ends between records.
+    pub fn rest_of_record(
+        &self,
+        database: &Database,
+        chunk: &Chunk,
+    ) -> Result<Option<Arc<Chunk>>, Error> {
+        if chunk.next.at.offset == 0 {
+            return Ok(None);
+        }
+        match database.changes.chunk(database, &chunk.next, true) {
+            Ok(Some(next)) => Ok(Some(next)),
+            Err(ReadError::Failed(failure)) => Err(failure),
+            Ok(None) | Err(ReadError::Lost) => Err(self.lost(database)),
+        }
+    }
+
+    /// Fails with 286 if the position is neither retained nor being fetched.
+    pub(super) fn check_retained(&self, database: &Database) -> Result<(), Error> {
+        let history = database.node.change_history();
+        if self.after() < history.since && !history.is_partial {
+            return Err(self.lost(database));
+        }
+        Ok(())
+    }
+
+    /// Code 286 for the current position.
+    pub fn lost(&self, database: &Database) -> Error {
+        history_lost(&format!(
+            "the resume point is at log index {}, but the change history starts after {}",
+            self.after(),
+            database.node.change_history().since
+        ))
+    }
+
+    /// A counter, and the value that it exceeds once another read may succeed.
+    pub fn news(&mut self) -> (&mut watch::Receiver<u64>, u64) {
+        match self.missing_in_round {
+            Some(round) => (&mut self.backfill_rounds, round),
+            None => (&mut self.subscription.touched, self.position.at.after),
+        }
+    }
+
+    /// See [`super::Tail::limiter`]. `has_pipeline`: even a single row may be expensive.
+    pub fn limiter(&self, has_pipeline: bool) -> Option<Limiter> {
+        let database = self.subscription.database.upgrade()?;
+        let all = &database.changes.subscriptions;
+        let after = self.subscription.skippable(all, self.after());
+        if self.is_lagging(&database, after) {
+            return Some(self.lagging_limiter());
+        }
+        let has_changes = *self.subscription.touched.borrow() > after;
+        ((has_pipeline && has_changes) || all.has_large_entry_after(after))
+            .then(|| self.quota.live_threads.clone())
+    }
+
+    /// The client's limit on threads for readers that are behind.
+    pub fn lagging_limiter(&self) -> Limiter {
+        self.quota.lagging_threads.clone()
+    }
+
+    fn is_lagging(&self, database: &Database, after: u64) -> bool {
+        after < self.opened_at || database.changes.subscriptions.is_lagging(after)
+    }
+}
+
+/// The extent of the history, once it is `sufficient` or no backfill is pending.
+pub async fn await_backfill(
+    database: &Database,
+    sufficient: impl Fn(&HistorySize) -> bool,
+) -> Result<HistorySize, Error> {
+    let mut rounds = database.changes.backfill_rounds.subscribe();
+    loop {
+        let history = database.node.change_history();
+        if !history.is_partial || sufficient(&history) {
+            return Ok(history);
+        }
+        interruptibly(&database.runtime, rounds.changed())
+            .await?
+            .map_err(|_| ErrorKind::ShuttingDown)?;
+    }
+}

@@ -1,0 +1,437 @@
+//! One client's stream: its place in the log, and the events that wait for its next batch.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+
+use bson::RawDocumentBuf;
+use bson::raw::{RawArrayBuf, RawBsonRef, RawDocument};
+use node::{HistoryPart, HistoryPosition, HistorySize};
+use query::Row;
+use query_language::Context;
+use query_language::aggregation::Pipeline;
+use state_machine::{Change, ChangeKind, ChangedEntry, CommandError, Namespace};
+use tokio::sync::watch;
+
+use super::chunk::{CHUNK_BYTES, Chunk, FedEntry, history_lost};
+use super::fairness::Limiter;
+use super::large_events::LargeEventGate;
+use super::options::{Scope, Start, StreamOptions};
+use super::reader::{HistoryReader, await_backfill};
+use super::subscriptions::Interest;
+use super::tail::{Look, Tail};
+use super::token::{Position, Token};
+use super::{event, split};
+use crate::{Database, Error, ErrorKind, OperationContext, ReadLevel, read_point};
+
+/// Stages that may follow: they take one event at a time.
+const STAGES: [&str; 8] = [
+    "$addFields",
+    "$match",
+    "$project",
+    "$redact",
+    "$replaceRoot",
+    "$replaceWith",
+    "$set",
+    "$unset",
+];
+
+/// MongoDB's number for the error about any other stage.
+const ILLEGAL_OPERATION: i32 = 20;
+
+/// A stream that a cursor reads.
+pub struct ChangeStream {
+    reader: HistoryReader,
+    gate: LargeEventGate,
+    cluster_id: [u8; 16],
+    options: StreamOptions,
+    pipeline: Option<Pipeline>,
+    /// Events that are too large are told in fragments.
+    splits: bool,
+    /// All up to here is in `ready`, given, or of no interest.
+    read_up_to: Position,
+    ready: VecDeque<Row>,
+    /// The token of the last event that was given, or where the stream began.
+    given: RawDocumentBuf,
+    /// This batch has events.
+    gave_some: bool,
+    /// The token of the `invalidate` event that has ended the stream.
+    invalidation: Option<Token>,
+}
+
+impl ChangeStream {
+    /// Opens a stream whose events pass through `stages`, which are evaluated in `evaluation`.
+    pub async fn open(
+        context: &OperationContext<'_>,
+        options: StreamOptions,
+        stages: &[&RawDocument],
+        evaluation: &Context,
+    ) -> Result<ChangeStream, Error> {
+        let database = context.database;
+        if context.transaction.is_some() {
+            let message = "$changeStream cannot be used in a transaction".to_owned();
+            return Err(ErrorKind::NotInTransaction(message).into());
+        }
+        if !matches!(context.read_concern.level, None | Some(ReadLevel::Majority)) {
+            return Err(Error::invalid_options(
+                "$changeStream cannot run with a readConcern other than 'majority'",
+            ));
+        }
+        let mut stages = stages.to_vec();
+        let splits = split::take_stage(&mut stages)?;
+        let pipeline = pipeline(&stages, evaluation)?;
+        // What is acknowledged by now is before the stream, or is told by it.
+        let snapshot = read_point::snapshot(context).await?;
+        if let Scope::Collection(namespace) = &options.scope
+            && snapshot
+                .collection(namespace)
+                .is_some_and(|collection| collection.is_view())
+        {
+            let namespace = namespace.clone();
+            return Err(CommandError::NotOnView { namespace }.into());
+        }
+        let cluster_id = database.node.status().cluster_id;
+        let position = match options.start {
+            Start::Now => Position::after(snapshot.as_of()),
+            Start::At(index) => Position::after(index.saturating_sub(1)),
+            Start::AtClock(time_ms) => Position::after(index_at(context, time_ms).await?),
+            Start::After(token) => {
+                check_cluster(&token, cluster_id)?;
+                if token.position.fragment != Position::WHOLE && !splits {
+                    return Err(ErrorKind::StreamFailed(format!(
+                            "To resume from a split event, the $changeStream pipeline must include a {} stage",
+                            split::STAGE
+                        )).into());
+                }
+                token.position
+            }
+        };
+        let interest = match &options.scope {
+            Scope::Collection(namespace) => Interest::Collection(namespace.clone()),
+            Scope::Database(database) => Interest::Database(database.clone()),
+            Scope::Cluster => Interest::Everything,
+        };
+        let reader = HistoryReader::new(context, interest, position.entry_before());
+        reader.check_retained(database)?;
+        Ok(ChangeStream {
+            reader,
+            gate: LargeEventGate::new(context),
+            cluster_id,
+            options,
+            pipeline,
+            splits,
+            read_up_to: position,
+            ready: VecDeque::new(),
+            given: token(cluster_id, position).document(),
+            gave_some: false,
+            invalidation: None,
+        })
+    }
+
+    /// What the cursor's replies call it.
+    pub fn namespace(&self) -> Namespace {
+        match &self.options.scope {
+            Scope::Collection(namespace) => namespace.clone(),
+            Scope::Database(database) => Namespace::new(database, "$cmd.aggregate"),
+            Scope::Cluster => Namespace::new("admin", "$cmd.aggregate"),
+        }
+    }
+
+    /// Whether an event is ready or the stream has ended.
+    fn has_result(&self) -> bool {
+        !self.ready.is_empty() || self.invalidation.is_some()
+    }
+
+    /// Advances to the next event, or to the end of the chunk.
+    fn scan(&mut self, database: &Database, chunk: &Chunk) -> Result<Look, Error> {
+        for entry in chunk.after(self.read_up_to.entry_before()) {
+            let Position { index, event, .. } = self.read_up_to;
+            let current = if index == entry.index {
+                event as usize / 2
+            } else {
+                0
+            };
+            let changes = entry.changed.changes.iter().enumerate();
+            for (offset, change) in changes.skip(current.saturating_sub(entry.first_place)) {
+                if !self.tell(database, entry, entry.first_place + offset, change)? {
+                    return Ok(Look::Throttled);
+                }
+                if self.has_result() {
+                    return Ok(Look::Ended);
+                }
+            }
+        }
+        self.reader.advance(chunk);
+        self.skip(database);
+        Ok(Look::ReadOn)
+    }
+
+    /// Brings the reader and the stream's position up to whichever is further.
+    fn skip(&mut self, database: &Database) {
+        self.reader.skip(database, self.read_up_to.entry_before());
+        self.read_up_to = self.read_up_to.max(Position::after(self.reader.after()));
+    }
+
+    /// Emits the events of one change. Returns false, without advancing, if that needs a permit.
+    fn tell(
+        &mut self,
+        database: &Database,
+        entry: &FedEntry,
+        place: usize,
+        change: &Change,
+    ) -> Result<bool, Error> {
+        // An event that ends the stream has the number after that of its cause.
+        let event = u32::try_from(2 * place).unwrap_or(Position::ALL - 2);
+        let position = Position::after_event(entry.index, event);
+        if position > self.read_up_to && self.is_about(change) {
+            let token = token(self.cluster_id, position);
+            // An event with a lookup is not shared, so an incomplete one can be discarded.
+            let is_complete = Cell::new(true);
+            let admits = |bytes| {
+                is_complete.set(self.gate.admits(bytes));
+                is_complete.get()
+            };
+            let lookup = |change: &Change, id: RawBsonRef<'_>| find(database, change, id, admits);
+            let make = || event::of_change(&self.options, &token, entry, change, &lookup);
+            let event = entry.event(place, self.options.shape_of(change), make)?;
+            if !is_complete.get() || !self.gate.admits(event.as_bytes().len()) {
+                return Ok(false);
+            }
+            self.pass(database, event, &token)?;
+        }
+        let end = Position::after_event(entry.index, event + 1);
+        if end > self.read_up_to && self.ends_with(change) {
+            let token = Token {
+                is_invalidation: true,
+                ..token(self.cluster_id, end)
+            };
+            self.pass(database, event::invalidate(&token, entry)?.into(), &token)?;
+            self.invalidation = Some(token);
+        }
+        self.read_up_to = self.read_up_to.max(position);
+        Ok(true)
+    }
+
+    fn is_about(&self, change: &Change) -> bool {
+        let scope = &self.options.scope;
+        let is_in_scope = match (&change.kind, scope) {
+            (ChangeKind::DropDatabase, Scope::Collection(_)) => false,
+            (ChangeKind::DropDatabase, Scope::Database(own)) => *own == change.namespace.database,
+            (ChangeKind::Rename { to, .. }, _) => scope.holds(&change.namespace) || scope.holds(to),
+            _ => scope.holds(&change.namespace),
+        };
+        is_in_scope && event::name(&change.kind, self.options.is_expanded).is_some()
+    }
+
+    /// Whether what is watched is gone after this change.
+    fn ends_with(&self, change: &Change) -> bool {
+        match (&self.options.scope, &change.kind) {
+            (Scope::Collection(own), ChangeKind::Drop) => *own == change.namespace,
+            (Scope::Collection(own), ChangeKind::Rename { to, .. }) => {
+                *own == change.namespace || own == to
+            }
+            (Scope::Database(own), ChangeKind::DropDatabase) => *own == change.namespace.database,
+            _ => false,
+        }
+    }
+
+    /// Sends an event through the client's stages.
+    fn pass(&mut self, database: &Database, event: Row, token: &Token) -> Result<(), Error> {
+        let Some(pipeline) = &self.pipeline else {
+            return self.put(event, token);
+        };
+        let id = token.document();
+        let input = Box::new(std::iter::once(Ok(event.into_document())));
+        let passed = database
+            .runtime
+            .blocking(true, || pipeline.run(input).collect::<Result<Vec<_>, _>>())?;
+        for event in passed {
+            if event.get_document("_id").ok() != Some(&*id) {
+                return Err(ErrorKind::StreamFailed("Encountered an event whose _id field, which contains the resume token, was modified by the pipeline. Modifying the _id \
+                     field of an event makes it impossible to resume the stream from that point. Only transformations that retain the \
+                     unmodified _id field are allowed.".to_owned()).into());
+            }
+            self.put(event.into(), token)?;
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, event: Row, token: &Token) -> Result<(), Error> {
+        match self.splits {
+            true => {
+                let told = self.read_up_to.fragments_of(token.position);
+                let parts = split::split(event.into_document(), token, told)?;
+                self.ready.extend(parts.into_iter().map(Row::from));
+            }
+            false => self.ready.push_back(event),
+        }
+        Ok(())
+    }
+}
+
+impl Tail for ChangeStream {
+    fn look(&mut self) -> Result<Look, Error> {
+        if self.has_result() {
+            return Ok(Look::Ended);
+        }
+        let database = self.reader.database()?;
+        self.skip(&database);
+        let Some(scan) = self.reader.read(&database)? else {
+            return Ok(Look::UpToDate);
+        };
+        self.scan(&database, &scan.chunk)
+    }
+
+    fn gate(&mut self) -> Option<&mut LargeEventGate> {
+        Some(&mut self.gate)
+    }
+
+    fn take(&mut self) -> Option<Row> {
+        let event = self.ready.pop_front();
+        // The final batch carries the `invalidate` token even if the pipeline removed that event.
+        if let (None, Some(token)) = (&event, &self.invalidation) {
+            self.given = token.document();
+        }
+        event
+    }
+
+    fn goes_on(&self) -> bool {
+        self.invalidation.is_none() || !self.ready.is_empty()
+    }
+
+    fn awaits(&self) -> bool {
+        true
+    }
+
+    fn limiter(&self) -> Option<Limiter> {
+        self.reader.limiter(self.pipeline.is_some())
+    }
+
+    fn news(&mut self) -> (&mut watch::Receiver<u64>, u64) {
+        self.reader.news()
+    }
+
+    fn give(&mut self, event: &RawDocument) {
+        if let Ok(token) = event.get_document("_id") {
+            self.given = token.to_owned();
+            self.gave_some = true;
+        }
+    }
+
+    fn resume_token(&mut self, waits: bool) -> Option<RawDocumentBuf> {
+        // Drivers' users expect the token of the last event; only an empty batch brings another.
+        let gave_some = std::mem::take(&mut self.gave_some);
+        Some(match gave_some || waits || self.has_result() {
+            true => self.given.clone(),
+            false => token(self.cluster_id, self.read_up_to).document(),
+        })
+    }
+}
+
+/// The log index after which all changes from `time_ms` on lie, by the leaders' clocks.
+async fn index_at(context: &OperationContext<'_>, time_ms: i64) -> Result<u64, Error> {
+    let database = context.database;
+    // An empty history covers the time since the last write. If that is unknown, it covers the
+    // current second, unless a snapshot from another member may contain writes of that second.
+    let is_alone = database.node.status().membership.members.len() == 1;
+    let margin_ms = if is_alone { 1_000 } else { 0 };
+    let start_ms = |history: &HistorySize| match history.since_ms {
+        0 => database
+            .node
+            .written_ms()
+            .unwrap_or(database.runtime.wall_ms() - margin_ms),
+        known => known,
+    };
+    let covers = |history: &HistorySize| history.since == 0 || start_ms(history) < time_ms;
+    let lost = || {
+        history_lost(&format!(
+            "the resume point is at {}, but the change history starts at {}",
+            bson::DateTime::from_millis(time_ms),
+            bson::DateTime::from_millis(start_ms(&database.node.change_history()))
+        ))
+    };
+    await_backfill(database, covers).await?;
+    let quota = database.changes.quotas.of(context.caller.client_id());
+    let _admitted = quota.lagging_threads.acquire().await?;
+    let _turn = quota.turns.acquire_blocking()?;
+    let mut index = database.node.changes_before(time_ms);
+    // Checked after the lookup, in case the history was trimmed in between.
+    if !covers(&database.node.change_history()) {
+        return Err(lost());
+    }
+    let is_later = |record: &[u8]| ChangedEntry::time_ms(record).is_some_and(|it| it >= time_ms);
+    database.runtime.blocking(true, || {
+        loop {
+            let part = database
+                .node
+                .change_part(HistoryPosition::after(index), CHUNK_BYTES);
+            index = match part.map_err(|_| lost())? {
+                HistoryPart::Fragment { bytes, .. } if is_later(&bytes) => return Ok(index),
+                HistoryPart::Fragment { .. } => index + 1,
+                HistoryPart::Records(batch) => {
+                    match batch.records.iter().find(|(_, it)| is_later(it)) {
+                        Some((first, _)) => return Ok(first - 1),
+                        None if batch.until <= index => return Ok(index),
+                        None => batch.until,
+                    }
+                }
+            };
+        }
+    })
+}
+
+fn token(cluster_id: [u8; 16], position: Position) -> Token {
+    Token {
+        cluster_id,
+        position,
+        is_invalidation: false,
+    }
+}
+
+/// A cluster that was made from another's backup knows nothing of what that told later.
+fn check_cluster(token: &Token, own: [u8; 16]) -> Result<(), Error> {
+    match token.cluster_id == own {
+        true => Ok(()),
+        false => Err(history_lost(
+            "the resume token was issued by another cluster, or before a restore",
+        )),
+    }
+}
+
+fn pipeline(stages: &[&RawDocument], evaluation: &Context) -> Result<Option<Pipeline>, Error> {
+    let mut listed = RawArrayBuf::new();
+    stages.iter().for_each(|stage| listed.push(*stage));
+    // Says first what is no stage at all.
+    let pipeline = Pipeline::parse(&listed, evaluation)?;
+    for stage in stages {
+        if let Some(first) = stage.iter().next() {
+            let name = first?.0;
+            if !STAGES.contains(&name.as_str()) {
+                return Err(Error::numbered(
+                    ILLEGAL_OPERATION,
+                    format!("{name} is not permitted in a $changeStream pipeline"),
+                ));
+            }
+        }
+    }
+    Ok((!stages.is_empty()).then_some(pipeline))
+}
+
+/// The document as it is now; `None` also if its collection was replaced or `admits` rejects its
+/// size.
+fn find(
+    database: &Database,
+    change: &Change,
+    id: RawBsonRef<'_>,
+    admits: impl Fn(usize) -> bool,
+) -> Result<Option<RawDocumentBuf>, Error> {
+    let snapshot = database.node.reader().snapshot();
+    let collection = snapshot.collection(&change.namespace);
+    let Some(collection) = collection.filter(|collection| collection.uuid == change.uuid) else {
+        return Ok(None);
+    };
+    let found = snapshot.get(collection.id, id)?;
+    Ok(match found.filter(|stored| admits(stored.len())) {
+        Some(stored) => Some(RawDocumentBuf::from_bytes(stored.to_vec())?),
+        None => None,
+    })
+}

@@ -1,0 +1,161 @@
+//! Resume tokens: a place in the log, as an opaque document. The same on every member, and in order
+//! when compared as strings.
+
+use bson::raw::{RawBsonRef, RawDocument};
+use bson::{RawDocumentBuf, rawdoc};
+
+use crate::{Error, ErrorKind};
+
+/// `version u8 · index u64 BE · event u32 BE · fragment u8 · kind u8 · cluster 16 bytes`, in
+/// hexadecimal.
+const VERSION: u8 = 1;
+const BYTES: usize = 31;
+
+/// Up to where a client has been told everything.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Position {
+    pub index: u64,
+    /// The event within that entry; [`Position::ALL`] for all of them.
+    pub event: u32,
+    /// How many fragments of that event, if it was too large to be told at once;
+    /// [`Position::WHOLE`] for all of it.
+    pub fragment: u8,
+}
+
+impl Position {
+    pub(super) const ALL: u32 = u32::MAX;
+    pub(super) const WHOLE: u8 = u8::MAX;
+
+    /// After everything up to this entry.
+    pub(super) fn after(index: u64) -> Position {
+        Position::after_event(index, Position::ALL)
+    }
+
+    /// After this event of an entry.
+    pub(super) fn after_event(index: u64, event: u32) -> Position {
+        Position {
+            index,
+            event,
+            fragment: Position::WHOLE,
+        }
+    }
+
+    /// The entry after which all is still to be read; some of the next one may have been told.
+    pub(super) fn entry_before(&self) -> u64 {
+        match self.event {
+            Position::ALL => self.index,
+            _ => self.index.saturating_sub(1),
+        }
+    }
+
+    /// How many fragments were told of the event that ends at `end`.
+    pub(super) fn fragments_of(&self, end: Position) -> u8 {
+        let is_within = self.fragment != Position::WHOLE;
+        match is_within && (self.index, self.event) == (end.index, end.event) {
+            true => self.fragment,
+            false => 0,
+        }
+    }
+}
+
+/// What a token says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Token {
+    pub cluster_id: [u8; 16],
+    pub position: Position,
+    /// It came with the event that ended its stream.
+    pub is_invalidation: bool,
+}
+
+impl Token {
+    pub(super) fn document(&self) -> RawDocumentBuf {
+        let mut bytes = [0; BYTES];
+        bytes[0] = VERSION;
+        bytes[1..9].copy_from_slice(&self.position.index.to_be_bytes());
+        bytes[9..13].copy_from_slice(&self.position.event.to_be_bytes());
+        bytes[13] = self.position.fragment;
+        bytes[14] = u8::from(self.is_invalidation);
+        bytes[15..].copy_from_slice(&self.cluster_id);
+        rawdoc! { "_data": node::hex(&bytes) }
+    }
+
+    pub(super) fn parse(document: &RawDocument) -> Result<Token, Error> {
+        let data = match document.get("_data")? {
+            Some(RawBsonRef::String(data)) => unhex(data),
+            _ => None,
+        };
+        let bytes: Option<[u8; BYTES]> = data.and_then(|data| data.try_into().ok());
+        let Some(bytes) = bytes.filter(|bytes| bytes[0] == VERSION) else {
+            return Err(ErrorKind::InvalidResumeToken(
+                "invalid resume token: it was not issued by this cluster",
+            )
+            .into());
+        };
+        let part = |from: usize, to: usize| &bytes[from..to];
+        Ok(Token {
+            position: Position {
+                index: u64::from_be_bytes(part(1, 9).try_into().expect("8 bytes")),
+                event: u32::from_be_bytes(part(9, 13).try_into().expect("4 bytes")),
+                fragment: bytes[13],
+            },
+            is_invalidation: bytes[14] != 0,
+            cluster_id: part(15, BYTES).try_into().expect("16 bytes"),
+        })
+    }
+}
+
+fn unhex(text: &str) -> Option<Vec<u8>> {
+    let digits = text.as_bytes().chunks(2);
+    digits
+        .map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn token(index: u64, event: u32, fragment: u8) -> Token {
+        Token {
+            cluster_id: [3; 16],
+            position: Position {
+                index,
+                event,
+                fragment,
+            },
+            is_invalidation: false,
+        }
+    }
+
+    #[test]
+    fn tokens_come_back_and_are_in_the_order_of_the_log() {
+        let tokens = [
+            token(1, 0, 1),
+            token(1, 0, Position::WHOLE),
+            token(1, 7, Position::WHOLE),
+            token(1, Position::ALL, Position::WHOLE),
+            token(256, 0, 2),
+        ];
+        let documents = tokens.map(|token| token.document());
+        for (token, document) in tokens.iter().zip(&documents) {
+            assert_eq!(Token::parse(document).expect("its own"), *token);
+        }
+        let data = documents
+            .each_ref()
+            .map(|document| document.get_str("_data").expect("text"));
+        assert!(data.is_sorted());
+    }
+
+    #[test]
+    fn what_is_no_token_is_refused() {
+        for document in [
+            rawdoc! {},
+            rawdoc! {"_data": 5},
+            rawdoc! {"_data": "zz"},
+            rawdoc! {"_data": "8265"},
+        ] {
+            let failure = Token::parse(&document).expect_err("it is none");
+            assert!(matches!(failure.kind(), ErrorKind::InvalidResumeToken(_)));
+        }
+    }
+}

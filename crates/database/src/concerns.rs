@@ -1,0 +1,58 @@
+//! Read and write concerns.
+
+/// Which state an operation reads.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ReadConcern {
+    /// `None` is linearizable on the leader, and local on a follower.
+    pub level: Option<ReadLevel>,
+    /// Whether a follower may serve the read.
+    pub allows_follower: bool,
+    /// A log index that the state must include.
+    pub after_index: Option<u64>,
+    /// The log index of the state, with [`ReadLevel::Snapshot`].
+    pub at_index: Option<u64>,
+}
+
+/// The consistency a read asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadLevel {
+    /// What this member has applied.
+    Local,
+    /// The same as `Local`.
+    Available,
+    /// The same as `Linearizable`.
+    Majority,
+    /// At a read index that the leader has confirmed. Makes a transaction strictly serializable.
+    Linearizable,
+    /// As of one point in time, which the reply names.
+    Snapshot,
+}
+
+/// What a write waits for beyond what every acknowledged write has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Acknowledgement {
+    /// `w: "majority"` or nothing said.
+    Majority,
+    /// This many members.
+    Members(i64),
+    /// A tag set, by name.
+    Tagged(String),
+}
+
+/// `writeConcern`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WriteConcern {
+    /// Which members must have applied the write.
+    pub w: Acknowledgement,
+    /// How long to wait for them.
+    pub timeout_ms: Option<u64>,
+}
+
+impl Default for WriteConcern {
+    fn default() -> Self {
+        WriteConcern {
+            w: Acknowledgement::Majority,
+            timeout_ms: None,
+        }
+    }
+}

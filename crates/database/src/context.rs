@@ -1,0 +1,116 @@
+//! One operation's deadline, concerns, transaction and caller.
+
+use std::any::Any;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bson::oid::ObjectId;
+use query::Interrupt;
+use query_language::Context;
+
+use crate::Database;
+use crate::concerns::{ReadConcern, WriteConcern};
+use crate::transactions::SessionTransaction;
+use crate::write_path::WriteProgress;
+
+/// What the caller records about the owner of a cursor or transaction. Opaque to this crate.
+pub type Principal = Arc<dyn Any + Send + Sync>;
+
+/// The unit of fairness: a source address together with the authenticated user, if there is one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct ClientId {
+    /// Where its connections come from.
+    pub address: IpAddr,
+    /// The user's unique id.
+    pub user: Option<[u8; 16]>,
+}
+
+/// The party that an operation runs for. The defaults describe a local one that never interrupts.
+pub trait Caller: Sync {
+    /// The client whose quotas the operation uses.
+    fn client_id(&self) -> ClientId {
+        ClientId {
+            address: Ipv4Addr::LOCALHOST.into(),
+            user: None,
+        }
+    }
+
+    /// Whether the operation is to stop.
+    fn is_killed(&self) -> bool {
+        false
+    }
+
+    /// Whether an evaluation was interrupted, so that its result is incomplete.
+    fn is_cut_short(&self) -> bool {
+        false
+    }
+
+    /// Stops a query when the operation is killed, or after `time_left`.
+    fn interrupt(&self, _time_left: Option<Duration>) -> Interrupt {
+        Interrupt::never()
+    }
+}
+
+/// A [`Caller`] with the defaults.
+pub struct Uninterrupted;
+
+impl Caller for Uninterrupted {}
+
+/// One operation.
+pub struct OperationContext<'a> {
+    /// Where it runs.
+    pub database: &'a Arc<Database>,
+    /// Whom it runs for.
+    pub caller: &'a dyn Caller,
+    /// On the runtime's clock. Checked between steps; a caller that must not wait beyond it also
+    /// applies a timeout, followed by [`crate::write_path::finish_late`].
+    pub deadline: Option<Instant>,
+    /// Which state it reads.
+    pub read_concern: ReadConcern,
+    /// When its write counts as late.
+    pub write_concern: WriteConcern,
+    /// A session records its statements, so that running it again repeats none of them.
+    pub is_retryable: bool,
+    /// The transaction that it is a statement of. `None` for the commit or abort.
+    pub transaction: Option<Arc<SessionTransaction>>,
+    /// What it has written so far.
+    pub write: WriteProgress,
+}
+
+impl<'a> OperationContext<'a> {
+    /// An operation with default concerns, no deadline and no transaction.
+    pub fn new(database: &'a Arc<Database>, caller: &'a dyn Caller) -> Self {
+        OperationContext {
+            database,
+            caller,
+            deadline: None,
+            read_concern: ReadConcern::default(),
+            write_concern: WriteConcern::default(),
+            is_retryable: false,
+            transaction: None,
+            write: WriteProgress::default(),
+        }
+    }
+
+    /// The time until the deadline.
+    pub fn remaining(&self) -> Option<Duration> {
+        let deadline = self.deadline?;
+        Some(deadline.saturating_duration_since(self.database.runtime.now()))
+    }
+
+    /// For queries that end with the operation.
+    pub fn interrupt(&self) -> Interrupt {
+        self.caller.interrupt(self.remaining())
+    }
+
+    pub(crate) fn is_out_of_time(&self) -> bool {
+        self.remaining().is_some_and(|left| left.is_zero())
+    }
+}
+
+/// What the expressions of a query may know: the time, and random numbers seeded by `unique`.
+pub fn query_context(now_ms: i64, unique: ObjectId) -> Context {
+    let mix = |seed: u64, byte: &u8| seed << 5 ^ seed >> 59 ^ u64::from(*byte);
+    Context::at(now_ms, unique.bytes().iter().fold(0, mix))
+}

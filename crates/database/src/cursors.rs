@@ -1,0 +1,368 @@
+//! Open cursors of this node: rows that a client fetches batch by batch.
+//!
+//! A cursor keeps its snapshot readable while it lives, so idle cursors time out. Between batches
+//! its scans are suspended and its memory is charged to its client. A cursor is used
+//! by one command at a time.
+
+mod budget;
+mod control;
+mod large_reads;
+mod table;
+
+pub use budget::Opener;
+pub use control::Control;
+pub use large_reads::{LargeReads, Lease};
+pub use table::{Cursors, TakenCursor};
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bson::{Bson, RawDocumentBuf};
+use document::raw::DocumentWriter;
+use document::validate;
+use query::{Owner, QueryError, Row, large_rows};
+use query_language::resources::MemoryPool;
+
+use self::budget::{Charge, Footprint};
+use crate::change_streams::{LargeEventPermit, Look, Tail};
+use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_OVERHEAD_BYTES};
+use crate::spool::Spooled;
+use crate::{Database, Error, ErrorKind, OperationContext, Principal, Runtime};
+
+/// How long a batch looks through changes for one that a client of a tail wants. It then gets an
+/// empty batch, and the next one goes on from there.
+const SEARCH_TIME: Duration = Duration::from_millis(500);
+/// Levels of a row: stages add some to what is stored.
+const NESTING_MAX: usize = 1_000;
+/// Measured memory of an idle cursor with a trivial query.
+const CURSOR_BASE_BYTES: usize = 2_048;
+/// Estimated size of a parsed query per byte of its command.
+const PARSED_BYTES_PER_BYTE: usize = 4;
+/// A smaller row is not worth a file.
+const SPOOLED_ROW_BYTES_MIN: usize = 256 << 10;
+
+/// Where a cursor's rows come from.
+pub type Rows = Box<dyn Iterator<Item = Result<Row, QueryError>> + Send>;
+
+/// The memory that one batch may use.
+pub trait BatchCapacity {
+    /// Whether the batch may grow to `bytes`.
+    fn admits(&mut self, bytes: usize) -> bool;
+
+    /// The bytes that are accounted for.
+    fn reserved_bytes(&self) -> usize;
+
+    /// Keeps the permit for the batch's large events until the batch is released.
+    fn hold(&mut self, permit: Option<LargeEventPermit>);
+}
+
+/// What a cursor reads.
+pub enum Source {
+    /// Rows that come to an end.
+    Rows(Rows),
+    /// Documents that are already in memory.
+    Documents(std::vec::IntoIter<RawDocumentBuf>),
+    /// Rows that go on as long as somebody writes.
+    Tail(Box<dyn Tail>),
+}
+
+impl Source {
+    /// The next row of a batch that began then.
+    fn next(&mut self, control: &Control, began: Instant) -> Result<Option<Row>, Error> {
+        let tail = match self {
+            Source::Rows(rows) => return Ok(rows.next().transpose()?),
+            Source::Documents(documents) => return Ok(documents.next().map(Row::from)),
+            Source::Tail(tail) => tail,
+        };
+        loop {
+            match tail.look()? {
+                Look::Ended => return Ok(tail.take()),
+                Look::UpToDate | Look::Throttled => return Ok(None),
+                // One that comes to an end may be read by a client that wants a single batch.
+                Look::ReadOn if tail.awaits() && control.runtime.since(began) >= SEARCH_TIME => {
+                    return Ok(None);
+                }
+                Look::ReadOn => {}
+            }
+            if let Some(reason) = control.reason() {
+                return Err(QueryError::Interrupted(reason).into());
+            }
+        }
+    }
+}
+
+/// A row that was read but did not fit its batch.
+enum PendingRow {
+    InMemory(Row),
+    Spooled(Spooled),
+}
+
+impl PendingRow {
+    fn load(self, runtime: &Runtime) -> Result<Row, Error> {
+        match self {
+            PendingRow::InMemory(row) => Ok(row),
+            PendingRow::Spooled(file) => {
+                large_rows::admit(file.bytes())?;
+                let failed = |error: std::io::Error| Error::internal(error.to_string());
+                Ok(RawDocumentBuf::from_bytes(file.read_all(runtime).map_err(failed)?)?.into())
+            }
+        }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        match self {
+            PendingRow::InMemory(row) => row.as_bytes().len(),
+            PendingRow::Spooled(_) => 0,
+        }
+    }
+}
+
+/// One cursor.
+pub struct OpenCursor {
+    /// `database.collection`, as replies name it.
+    pub namespace: String,
+    /// The session that it belongs to.
+    pub session: Option<Vec<u8>>,
+    /// Who may read it.
+    pub owner: Option<Principal>,
+    /// The number of the transaction that it is a part of.
+    pub transaction: Option<i64>,
+    source: Source,
+    pending: Option<PendingRow>,
+    opener: Opener,
+    /// Excludes the scans and the pending row, which are measured when the cursor is suspended.
+    footprint: Footprint,
+    charge: Option<Charge>,
+    /// Rows that may still be given; `None` for all.
+    remaining: Option<u64>,
+    /// Interrupts its query.
+    pub control: Arc<Control>,
+    /// When it became idle.
+    used: Option<Instant>,
+    /// Whether it stays open however long it is idle.
+    pub no_timeout: bool,
+    /// What earlier batches left of the time limit the cursor was opened with.
+    pub time_left: Option<Duration>,
+}
+
+impl OpenCursor {
+    /// Opens the source of a command of `command_bytes`.
+    pub fn open<E>(
+        namespace: String,
+        source: impl FnOnce() -> Result<Source, E>,
+        limit: Option<u64>,
+        control: Arc<Control>,
+        opener: Opener,
+        command_bytes: usize,
+    ) -> Result<Self, E> {
+        let (source, pooled_bytes) = MemoryPool::measure(source);
+        let source = source?;
+        let source_bytes = match &source {
+            Source::Documents(documents) => documents
+                .as_slice()
+                .iter()
+                .map(|it| size_of_val(it) + it.as_bytes().len())
+                .sum(),
+            Source::Rows(_) | Source::Tail(_) => command_bytes * PARSED_BYTES_PER_BYTE,
+        };
+        Ok(OpenCursor {
+            opener,
+            footprint: Footprint {
+                pooled_bytes: usize::try_from(pooled_bytes).unwrap_or(0),
+                other_bytes: CURSOR_BASE_BYTES + source_bytes,
+            },
+            charge: None,
+            namespace,
+            session: None,
+            owner: None,
+            transaction: None,
+            source,
+            pending: None,
+            remaining: limit,
+            used: None,
+            control,
+            no_timeout: false,
+            time_left: None,
+        })
+    }
+
+    /// Prepares the cursor to be idle. Returns false if its client may not hold that much memory.
+    #[must_use]
+    pub fn suspend(&mut self, database: &Database) -> bool {
+        // Large rows are spooled early, or a few of them would crowd out all other cursors.
+        let threshold = database.config.memory.query_bytes() / 2;
+        if let Some(PendingRow::InMemory(row)) = &self.pending
+            && row.as_bytes().len() > SPOOLED_ROW_BYTES_MIN
+            && database.query_memory.held_bytes() + row.as_bytes().len() > threshold
+            && let Some(file) = Spooled::try_write(
+                &database.spool,
+                &database.cursors.spool_files,
+                row.as_bytes(),
+            )
+        {
+            self.pending = Some(PendingRow::Spooled(file));
+        }
+        let mut footprint = self.footprint;
+        footprint.other_bytes += self.control.suspend_scans();
+        footprint.other_bytes += self.pending.as_ref().map_or(0, PendingRow::memory_bytes);
+        database
+            .cursors
+            .budget
+            .charge(&mut self.charge, self.opener, footprint)
+    }
+
+    /// Writes up to `documents_max` rows into the open array; returns whether there may be more.
+    pub fn fill(
+        &mut self,
+        writer: &mut DocumentWriter,
+        documents_max: Option<u64>,
+        capacity: &mut impl BatchCapacity,
+    ) -> Result<bool, Error> {
+        let (more, change) =
+            MemoryPool::measure(|| self.write_rows(writer, documents_max, capacity));
+        self.footprint.pooled_bytes = self.footprint.pooled_bytes.saturating_add_signed(change);
+        if let Source::Tail(tail) = &mut self.source {
+            capacity.hold(tail.gate().and_then(|gate| gate.take()));
+        }
+        more
+    }
+
+    fn write_rows(
+        &mut self,
+        writer: &mut DocumentWriter,
+        documents_max: Option<u64>,
+        capacity: &mut impl BatchCapacity,
+    ) -> Result<bool, Error> {
+        let (start, began) = (writer.len(), self.control.runtime.now());
+        let mut given = 0;
+        loop {
+            if self.remaining == Some(0) {
+                return Ok(false);
+            }
+            if documents_max.is_some_and(|most| given >= most) {
+                return Ok(true);
+            }
+            let row = match self.pending.take() {
+                Some(row) => row.load(&self.control.runtime)?,
+                None => match self.source.next(&self.control, began)? {
+                    Some(row) => sound(row, &self.namespace)?,
+                    None => return Ok(self.goes_on()),
+                },
+            };
+            if row.as_bytes().len() > DOCUMENT_BYTES_MAX + DOCUMENT_OVERHEAD_BYTES {
+                return Err(Error::invalid(
+                    document::ErrorKind::BsonObjectTooLarge,
+                    format!(
+                        "BSONObj size: {} is invalid: a returned document must not exceed {DOCUMENT_BYTES_MAX} bytes",
+                        row.as_bytes().len()
+                    ),
+                ));
+            }
+            let bytes = writer.len() - start + row.as_bytes().len();
+            // The first row always fits: a document is smaller than a message.
+            if !capacity.admits(bytes) && given > 0 {
+                // A copy, because a stored row pins its whole block.
+                self.pending = Some(PendingRow::InMemory(row.into_document().into()));
+                return Ok(true);
+            }
+            // A first row or a single batch can exceed its reservation. Streams have their own gate.
+            if !matches!(&self.source, Source::Tail(tail) if tail.awaits()) {
+                large_rows::admit(bytes.saturating_sub(capacity.reserved_bytes()))?;
+            }
+            writer.push_document(&row);
+            if let Source::Tail(tail) = &mut self.source {
+                tail.give(&row);
+            }
+            given += 1;
+            self.control.give();
+            if let Some(remaining) = &mut self.remaining {
+                *remaining -= 1;
+            }
+        }
+    }
+}
+
+impl OpenCursor {
+    /// Checks that the cursor `id` can be read again: its collection and index still exist, and
+    /// the operation is in the transaction that opened it.
+    pub fn check_resumable(&self, context: &OperationContext<'_>, id: i64) -> Result<(), Error> {
+        // A transaction has its own catalog, from which nothing is dropped.
+        if self.transaction.is_none()
+            && let Some(source) = self.control.source()
+            && let Some(loss) = source.loss(context.database.node.reader().snapshot().catalog())
+        {
+            return Err(ErrorKind::SourceDropped(loss).into());
+        }
+        let asked_in = context.transaction.as_ref().map(|it| it.number);
+        let opened_in = self.transaction;
+        let (code, text) = match (opened_in, asked_in) {
+            _ if opened_in == asked_in => return Ok(()),
+            (None, Some(now)) => (
+                50739,
+                format!("not created in a transaction, in transaction {now}"),
+            ),
+            (Some(then), None) => (
+                50740,
+                format!("created in transaction {then}, without a txnNumber"),
+            ),
+            (Some(then), Some(now)) => (
+                50741,
+                format!("created in transaction {then}, in transaction {now}"),
+            ),
+            (None, None) => return Ok(()),
+        };
+        Err(Error::numbered(
+            code,
+            format!("Cannot run getMore on cursor {id}, which was {text}"),
+        ))
+    }
+
+    /// Whether there may be more though there is nothing now.
+    fn goes_on(&self) -> bool {
+        matches!(&self.source, Source::Tail(tail) if tail.goes_on())
+    }
+
+    /// Whether its rows go on as long as somebody writes.
+    pub fn is_tail(&self) -> bool {
+        matches!(self.source, Source::Tail(_))
+    }
+
+    /// Whether its next batch may keep a thread busy.
+    pub fn may_be_long(&self) -> bool {
+        !matches!(&self.source, Source::Tail(tail) if tail.is_near())
+    }
+
+    /// From where a client of changes can go on; `None` of other cursors.
+    pub fn resume_token(&mut self) -> Option<RawDocumentBuf> {
+        match &mut self.source {
+            Source::Tail(tail) => tail.resume_token(self.pending.is_some()),
+            Source::Rows(_) | Source::Documents(_) => None,
+        }
+    }
+
+    /// What it waits for, if it has nothing to give.
+    pub fn awaited(&mut self) -> Option<&mut dyn Tail> {
+        match &mut self.source {
+            Source::Tail(tail) if self.pending.is_none() && tail.awaits() => Some(&mut **tail),
+            _ => None,
+        }
+    }
+}
+
+/// The row, if a client can read it. One that cannot would end the connection, and nobody would
+/// know which document it was.
+fn sound(row: Row, namespace: &str) -> Result<Row, Error> {
+    let Err(error) = validate::well_formed(&row, NESTING_MAX) else {
+        return Ok(row);
+    };
+    let id = row.get("_id").ok().flatten();
+    let id = id.and_then(|id| Bson::try_from(id).ok());
+    let id = id.map_or("none".to_owned(), |id| id.to_string());
+    Err(Error::invalid(
+        document::ErrorKind::InvalidBson,
+        format!(
+            "{namespace} contains a document with invalid BSON (_id: {id}): {error}. Replace or delete it by _id; \
+             'validate' lists all such documents"
+        ),
+    ))
+}

@@ -1,0 +1,208 @@
+//! What a running operation must heed, and what it has said of how it goes.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+
+use bson::Document;
+use parking_lot::Mutex;
+use query::{Interrupt, InterruptReason, Owner, PlanSummary, ReadSource, Suspend};
+use tokio::sync::Notify;
+
+use crate::Runtime;
+
+/// Shared with the [`Interrupt`] inside the work. One thread works at a time, so counters need no
+/// atomic addition.
+#[derive(Debug)]
+pub struct Control {
+    pub(super) runtime: Runtime,
+    started: Instant,
+    /// Milliseconds after `started`; `u64::MAX` for none.
+    deadline_ms: AtomicU64,
+    killed: AtomicBool,
+    /// For work that waits.
+    kill_notice: Notify,
+    plan: Mutex<Option<PlanSummary>>,
+    source: Mutex<Option<ReadSource>>,
+    scans: Mutex<Vec<Weak<dyn Suspend>>>,
+    keys: AtomicU64,
+    documents: AtomicU64,
+    returned: AtomicU64,
+    /// It waits for others to change something.
+    waits: AtomicBool,
+    /// How long it has done so.
+    waited_micros: AtomicU64,
+    /// The command that opened the cursor, where its database was profiled then.
+    origin: OnceLock<Box<Document>>,
+}
+
+impl Control {
+    /// A control without a time limit.
+    pub fn new(runtime: Runtime) -> Arc<Self> {
+        Arc::new(Control {
+            started: runtime.now(),
+            runtime,
+            deadline_ms: AtomicU64::new(u64::MAX),
+            killed: AtomicBool::new(false),
+            kill_notice: Notify::new(),
+            plan: Mutex::new(None),
+            source: Mutex::new(None),
+            scans: Mutex::default(),
+            keys: AtomicU64::new(0),
+            documents: AtomicU64::new(0),
+            returned: AtomicU64::new(0),
+            waits: AtomicBool::new(false),
+            waited_micros: AtomicU64::new(0),
+            origin: OnceLock::new(),
+        })
+    }
+
+    /// Sets the time limit of what is about to run.
+    pub fn limit(&self, remaining: Option<Duration>) {
+        let deadline = remaining.map_or(u64::MAX, |remaining| {
+            u64::try_from((self.runtime.since(self.started) + remaining).as_millis())
+                .unwrap_or(u64::MAX)
+        });
+        self.deadline_ms.store(deadline, Ordering::Relaxed);
+    }
+
+    /// Counts from zero, for the next batch of a cursor.
+    pub fn count_anew(&self) {
+        let counters = [&self.keys, &self.documents, &self.returned];
+        for counter in counters.into_iter().chain([&self.waited_micros]) {
+            counter.store(0, Ordering::Relaxed);
+        }
+    }
+
+    /// Serves another operation, after the last one has ended.
+    pub fn serve_anew(&self) {
+        self.count_anew();
+        self.killed.store(false, Ordering::Relaxed);
+        *self.plan.lock() = None;
+        *self.source.lock() = None;
+    }
+
+    /// Suspends all open scans and returns the bytes that they still hold.
+    pub fn suspend_scans(&self) -> usize {
+        let scans = self.scans.lock();
+        scans
+            .iter()
+            .filter_map(Weak::upgrade)
+            .map(|scan| scan.suspend())
+            .sum()
+    }
+
+    /// Interrupts the work.
+    pub fn kill(&self) {
+        self.killed.store(true, Ordering::Relaxed);
+        self.kill_notice.notify_waiters();
+    }
+
+    /// Returns once the work is to end early, however long it is nothing but waiting.
+    pub async fn killed(&self) {
+        let mut notice = pin!(self.kill_notice.notified());
+        notice.as_mut().enable();
+        if !self.killed.load(Ordering::Relaxed) {
+            notice.await;
+        }
+    }
+
+    /// A row goes into the reply.
+    pub fn give(&self) {
+        add(&self.returned, 1);
+    }
+
+    /// Does work that waits for others to change something, which is no time of its own.
+    pub async fn wait<T>(&self, work: impl Future<Output = T>) -> T {
+        let began = self.runtime.now();
+        self.waits.store(true, Ordering::Relaxed);
+        let done = work.await;
+        self.waits.store(false, Ordering::Relaxed);
+        let micros = u64::try_from(self.runtime.since(began).as_micros()).unwrap_or(u64::MAX);
+        add(&self.waited_micros, micros);
+        done
+    }
+
+    /// Whether it waits for others to change something.
+    pub fn waits(&self) -> bool {
+        self.waits.load(Ordering::Relaxed)
+    }
+
+    /// How long the command has waited for that.
+    pub fn waited(&self) -> Duration {
+        Duration::from_micros(self.waited_micros.load(Ordering::Relaxed))
+    }
+
+    /// The handle that a query checks.
+    pub fn interrupt(self: &Arc<Self>) -> Interrupt {
+        Interrupt::of(self.clone())
+    }
+
+    /// The plan that the query chose.
+    pub fn plan(&self) -> Option<PlanSummary> {
+        self.plan.lock().clone()
+    }
+
+    /// What a cursor's later rows come from; `None` when there is nothing left to read.
+    pub fn source(&self) -> Option<ReadSource> {
+        self.source.lock().clone()
+    }
+
+    /// Records the command that opened the cursor.
+    pub fn remember_origin(&self, command: Document) {
+        // A cursor is opened once.
+        let _ = self.origin.set(Box::new(command));
+    }
+
+    /// The command that opened the cursor, if it was recorded.
+    pub fn origin(&self) -> Option<&Document> {
+        self.origin.get().map(|command| &**command)
+    }
+
+    /// Index entries and documents that were looked at.
+    pub fn examined(&self) -> (u64, u64) {
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        (read(&self.keys), read(&self.documents))
+    }
+
+    /// Rows of the batch.
+    pub fn returned(&self) -> u64 {
+        self.returned.load(Ordering::Relaxed)
+    }
+}
+
+impl Owner for Control {
+    fn reason(&self) -> Option<InterruptReason> {
+        if self.killed.load(Ordering::Relaxed) {
+            return Some(InterruptReason::Killed);
+        }
+        let deadline = self.deadline_ms.load(Ordering::Relaxed);
+        let passed =
+            deadline != u64::MAX && self.runtime.since(self.started).as_millis() as u64 >= deadline;
+        passed.then_some(InterruptReason::TimeLimit)
+    }
+
+    fn planned(&self, plan: &dyn Fn() -> PlanSummary) {
+        self.plan.lock().get_or_insert_with(plan);
+    }
+
+    fn reads_from(&self, source: Option<ReadSource>) {
+        *self.source.lock() = source;
+    }
+
+    fn opened(&self, scan: Weak<dyn Suspend>) {
+        let mut scans = self.scans.lock();
+        scans.retain(|scan| scan.strong_count() > 0);
+        scans.push(scan);
+    }
+
+    fn examined(&self, keys: u64, documents: u64) {
+        add(&self.keys, keys);
+        add(&self.documents, documents);
+    }
+}
+
+fn add(counter: &AtomicU64, amount: u64) {
+    counter.store(counter.load(Ordering::Relaxed) + amount, Ordering::Relaxed);
+}

@@ -1,0 +1,295 @@
+//! The cursors that are kept between batches, by id and by session.
+
+use std::collections::{BTreeSet, HashMap};
+use std::hash::{BuildHasher, RandomState};
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use node::MemoryBudget;
+use parking_lot::Mutex;
+use query_language::resources::MemoryPool;
+use tokio::sync::Semaphore;
+
+use super::budget::CursorBudget;
+use super::{Control, OpenCursor};
+use crate::limits::CURSOR_TIMEOUT;
+use crate::{Error, ErrorKind, Principal, Runtime};
+
+/// Spooled rows of all cursors. Beyond this, rows stay in memory and are charged in full.
+const SPOOLED_ROWS_MAX: usize = 128;
+
+/// A cursor that a command is pulling rows from. It is closed unless it is given back, however the
+/// command ends.
+pub struct TakenCursor<'a> {
+    /// `None` once it was given back.
+    cursor: Option<Box<OpenCursor>>,
+    cursors: &'a Cursors,
+    id: i64,
+}
+
+impl TakenCursor<'_> {
+    /// For the next batch.
+    pub fn give_back(mut self) {
+        if let Some(cursor) = self.cursor.take() {
+            self.cursors.put_back(self.id, cursor);
+        }
+    }
+}
+
+impl Drop for TakenCursor<'_> {
+    fn drop(&mut self) {
+        if self.cursor.is_some() {
+            self.cursors.close(self.id);
+        }
+    }
+}
+
+impl Deref for TakenCursor<'_> {
+    type Target = OpenCursor;
+
+    fn deref(&self) -> &OpenCursor {
+        self.cursor
+            .as_ref()
+            .expect("it is here until it is given back")
+    }
+}
+
+impl DerefMut for TakenCursor<'_> {
+    fn deref_mut(&mut self) -> &mut OpenCursor {
+        self.cursor
+            .as_mut()
+            .expect("it is here until it is given back")
+    }
+}
+
+enum Slot {
+    Idle(Box<OpenCursor>),
+    /// A command is pulling rows.
+    InUse {
+        control: Arc<Control>,
+        owner: Option<Principal>,
+        session: Option<Vec<u8>>,
+    },
+}
+
+impl Slot {
+    fn owner(&self) -> Option<&Principal> {
+        match self {
+            Slot::Idle(cursor) => cursor.owner.as_ref(),
+            Slot::InUse { owner, .. } => owner.as_ref(),
+        }
+    }
+
+    fn session(&self) -> Option<&[u8]> {
+        match self {
+            Slot::Idle(cursor) => cursor.session.as_deref(),
+            Slot::InUse { session, .. } => session.as_deref(),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Table {
+    slots: HashMap<i64, Slot>,
+    /// Lets a session or transaction end without visiting every cursor.
+    by_session: BTreeSet<(Vec<u8>, i64)>,
+}
+
+impl Table {
+    fn remove(&mut self, id: i64) -> Option<Slot> {
+        let slot = self.slots.remove(&id)?;
+        if let Some(session) = slot.session() {
+            self.by_session.remove(&(session.to_vec(), id));
+        }
+        Some(slot)
+    }
+}
+
+/// All cursors of one node.
+pub struct Cursors {
+    runtime: Runtime,
+    open: Mutex<Table>,
+    hasher: RandomState,
+    issued: AtomicU64,
+    timed_out: AtomicU64,
+    pub(super) budget: CursorBudget,
+    /// Permits for spooled rows. Idle cursors must not use up those of their client's messages.
+    pub(super) spool_files: Arc<Semaphore>,
+}
+
+impl Cursors {
+    pub(crate) fn new(
+        memory: MemoryBudget,
+        query_memory: Arc<MemoryPool>,
+        runtime: Runtime,
+    ) -> Self {
+        Cursors {
+            runtime,
+            open: Mutex::default(),
+            hasher: RandomState::new(),
+            issued: AtomicU64::new(0),
+            timed_out: AtomicU64::new(0),
+            budget: CursorBudget::new(memory, query_memory),
+            spool_files: Arc::new(Semaphore::new(SPOOLED_ROWS_MAX)),
+        }
+    }
+
+    /// The number of open cursors.
+    pub fn count(&self) -> usize {
+        self.open.lock().slots.len()
+    }
+
+    /// Bytes in use of the memory budget's `cursors` part.
+    pub fn small_bytes(&self) -> usize {
+        self.budget.small_bytes()
+    }
+
+    /// Cursors closed for being idle, since the start.
+    pub fn timed_out(&self) -> u64 {
+        self.timed_out.load(Ordering::Relaxed)
+    }
+
+    /// Keeps a suspended cursor for later batches and returns its id.
+    pub fn keep(&self, mut cursor: OpenCursor) -> i64 {
+        assert!(cursor.charge.is_some(), "an idle cursor is charged");
+        let mut open = self.open.lock();
+        cursor.used = Some(self.runtime.now());
+        loop {
+            let serial = self.issued.fetch_add(1, Ordering::Relaxed);
+            // Not guessable, never 0 and never negative.
+            let id = (self.hasher.hash_one(serial) >> 1) as i64;
+            if id != 0 && !open.slots.contains_key(&id) {
+                if let Some(session) = &cursor.session {
+                    open.by_session.insert((session.clone(), id));
+                }
+                open.slots.insert(id, Slot::Idle(Box::new(cursor)));
+                return id;
+            }
+        }
+    }
+
+    /// Whether a cursor waits for rows, so that the time of its next batch is no limit.
+    pub fn awaits_rows(&self, id: i64) -> bool {
+        let open = self.open.lock();
+        matches!(open.slots.get(&id), Some(Slot::Idle(cursor)) if cursor.is_tail())
+    }
+
+    /// The owner of a cursor; the outer `None` if there is no such cursor.
+    pub fn owner(&self, id: i64) -> Option<Option<Principal>> {
+        Some(self.open.lock().slots.get(&id)?.owner().cloned())
+    }
+
+    /// Takes a cursor out for one batch.
+    pub fn take(&self, id: i64, namespace: &str) -> Result<TakenCursor<'_>, Error> {
+        Ok(TakenCursor {
+            cursor: Some(self.take_out(id, namespace)?),
+            cursors: self,
+            id,
+        })
+    }
+
+    fn take_out(&self, id: i64, namespace: &str) -> Result<Box<OpenCursor>, Error> {
+        let mut open = self.open.lock();
+        let slot = open.slots.get_mut(&id).ok_or_else(|| not_found(id))?;
+        match slot {
+            Slot::InUse { .. } => Err(ErrorKind::CursorInUse(format!("cursor id {id} is already in use")).into()),
+            Slot::Idle(cursor) if cursor.namespace != namespace => Err(ErrorKind::ForeignCursor(format!(
+                    "Requested getMore on namespace '{namespace}', but cursor belongs to a different namespace {}",
+                    cursor.namespace
+                )).into()),
+            Slot::Idle(cursor) => {
+                let in_use = Slot::InUse {
+                    control: cursor.control.clone(),
+                    owner: cursor.owner.clone(),
+                    session: cursor.session.clone(),
+                };
+                match std::mem::replace(slot, in_use) {
+                    Slot::Idle(cursor) => Ok(cursor),
+                    Slot::InUse { .. } => {
+                        unreachable!("the slot was seen to be idle under the same lock")
+                    }
+                }
+            }
+        }
+    }
+
+    /// Puts a cursor back after a batch, unless it was killed meanwhile.
+    fn put_back(&self, id: i64, mut cursor: Box<OpenCursor>) {
+        cursor.used = Some(self.runtime.now());
+        let mut open = self.open.lock();
+        if let Some(slot) = open.slots.get_mut(&id) {
+            *slot = Slot::Idle(cursor);
+        }
+    }
+
+    /// Forgets a cursor; whether there was one.
+    pub fn close(&self, id: i64) -> bool {
+        // Dropped outside the lock: rows may hold much.
+        let slot = self.open.lock().remove(id);
+        if let Some(Slot::InUse { control, .. }) = &slot {
+            control.kill();
+        }
+        slot.is_some()
+    }
+
+    /// Closes a session's cursors, also one that a command is waiting on: that ends.
+    pub fn close_session(&self, session: &[u8]) {
+        self.close_slots(Some(session), |_| true);
+    }
+
+    /// Closes those of a transaction that has ended.
+    pub fn close_transaction(&self, session: &[u8], number: i64) {
+        self.close_idle(Some(session), |cursor| cursor.transaction == Some(number));
+    }
+
+    /// Closes the cursors of the sessions that `matches` selects by id and user.
+    pub fn close_sessions(&self, matches: impl Fn(&[u8], Option<&Principal>) -> bool) {
+        self.close_slots(None, |slot| {
+            slot.session()
+                .is_some_and(|session| matches(session, slot.owner()))
+        });
+    }
+
+    /// Closes what lay unused for too long. Called from time to time.
+    pub fn close_timed_out(&self) {
+        let now = self.runtime.now();
+        let closed = self.close_idle(None, |cursor| {
+            !cursor.no_timeout && cursor.used.is_some_and(|used| now >= used + CURSOR_TIMEOUT)
+        });
+        self.timed_out.fetch_add(closed, Ordering::Relaxed);
+    }
+
+    fn close_idle(&self, session: Option<&[u8]>, condition: impl Fn(&OpenCursor) -> bool) -> u64 {
+        self.close_slots(
+            session,
+            |slot| matches!(slot, Slot::Idle(cursor) if condition(cursor)),
+        )
+    }
+
+    /// Closes the matching cursors, among those of `session` if one is given.
+    fn close_slots(&self, session: Option<&[u8]>, condition: impl Fn(&Slot) -> bool) -> u64 {
+        let mut open = self.open.lock();
+        let mut ids: Vec<i64> = match session {
+            Some(session) => {
+                let range = (session.to_vec(), 0)..=(session.to_vec(), i64::MAX);
+                open.by_session.range(range).map(|(_, id)| *id).collect()
+            }
+            None => open.slots.keys().copied().collect(),
+        };
+        ids.retain(|id| open.slots.get(id).is_some_and(&condition));
+        // Dropped outside the lock: rows may hold much.
+        let closed: Vec<Slot> = ids.into_iter().filter_map(|id| open.remove(id)).collect();
+        drop(open);
+        for slot in &closed {
+            if let Slot::InUse { control, .. } = slot {
+                control.kill();
+            }
+        }
+        closed.len() as u64
+    }
+}
+
+fn not_found(id: i64) -> Error {
+    ErrorKind::CursorNotFound(format!("cursor id {id} not found")).into()
+}

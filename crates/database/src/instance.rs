@@ -1,0 +1,159 @@
+//! The state that all operations on one node share, and its background tasks.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use node::{MemoryBudget, Node, Notices};
+use query_language::Context;
+use query_language::resources::MemoryPool;
+
+use crate::backups::Backups;
+use crate::change_streams::{self, ChangeFeed};
+use crate::cursors::{Cursors, LargeReads};
+use crate::fsync_lock::FsyncLock;
+use crate::queue::Queue;
+use crate::runtime::Runtime;
+use crate::spill::Spill;
+use crate::topology::Topology;
+use crate::transactions::{self, Transactions};
+use crate::ttl::{self, TtlMonitor};
+use crate::write_path::{ClaimQueues, Timestamps};
+
+/// How often expired cursors, transactions and backups are closed, and new indexes are dated.
+const SWEEP_PERIOD: Duration = Duration::from_secs(4);
+
+/// The settings of a [`Database`].
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// Where sorts and groups spill. Whatever is there at the start is deleted.
+    pub spill_dir: PathBuf,
+    /// The address at which clients reach this member.
+    pub advertise: String,
+    /// The node's memory budget, of which queries and cursors have their parts.
+    pub memory: MemoryBudget,
+    /// Whether every transaction is strictly serializable, not only those that ask for it.
+    pub strict_transactions: bool,
+    /// The time between two passes over the TTL indexes.
+    pub ttl_period: Duration,
+}
+
+/// The database on one member.
+pub struct Database {
+    /// The replica below it.
+    pub node: Node,
+    /// Its clocks, timers and tasks.
+    pub runtime: Runtime,
+    /// Where it logs.
+    pub notices: Notices,
+    /// The member's role, as operations and clients see it.
+    pub topology: Topology,
+    /// The open transactions.
+    pub transactions: Transactions,
+    /// What change streams share.
+    pub changes: ChangeFeed,
+    /// The open cursors.
+    pub cursors: Cursors,
+    /// Limits how many batches copy large documents at once.
+    pub large_reads: LargeReads,
+    /// The running backups.
+    pub backups: Backups,
+    /// Deletes expired documents.
+    pub ttl: TtlMonitor,
+    /// Blocks writes while files are copied.
+    pub fsync_lock: FsyncLock,
+    /// Counts the operations that wait.
+    pub queue: Queue,
+    /// The memory of sorts, groups and transactions.
+    pub query_memory: Arc<MemoryPool>,
+    /// Disk space for sorts and groups that do not fit in memory.
+    pub spill: Arc<Spill>,
+    /// Disk space for [`crate::spool`].
+    pub spool: Spill,
+    /// The total time by which backpressure has delayed writes.
+    pub throttled_micros: AtomicU64,
+    pub(crate) config: Config,
+    pub(crate) claims: ClaimQueues,
+    pub(crate) timestamps: Timestamps,
+}
+
+impl Database {
+    /// Call once per node, and follow with [`Database::start_background_tasks`].
+    pub fn new(node: Node, config: Config, runtime: Runtime, notices: Notices) -> Arc<Self> {
+        let query_memory = MemoryPool::new(config.memory.query_bytes());
+        let spill = Spill::new(config.spill_dir.clone());
+        let database = Arc::new(Database {
+            topology: Topology::new(config.advertise.clone(), runtime.clone()),
+            transactions: Transactions::new(runtime.clone()),
+            changes: ChangeFeed::new(&runtime),
+            cursors: Cursors::new(config.memory, query_memory.clone(), runtime.clone()),
+            large_reads: LargeReads::new(runtime.clone()),
+            backups: Backups::new(runtime.clone()),
+            ttl: TtlMonitor::new(config.ttl_period),
+            fsync_lock: FsyncLock::default(),
+            queue: Queue::default(),
+            spool: spill.for_spool(),
+            spill: Arc::new(spill),
+            throttled_micros: AtomicU64::new(0),
+            claims: ClaimQueues::default(),
+            timestamps: Timestamps::default(),
+            query_memory,
+            config,
+            node,
+            runtime,
+            notices,
+        });
+        let weak = Arc::downgrade(&database);
+        database.node.on_applied(Box::new(move |index| {
+            if let Some(database) = weak.upgrade() {
+                database.changes.applied(index);
+            }
+        }));
+        let weak = Arc::downgrade(&database);
+        database.node.on_change(Box::new(move |status| {
+            if let Some(database) = weak.upgrade() {
+                database.topology.update(status);
+                if !status.writable {
+                    transactions::abort_all(&database);
+                }
+            }
+        }));
+        database
+    }
+
+    /// Starts TTL deletion, the backfill of the change history and the expiry of idle state. The
+    /// tasks keep the database alive until the executor drops them.
+    pub fn start_background_tasks(self: &Arc<Self>) {
+        self.runtime.spawn(Box::pin(self.clone().sweep()));
+        self.runtime.spawn(Box::pin(ttl::run(self.clone())));
+        let backfill = change_streams::backfill::run(self.clone());
+        self.runtime.spawn(Box::pin(backfill));
+    }
+
+    /// Lets a query use the shared memory pool and, if it `may_spill`, the disk.
+    pub fn with_resources(&self, context: Context, may_spill: bool) -> Context {
+        let context = context.with_memory(Arc::clone(&self.query_memory));
+        if may_spill {
+            context.with_spill(self.spill.clone())
+        } else {
+            context
+        }
+    }
+
+    async fn sweep(self: Arc<Self>) {
+        let mut dated = None;
+        loop {
+            // `$indexStats` reports since when the use of each index has been counted.
+            let catalog = self.node.reader().snapshot().catalog().clone();
+            if !dated.is_some_and(|dated| Arc::ptr_eq(&dated, &catalog)) {
+                query::date_indexes(&catalog, self.runtime.wall_ms());
+            }
+            dated = Some(catalog);
+            self.cursors.close_timed_out();
+            transactions::sweep(&self);
+            self.backups.close_idle();
+            self.runtime.sleep(SWEEP_PERIOD).await;
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! What a database does whatever its protocol: the write path, read points, transactions, change
+//! streams, cursors, TTL deletion, index builds, `$out` and `$merge`, spilling and backups, over
+//! one [`node::Node`].
+//!
+//! A caller describes one operation in an [`OperationContext`], passes it to a function of
+//! [`write_path`], [`read_point`], [`transactions`], [`catalog`] or [`change_streams`], and gets a
+//! result or an [`Error`]. Clocks, timers, tasks and blocking come from the injected [`Executor`],
+//! so the server, the embedded library and the simulator all run this same code.
+//!
+//! Knows nothing of connections, messages, command names, users or error labels. An error in a
+//! transaction aborts it only if it is a write conflict; aborting on others is the caller's policy.
+#![forbid(unsafe_code)]
+
+mod backups;
+pub mod catalog;
+pub mod change_streams;
+mod cluster_time;
+mod concerns;
+pub mod containment;
+mod context;
+pub mod cursors;
+mod error;
+pub mod fsync_lock;
+mod instance;
+pub mod limits;
+pub mod pipeline_output;
+mod queue;
+pub mod read_point;
+mod runtime;
+pub mod spill;
+pub mod spool;
+#[cfg(test)]
+mod testing;
+mod tokio_executor;
+pub mod topology;
+pub mod transactions;
+pub mod ttl;
+pub mod values;
+pub mod write_path;
+
+pub use backups::Backups;
+pub use cluster_time::{index_of, timestamp_of};
+pub use concerns::{Acknowledgement, ReadConcern, ReadLevel, WriteConcern};
+pub use context::{Caller, ClientId, OperationContext, Principal, Uninterrupted, query_context};
+pub use error::{Error, ErrorKind, Resource, Retry};
+pub use instance::{Config, Database};
+pub use queue::Queue;
+pub use runtime::{BoxFuture, Elapsed, Executor, Runtime, block_on};
+pub use tokio_executor::{TokioExecutor, wall_ms};

@@ -1,0 +1,28 @@
+//! Limits of documents, cursors and transactions.
+
+use std::time::Duration;
+
+use state_machine::limits::TRANSACTION_BYTES_MAX;
+
+/// Largest stored document; a driver reads it from `hello`.
+pub const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Room that a command may take around one largest document (MongoDB's own allowance).
+pub const DOCUMENT_OVERHEAD_BYTES: usize = 16 * 1024;
+/// Threads that one client's queries occupy at once, and as many for its other commands: together
+/// half of tokio's blocking pool.
+pub const CLIENT_THREADS_MAX: usize = 128;
+/// Spool files are written and read in pieces of this size.
+pub const SPOOL_CHUNK_BYTES: usize = 16 * 1024;
+
+/// A cursor unused for this long is closed.
+pub const CURSOR_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// A transaction that is open for this long is aborted, unless `transactionLifetimeLimitSeconds` says
+/// otherwise.
+pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
+/// Transactions open at once.
+pub const OPEN_TRANSACTIONS_MAX: usize = 10_000;
+/// What one transaction may hold in memory.
+pub const TRANSACTION_MEMORY_BYTES_MAX: usize = 2 * TRANSACTION_BYTES_MAX;
+/// For so long this member itself remembers how a transaction ended. The log does for longer.
+pub const ENDED_TRANSACTION_KEPT: Duration = Duration::from_secs(60);

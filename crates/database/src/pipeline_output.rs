@@ -1,0 +1,394 @@
+//! Pipelines that end in `$merge` or `$out`: what the other stages give is written, in bounded
+//! commands, through the log.
+//!
+//! `$out` fills a collection of another name, which then takes the place of the old one in one
+//! step: readers see either all of the old or all of the new. What a failed `$out` leaves is
+//! dropped; after a fail-over in its middle a collection `tmp.agg_out.…` stays, which may be
+//! dropped.
+
+mod merge;
+
+use bson::raw::RawDocument;
+use query::Row;
+use query::write::{BulkStatement, StatementOutcome, WriteOptions, WritePlanner};
+use query_language::Context;
+use state_machine::{Command as Replicated, CommandError, Namespace, Snapshot, WriteTerms};
+
+use self::merge::Merge;
+use crate::catalog::catalog_reply;
+use crate::cursors::Rows;
+use crate::{
+    Database, Error, ErrorKind, OperationContext, ReadLevel, read_point, values, write_path,
+};
+
+/// Documents in one command.
+const BATCH_DOCUMENTS_MAX: usize = 1_000;
+/// Bytes of documents after which a command is full.
+const BATCH_BYTES_MAX: usize = 4 << 20;
+/// `$merge` goes on after a failure until so many documents, or bytes of them, are written since it
+/// last looked back.
+const LOOK_BACK_DOCUMENTS: usize = 100_000;
+const LOOK_BACK_BYTES: usize = 16 << 20;
+
+/// A parsed `$out` or `$merge` stage.
+pub struct Output {
+    target: Target,
+    /// Whether the target's validator is ignored.
+    pub bypass_validation: bool,
+}
+
+/// What a stage may do to its target.
+#[derive(Debug, Clone, Copy)]
+pub struct Effects {
+    /// It inserts documents.
+    pub inserts: bool,
+    /// It updates documents.
+    pub updates: bool,
+    /// It removes documents.
+    pub removes: bool,
+}
+
+impl Output {
+    /// The last stage of a pipeline on the database `name`; `None` if it does not write.
+    pub fn parse(
+        name: &str,
+        pipeline: &[&RawDocument],
+        evaluation: &Context,
+    ) -> Result<Option<Output>, Error> {
+        let target = target(name, pipeline, evaluation)?;
+        Ok(target.map(|target| Output {
+            target,
+            bypass_validation: false,
+        }))
+    }
+
+    /// The collection that is written, and how.
+    pub fn target(&self) -> (&Namespace, Effects) {
+        match &self.target {
+            Target::Out(namespace) => (
+                namespace,
+                Effects {
+                    inserts: true,
+                    updates: false,
+                    removes: true,
+                },
+            ),
+            Target::Merge(merge) => (&merge.into, merge.effects()),
+        }
+    }
+
+    /// Fails if the operation is in a transaction.
+    pub fn check_allowed(context: &OperationContext<'_>) -> Result<(), Error> {
+        if context.transaction.is_some() {
+            let message = "$out and $merge cannot be used in a transaction".to_owned();
+            return Err(ErrorKind::NotInTransaction(message).into());
+        }
+        Ok(())
+    }
+}
+
+/// Where the results go.
+enum Target {
+    Out(Namespace),
+    Merge(Box<Merge>),
+}
+
+/// The last stage, if it writes. Such a stage anywhere else is refused.
+fn target(
+    database: &str,
+    pipeline: &[&RawDocument],
+    context: &Context,
+) -> Result<Option<Target>, Error> {
+    let Some((last, before)) = pipeline.split_last() else {
+        return Ok(None);
+    };
+    for stage in before {
+        if let Some((name @ ("$out" | "$merge"), _)) = first_field(stage)? {
+            return Err(Error::numbered(
+                40601,
+                format!("{name} can only be the final stage in the pipeline"),
+            ));
+        }
+    }
+    match first_field(last)? {
+        Some(("$out", value)) => Ok(Some(Target::Out(parse_out(database, value)?))),
+        Some(("$merge", value)) => {
+            let merge = Merge::parse(database, value, context)?;
+            Ok(Some(Target::Merge(Box::new(merge))))
+        }
+        _ => Ok(None),
+    }
+}
+
+fn first_field<'a>(
+    stage: &'a RawDocument,
+) -> Result<Option<(&'a str, bson::raw::RawBsonRef<'a>)>, Error> {
+    match stage.iter().next() {
+        Some(field) => {
+            let (name, value) = field?;
+            Ok(Some((name.as_str(), value)))
+        }
+        None => Ok(None),
+    }
+}
+
+fn parse_out(database: &str, value: bson::raw::RawBsonRef<'_>) -> Result<Namespace, Error> {
+    use bson::raw::RawBsonRef;
+    let RawBsonRef::Document(given) = value else {
+        return match value {
+            RawBsonRef::String(name) => checked(Namespace::new(database, name)),
+            other => Err(Error::numbered(
+                16990,
+                format!(
+                    "$out only supports a string or object argument, but found {}",
+                    values::type_name(other)
+                ),
+            )),
+        };
+    };
+    let (mut into, mut collection) = (database, None);
+    for element in given {
+        let (name, value) = element?;
+        match name.as_str() {
+            "db" => into = values::string("$out.db", value)?,
+            "coll" => collection = Some(values::string("$out.coll", value)?),
+            "timeseries" => return Err(values::not_supported("option 'timeseries' of $out").into()),
+            other => return Err(values::unknown_field("$out", other).into()),
+        }
+    }
+    let collection = collection.ok_or_else(|| values::missing_field("$out", "coll"))?;
+    checked(Namespace::new(into, collection))
+}
+
+/// A name that can be written to.
+fn checked(namespace: Namespace) -> Result<Namespace, Error> {
+    if namespace.collection.is_empty() {
+        return Err(CommandError::InvalidNamespace {
+            namespace,
+            reason: "the collection name is empty",
+        }
+        .into());
+    }
+    if namespace.collection.starts_with("system.") {
+        return Err(Error::numbered(
+            17385,
+            format!("Can't write the results of a pipeline to '{namespace}'"),
+        ));
+    }
+    Ok(namespace)
+}
+
+/// Writes what the other stages of a pipeline over `source` give, as of the snapshot that is handed
+/// to `rows`.
+pub async fn run<E: From<Error>>(
+    context: &OperationContext<'_>,
+    output: Output,
+    source: &Namespace,
+    evaluation: &Context,
+    rows: impl FnOnce(&Snapshot) -> Result<Rows, E> + Send,
+) -> Result<(), E> {
+    Output::check_allowed(context)?;
+    if context.read_concern.level == Some(ReadLevel::Linearizable) {
+        return Err(Error::invalid_options(
+            "$out and $merge cannot be used with a 'linearizable' read concern level",
+        )
+        .into());
+    }
+    let snapshot = read_point::leader_snapshot(context.database).await?;
+    let rows = rows(&snapshot)?;
+    let terms = WriteTerms {
+        bypass_validation: output.bypass_validation,
+        ..WriteTerms::default()
+    };
+    match output.target {
+        Target::Out(target) => replace(context, &snapshot, target, terms, rows).await?,
+        Target::Merge(merge) => {
+            let into = merge.into.clone();
+            let collation = match evaluation.is_collation_given() {
+                true => evaluation.collation().cloned(),
+                false => snapshot
+                    .collection(source)
+                    .and_then(|source| source.collation.clone()),
+            };
+            merge.check_target(&snapshot, collation.as_ref())?;
+            let mut make = |row: Row| {
+                merge.statement(
+                    &row,
+                    evaluation,
+                    collation.as_ref(),
+                    &context.database.runtime,
+                )
+            };
+            let terms = WriteTerms {
+                variables: evaluation.constants(),
+                supplied: true,
+                ..terms
+            };
+            let check = |outcome: &StatementOutcome| merge.check(outcome);
+            let mode = Mode {
+                goes_on: true,
+                check: &check,
+            };
+            write(context, &into, terms, rows, &mut make, mode).await?;
+        }
+    }
+    Ok(())
+}
+
+/// What becomes of failures.
+#[derive(Clone, Copy)]
+struct Mode<'a> {
+    /// What follows a statement that failed is written all the same.
+    goes_on: bool,
+    check: &'a (dyn Fn(&StatementOutcome) -> Result<(), Error> + Sync),
+}
+
+/// Writes every row as one statement; fails with the first failure.
+async fn write(
+    context: &OperationContext<'_>,
+    into: &Namespace,
+    terms: WriteTerms,
+    mut rows: Rows,
+    make: &mut (dyn FnMut(Row) -> Result<BulkStatement, Error> + Send),
+    mode: Mode<'_>,
+) -> Result<(), Error> {
+    let mut anything_applied = false;
+    let mut failure = None;
+    let (mut documents, mut bytes) = (0, 0);
+    loop {
+        let (batch, batch_bytes) = context
+            .database
+            .runtime
+            .blocking(true, || next_batch(&mut rows, make))?;
+        let is_full = documents >= LOOK_BACK_DOCUMENTS || bytes >= LOOK_BACK_BYTES;
+        if is_full || !mode.goes_on || batch.is_empty() {
+            (documents, bytes) = (0, 0);
+            failure.take().map_or(Ok(()), Err)?;
+        }
+        if batch.is_empty() {
+            return Ok(());
+        }
+        documents += batch.len();
+        bytes += batch_bytes;
+        let mut options = WriteOptions::new(into.clone());
+        options.terms = terms.clone();
+        options.ordered = !mode.goes_on;
+        options.interrupt = context.interrupt();
+        let planner = WritePlanner::bulk(options, batch);
+        let outcome = write_path::run_after(context, planner, anything_applied).await?;
+        anything_applied = true;
+        let mut checked = outcome.statements.iter().map(mode.check);
+        failure = failure.or_else(|| checked.find_map(Result::err));
+    }
+}
+
+/// The next statements, and the bytes of their documents.
+fn next_batch(
+    rows: &mut Rows,
+    make: &mut dyn FnMut(Row) -> Result<BulkStatement, Error>,
+) -> Result<(Vec<BulkStatement>, usize), Error> {
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    while batch.len() < BATCH_DOCUMENTS_MAX && bytes < BATCH_BYTES_MAX {
+        let Some(row) = rows.next() else { break };
+        let row = row?;
+        bytes += row.as_bytes().len();
+        batch.push(make(row)?);
+    }
+    Ok((batch, bytes))
+}
+
+/// `$out`.
+async fn replace(
+    context: &OperationContext<'_>,
+    snapshot: &Snapshot,
+    target: Namespace,
+    terms: WriteTerms,
+    rows: Rows,
+) -> Result<(), Error> {
+    if snapshot.catalog().is_view(&target) {
+        return Err(CommandError::NotOnView { namespace: target }.into());
+    }
+    let database = context.database;
+    let name = format!("tmp.agg_out.{}", database.runtime.object_id());
+    let temporary = Namespace::new(&*target.database, name);
+    let filled = fill(context, snapshot, &target, &temporary, terms, rows).await;
+    if let Err(failure) = filled {
+        let drop = Replicated::DropCollection {
+            namespace: temporary,
+        };
+        // The first failure is the one to tell.
+        let _ = write_path::propose(database, &drop).await;
+        return Err(failure);
+    }
+    Ok(())
+}
+
+async fn fill(
+    context: &OperationContext<'_>,
+    snapshot: &Snapshot,
+    target: &Namespace,
+    temporary: &Namespace,
+    terms: WriteTerms,
+    rows: Rows,
+) -> Result<(), Error> {
+    let database = context.database;
+    let existing = snapshot.collection(target);
+    let options = existing.map(|collection| collection.options.clone());
+    let create = Replicated::CreateCollection {
+        namespace: temporary.clone(),
+        options: options.unwrap_or_default(),
+    };
+    catalog(database, &create).await?;
+    let specs: Vec<_> = existing
+        .iter()
+        .flat_map(|collection| collection.ready_indexes())
+        .filter(|index| !index.is_id())
+        .map(|index| index.spec.clone())
+        .collect();
+    if !specs.is_empty() {
+        let create = Replicated::CreateIndexes {
+            namespace: temporary.clone(),
+            specs,
+        };
+        catalog(database, &create).await?;
+    }
+    let mut insert = |row: Row| Ok(BulkStatement::Insert(row.into_document()));
+    let check = |outcome: &StatementOutcome| match outcome {
+        StatementOutcome::Failed(error) => Err(as_of_target(error.clone(), target).into()),
+        _ => Ok(()),
+    };
+    let mode = Mode {
+        goes_on: false,
+        check: &check,
+    };
+    write(context, temporary, terms, rows, &mut insert, mode).await?;
+    let rename = Replicated::RenameCollection {
+        from: temporary.clone(),
+        to: target.clone(),
+        drop_target: true,
+    };
+    catalog(database, &rename).await
+}
+
+/// The client knows of one collection only.
+fn as_of_target(error: CommandError, target: &Namespace) -> CommandError {
+    match error {
+        CommandError::DuplicateKey {
+            index,
+            key_pattern,
+            key_value,
+            ..
+        } => CommandError::DuplicateKey {
+            namespace: target.clone(),
+            index,
+            key_pattern,
+            key_value,
+        },
+        other => other,
+    }
+}
+
+async fn catalog(database: &Database, command: &Replicated) -> Result<(), Error> {
+    catalog_reply(write_path::propose(database, command).await?).map(drop)
+}

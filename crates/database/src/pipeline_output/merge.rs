@@ -1,0 +1,406 @@
+//! `$merge`: which document of the target each result meets, and what becomes of both.
+
+use bson::raw::{CString, RawBson, RawBsonRef, RawDocument, cstr};
+use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
+use document::path::Path;
+use document::validate::check_field_name;
+use document::{Collation, DocumentError};
+use query::write::{BulkStatement, StatementOutcome, UpdateStatement};
+use query_language::Context;
+use query_language::update::Update;
+use state_machine::{CommandError, IndexEntry, Namespace, Snapshot};
+
+use super::{Effects, checked};
+use crate::{Error, Runtime, values};
+
+#[derive(Clone, Copy, PartialEq)]
+enum WhenMatched {
+    Replace,
+    Keep,
+    Merge,
+    Fail,
+    Pipeline,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum WhenNotMatched {
+    Insert,
+    Discard,
+    Fail,
+}
+
+/// The stage.
+pub(super) struct Merge {
+    pub into: Namespace,
+    /// Together they are unique in the target.
+    on: Vec<String>,
+    matched: WhenMatched,
+    not_matched: WhenNotMatched,
+    pipeline: RawArrayBuf,
+    variables: RawDocumentBuf,
+}
+
+impl Merge {
+    pub(super) fn parse(
+        database: &str,
+        value: RawBsonRef<'_>,
+        context: &Context,
+    ) -> Result<Merge, Error> {
+        let mut merge = Merge {
+            into: Namespace::new(database, ""),
+            on: vec!["_id".to_owned()],
+            matched: WhenMatched::Merge,
+            not_matched: WhenNotMatched::Insert,
+            pipeline: RawArrayBuf::new(),
+            variables: rawdoc! { "new": "$$ROOT" },
+        };
+        let given = match value {
+            RawBsonRef::String(name) => {
+                merge.into = checked(Namespace::new(database, name))?;
+                return Ok(merge);
+            }
+            RawBsonRef::Document(given) => given,
+            other => {
+                return Err(Error::numbered(
+                    51182,
+                    format!(
+                        "$merge only supports a string or object argument, not {}",
+                        values::type_name(other)
+                    ),
+                ));
+            }
+        };
+        let mut has_variables = false;
+        for element in given {
+            let (name, value) = element?;
+            match name.as_str() {
+                "into" => merge.into = checked(target(database, value)?)?,
+                "on" => merge.on = fields(value)?,
+                "let" => {
+                    let mut variables = values::document("$merge.let", value)?.to_owned();
+                    match variables.get("new")? {
+                        None => variables.append(cstr!("new"), "$$ROOT"),
+                        Some(RawBsonRef::String("$$ROOT")) => {}
+                        Some(_) => {
+                            return Err(Error::numbered(
+                                51273,
+                                "'let' may not define a value for the reserved 'new' variable other than '$$ROOT'",
+                            ));
+                        }
+                    }
+                    merge.variables = variables;
+                    has_variables = true;
+                }
+                "whenMatched" => merge.when_matched(value)?,
+                "whenNotMatched" => merge.not_matched = when_not_matched(value)?,
+                other => return Err(values::unknown_field("$merge", other).into()),
+            }
+        }
+        if merge.into.collection.is_empty() {
+            return Err(values::missing_field("$merge", "into").into());
+        }
+        if has_variables && merge.matched != WhenMatched::Pipeline {
+            return Err(Error::numbered(
+                51199,
+                "Cannot use 'let' variables with 'whenMatched' other than a pipeline",
+            ));
+        }
+        merge.check_modes(context)?;
+        Ok(merge)
+    }
+
+    pub(super) fn effects(&self) -> Effects {
+        Effects {
+            inserts: self.not_matched == WhenNotMatched::Insert,
+            updates: self.matched != WhenMatched::Fail,
+            removes: false,
+        }
+    }
+
+    fn when_matched(&mut self, value: RawBsonRef<'_>) -> Result<(), Error> {
+        self.matched = match value {
+            RawBsonRef::Array(pipeline) => {
+                self.pipeline = pipeline.to_owned();
+                WhenMatched::Pipeline
+            }
+            RawBsonRef::String("replace") => WhenMatched::Replace,
+            RawBsonRef::String("keepExisting") => WhenMatched::Keep,
+            RawBsonRef::String("merge") => WhenMatched::Merge,
+            RawBsonRef::String("fail") => WhenMatched::Fail,
+            _ => {
+                return Err(DocumentError::bad_value(
+                    "Enumeration value for field '$merge.whenMatched' is not a valid value.",
+                )
+                .into());
+            }
+        };
+        Ok(())
+    }
+
+    /// Refuses combinations that mean nothing, and pipelines that cannot run.
+    fn check_modes(&self, context: &Context) -> Result<(), Error> {
+        let nothing = matches!(
+            (self.matched, self.not_matched),
+            (
+                WhenMatched::Keep | WhenMatched::Fail,
+                WhenNotMatched::Discard | WhenNotMatched::Fail
+            )
+        );
+        if nothing {
+            return Err(Error::numbered(
+                51189,
+                "Combination of $merge modes 'whenMatched' and 'whenNotMatched' is not supported",
+            ));
+        }
+        let mut unknown = RawDocumentBuf::new();
+        for variable in &self.variables {
+            unknown.append(variable?.0, RawBsonRef::Null);
+        }
+        let context = context.clone().with_constants(&unknown);
+        Update::parse_in(RawBsonRef::Array(&self.pipeline), &[], &context)?;
+        Ok(())
+    }
+
+    /// The fields of `on` must be unique in the target, or a result could meet several documents.
+    /// `collation` is that of the pipeline.
+    pub(super) fn check_target(
+        &self,
+        snapshot: &Snapshot,
+        collation: Option<&Collation>,
+    ) -> Result<(), Error> {
+        if snapshot.catalog().is_view(&self.into) {
+            let namespace = self.into.clone();
+            return Err(CommandError::NotOnView { namespace }.into());
+        }
+        if matches!(&self.on[..], [only] if only == "_id") {
+            return Ok(());
+        }
+        let indexes = snapshot
+            .collection(&self.into)
+            .map(|collection| &collection.indexes[..])
+            .unwrap_or_default();
+        if indexes
+            .iter()
+            .any(|index| self.is_unique_by(index, collation))
+        {
+            return Ok(());
+        }
+        Err(Error::numbered(
+            51183,
+            "Cannot find index to verify that join fields will be unique",
+        ))
+    }
+
+    fn is_unique_by(&self, index: &IndexEntry, collation: Option<&Collation>) -> bool {
+        let named = |name: &String| index.fields.iter().any(|(path, _)| path.as_str() == name);
+        // A sparse one leaves out only documents without the fields, and no result is one of them.
+        index.unique
+            && index.is_ready()
+            && index.partial.is_none()
+            && index.collation.as_ref() == collation
+            && index.fields.len() == self.on.len()
+            && self.on.iter().all(named)
+    }
+
+    /// What one result does to the target.
+    pub(super) fn statement(
+        &self,
+        row: &RawDocument,
+        context: &Context,
+        collation: Option<&Collation>,
+        runtime: &Runtime,
+    ) -> Result<BulkStatement, Error> {
+        let is_by_id = self.on.iter().any(|name| name == "_id");
+        let document = match is_by_id {
+            true => with_id(row, runtime)?,
+            false => row.to_owned(),
+        };
+        if self.matched == WhenMatched::Fail {
+            return Ok(BulkStatement::Insert(document));
+        }
+        let pipeline = match self.matched {
+            WhenMatched::Pipeline => self.pipeline.clone(),
+            WhenMatched::Replace => one_stage(rawdoc! { "$replaceWith": "$$new" }),
+            WhenMatched::Merge => {
+                one_stage(rawdoc! { "$replaceWith": { "$mergeObjects": ["$$ROOT", "$$new"] } })
+            }
+            WhenMatched::Keep | WhenMatched::Fail => RawArrayBuf::new(),
+        };
+        let statement = UpdateStatement {
+            filter: self.filter(&document)?,
+            update: RawBson::Array(pipeline),
+            array_filters: Vec::new(),
+            multi: false,
+            upsert: self.not_matched == WhenNotMatched::Insert,
+            hint: None,
+            sort: None,
+            collation: self.collation(collation),
+        };
+        let variables = context.evaluate_over(&self.variables, &document)?;
+        if document.get("_id")?.is_some() {
+            return Ok(BulkStatement::Update(statement, variables));
+        }
+        // The first `new` is what an upsert inserts, and needs an `_id`; the last one is what the
+        // pipeline sees, and must not change the `_id` of the document that it meets.
+        let mut constants = RawDocumentBuf::new();
+        constants.append(cstr!("new"), with_id(&document, runtime)?);
+        for variable in &variables {
+            let (name, value) = variable?;
+            constants.append(name, value);
+        }
+        Ok(BulkStatement::Update(statement, constants))
+    }
+
+    /// Documents are met as the pipeline compares them; by `_id`, which is always compared by its
+    /// bytes, as usual.
+    fn collation(&self, collation: Option<&Collation>) -> Option<RawDocumentBuf> {
+        if matches!(&self.on[..], [only] if only == "_id") {
+            return None;
+        }
+        Some(match collation {
+            Some(collation) => collation.document().to_owned(),
+            None => rawdoc! { "locale": "simple" },
+        })
+    }
+
+    fn filter(&self, document: &RawDocument) -> Result<RawDocumentBuf, Error> {
+        let mut filter = RawDocumentBuf::new();
+        for name in &self.on {
+            let found = Path::parse(name).get(document);
+            match (found, CString::try_from(name.as_str())) {
+                (Some(RawBsonRef::Array(_)), _) => {
+                    return Err(Error::numbered(
+                        51185,
+                        format!("$merge write error: 'on' field '{name}' cannot be an array"),
+                    ));
+                }
+                (Some(value), Ok(name))
+                    if !matches!(value, RawBsonRef::Null | RawBsonRef::Undefined) =>
+                {
+                    let mut equal = RawDocumentBuf::new();
+                    equal.append(cstr!("$eq"), value);
+                    filter.append(name, equal);
+                }
+                _ => {
+                    return Err(Error::numbered(
+                        51132,
+                        format!(
+                            "$merge write error: 'on' field '{name}' cannot be missing, null, undefined or an array"
+                        ),
+                    ));
+                }
+            }
+        }
+        Ok(filter)
+    }
+
+    /// Whether what became of a statement is what was asked for.
+    pub(super) fn check(&self, outcome: &StatementOutcome) -> Result<(), Error> {
+        match outcome {
+            StatementOutcome::Failed(error) => Err(error.clone().into()),
+            StatementOutcome::Updated {
+                matched: 0,
+                upserted: None,
+                ..
+            } if self.not_matched == WhenNotMatched::Fail => Err(Error::numbered(
+                13113, // MergeStageNoMatchingDocument
+                "$merge could not find a matching document in the target collection for at least one document in the source collection",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn when_not_matched(value: RawBsonRef<'_>) -> Result<WhenNotMatched, Error> {
+    match value {
+        RawBsonRef::String("insert") => Ok(WhenNotMatched::Insert),
+        RawBsonRef::String("discard") => Ok(WhenNotMatched::Discard),
+        RawBsonRef::String("fail") => Ok(WhenNotMatched::Fail),
+        _ => Err(DocumentError::bad_value(
+            "Enumeration value for field '$merge.whenNotMatched' is not a valid value.",
+        )
+        .into()),
+    }
+}
+
+fn target(database: &str, value: RawBsonRef<'_>) -> Result<Namespace, Error> {
+    let RawBsonRef::Document(given) = value else {
+        return Ok(Namespace::new(
+            database,
+            values::string("$merge.into", value)?,
+        ));
+    };
+    let mut into = Namespace::new(database, "");
+    for element in given {
+        let (name, value) = element?;
+        match name.as_str() {
+            "db" => into.database = values::string("$merge.into.db", value)?.to_owned(),
+            "coll" => into.collection = values::string("$merge.into.coll", value)?.to_owned(),
+            other => return Err(values::unknown_field("$merge.into", other).into()),
+        }
+    }
+    Ok(into)
+}
+
+fn fields(value: RawBsonRef<'_>) -> Result<Vec<String>, Error> {
+    let mut names: Vec<String> = Vec::new();
+    match value {
+        RawBsonRef::String(name) => names.push(name.to_owned()),
+        RawBsonRef::Array(listed) => {
+            for name in listed {
+                let RawBsonRef::String(name) = name? else {
+                    return Err(Error::numbered(
+                        51134,
+                        "$merge 'on' array elements must be strings",
+                    ));
+                };
+                if names.iter().any(|known| known == name) {
+                    return Err(Error::numbered(
+                        31465,
+                        format!("Found a duplicate field in the $merge.on list: '{name}'"),
+                    ));
+                }
+                names.push(name.to_owned());
+            }
+        }
+        other => {
+            return Err(Error::numbered(
+                51186,
+                format!(
+                    "$merge 'on' field must be either a string or an array of strings, but found {}",
+                    values::type_name(other)
+                ),
+            ));
+        }
+    }
+    for name in &names {
+        check_field_name(name)?;
+    }
+    match names.is_empty() {
+        true => Err(Error::numbered(
+            51187,
+            "If explicitly specifying $merge 'on', must include at least one field",
+        )),
+        false => Ok(names),
+    }
+}
+
+/// The result with an `_id`, made up if it has none.
+fn with_id(row: &RawDocument, runtime: &Runtime) -> Result<RawDocumentBuf, Error> {
+    if row.get("_id")?.is_some() {
+        return Ok(row.to_owned());
+    }
+    let mut document = RawDocumentBuf::new();
+    document.append(cstr!("_id"), runtime.object_id());
+    for element in row {
+        let (name, value) = element?;
+        document.append(name, value);
+    }
+    Ok(document)
+}
+
+fn one_stage(stage: RawDocumentBuf) -> RawArrayBuf {
+    let mut stages = RawArrayBuf::new();
+    stages.push(stage);
+    stages
+}

@@ -1,0 +1,225 @@
+//! At which state a read is answered.
+//!
+//! The default on the leader is linearizable: it confirms its lead, then reads what is applied.
+//! Another member answers only clients that said so (`$readPreference`): at what it has applied,
+//! or, for majority and linearizable reads, at an index the leader confirmed. One that lacks what
+//! it may have shown before it started answers only those.
+
+use std::ops::Deref;
+use std::time::{Duration, Instant};
+
+use node::ReadError;
+use state_machine::{ExtendedSnapshot, ReadableState, Snapshot, TransactionView};
+
+use crate::runtime::ask;
+use crate::topology::{ELECTION_PATIENCE, Kind, View};
+use crate::{Database, Error, ErrorKind, OperationContext, ReadLevel, Resource, transactions};
+
+/// How long a member without a leader looks for one before it gives a read back that has no time
+/// limit.
+const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_PERIOD: Duration = Duration::from_millis(10);
+
+/// What a command reads.
+pub enum ReadView {
+    /// What all members have.
+    Applied(Snapshot),
+    /// The same, and a collection that is this member's own.
+    Extended(ExtendedSnapshot),
+    /// What the transaction sees that the command is a part of.
+    Transaction(TransactionView),
+}
+
+impl Deref for ReadView {
+    type Target = dyn ReadableState;
+
+    fn deref(&self) -> &(dyn ReadableState + 'static) {
+        match self {
+            ReadView::Applied(snapshot) => snapshot,
+            ReadView::Extended(snapshot) => snapshot,
+            ReadView::Transaction(view) => view,
+        }
+    }
+}
+
+/// What a read sees that may be a part of a transaction.
+pub async fn view(context: &OperationContext<'_>) -> Result<ReadView, Error> {
+    Ok(match &context.transaction {
+        Some(transaction) => ReadView::Transaction(transactions::view(transaction).await?),
+        None => ReadView::Applied(snapshot(context).await?),
+    })
+}
+
+/// What a write is planned on: a linearizable snapshot, or what its transaction sees.
+pub async fn planning_view(context: &OperationContext<'_>) -> Result<ReadView, Error> {
+    Ok(match &context.transaction {
+        Some(transaction) => ReadView::Transaction(transaction.view().await?),
+        None => ReadView::Applied(leader_snapshot(context.database).await?),
+    })
+}
+
+/// The snapshot this request reads.
+pub async fn snapshot(context: &OperationContext<'_>) -> Result<Snapshot, Error> {
+    let database = context.database;
+    let concern = context.read_concern;
+    let secondary_allowed = concern.allows_follower;
+    let view = database.topology.view();
+    let primary = view.is_primary();
+    if !primary && !secondary_allowed {
+        return Err(ErrorKind::NotLeaderForRead.into());
+    }
+    if concern.level == Some(ReadLevel::Snapshot) {
+        return as_of(context, secondary_allowed).await;
+    }
+    let confirmed = match concern.level {
+        // A leader that has just started may still be applying its log.
+        Some(ReadLevel::Local | ReadLevel::Available) => {
+            primary && !database.node.status().caught_up
+        }
+        Some(ReadLevel::Majority | ReadLevel::Linearizable | ReadLevel::Snapshot) => true,
+        None => primary,
+    };
+    if !confirmed && !view.is_readable() {
+        return Err(not_readable(&view));
+    }
+    let applied = database.node.reader().applied_index();
+    let wanted = concern.after_index.unwrap_or(0);
+    // Whoever was told of a time was told of a committed entry: one beyond all of them is not of
+    // this cluster's making, and would be waited for without end.
+    if (confirmed || wanted > applied)
+        && wanted > confirm(database, secondary_allowed, context.deadline).await?
+    {
+        return Err(Error::invalid_options(
+            "readConcern afterClusterTime value must not be greater than the current clusterTime",
+        ));
+    }
+    Ok(database.node.reader().snapshot())
+}
+
+/// The state as of the time that was asked for, or of now.
+async fn as_of(context: &OperationContext<'_>, secondary_allowed: bool) -> Result<Snapshot, Error> {
+    let database = context.database;
+    let confirmed = confirm(database, secondary_allowed, context.deadline).await?;
+    let Some(index) = context.read_concern.at_index else {
+        return Ok(database.node.reader().snapshot());
+    };
+    if index > confirmed {
+        return Err(Error::invalid_options(
+            "readConcern atClusterTime value must not be greater than the current clusterTime",
+        ));
+    }
+    snapshot_at(database, index)
+}
+
+/// The MVCC snapshot at a log index that is applied.
+pub fn snapshot_at(database: &Database, index: u64) -> Result<Snapshot, Error> {
+    let snapshot = database.node.reader().snapshot_at(index)?;
+    Ok(snapshot.ok_or(ErrorKind::SnapshotTooOld)?)
+}
+
+/// A linearizable snapshot on the leader, for planning writes.
+pub async fn leader_snapshot(database: &Database) -> Result<Snapshot, Error> {
+    // A follower could get the leader's index too: a write that finds nothing to change would then
+    // seem done here.
+    if !database.topology.view().is_primary() {
+        return Err(ErrorKind::NotLeader.into());
+    }
+    match confirm(database, false, None).await {
+        Ok(_) => Ok(database.node.reader().snapshot()),
+        Err(failure) if matches!(failure.kind(), ErrorKind::NotLeaderForRead) => {
+            Err(ErrorKind::NotLeader.into())
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
+fn not_readable(view: &View) -> Error {
+    let why = match view.kind {
+        Kind::Recovering => {
+            "it has not caught up since it started, which requires a majority of the members to be up"
+        }
+        Kind::Learner => "initial sync is in progress",
+        _ => "it is not a member yet",
+    };
+    ErrorKind::Recovering(why).into()
+}
+
+/// Returns once a majority has confirmed the lead and what was committed then is applied here: up
+/// to which index. Looks for a leader until `deadline`, if the request has one.
+pub async fn confirm(
+    database: &Database,
+    secondary_allowed: bool,
+    deadline: Option<Instant>,
+) -> Result<u64, Error> {
+    if let Some(index) = database.node.read_index_alone() {
+        return Ok(index);
+    }
+    let give_up = deadline.unwrap_or(database.runtime.now() + NO_LEADER_TIMEOUT);
+    let mut queued = None;
+    loop {
+        let asked_in = database.topology.view();
+        match read_index(database).await {
+            Ok(index) => return Ok(index),
+            Err(ReadError::Stopping) => return Err(ErrorKind::ShuttingDown.into()),
+            Err(ReadError::Overloaded) if database.runtime.now() >= give_up => {
+                return Err(Resource::Queue.into());
+            }
+            Err(ReadError::Overloaded) => {}
+            Err(ReadError::NoLeader) => {
+                if !secondary_allowed {
+                    database.topology.settle(&asked_in).await;
+                    if !database.topology.view().is_primary() {
+                        return Err(ErrorKind::NotLeaderForRead.into());
+                    }
+                }
+                if database.runtime.now() >= give_up {
+                    return Err(ErrorKind::NoQuorum.into());
+                }
+            }
+        }
+        queued.get_or_insert_with(|| database.queue.reader());
+        database.runtime.sleep(RETRY_PERIOD).await;
+    }
+}
+
+/// Returns once the leader that this member follows has answered, or there is none to ask, or it
+/// has been silent for as long as an election may be waited for. One that died a moment ago is
+/// still followed.
+pub async fn await_live_leader(database: &Database) {
+    let view = database.topology.view();
+    if view.primary.is_some() && !view.is_primary() {
+        // Silence is an answer too: what matters is what the topology says then.
+        let _ = database
+            .runtime
+            .timeout(ELECTION_PATIENCE, read_index(database))
+            .await;
+    }
+}
+
+/// Asks the leader once for its commit index, and waits until that is applied here.
+pub async fn read_index(database: &Database) -> Result<u64, ReadError> {
+    let index = ask(|done| database.node.read_index(done));
+    index.await.unwrap_or(Err(ReadError::Stopping))
+}
+
+/// [`wait_applied`] for an entry of this leader's log, which is never applied if the lead is lost first.
+pub async fn wait_applied_as_leader(database: &Database, index: u64) -> Result<(), Error> {
+    let mut views = database.topology.subscribe();
+    let term = views.borrow_and_update().term;
+    tokio::select! {
+        biased;
+        applied = wait_applied(database, index) => applied,
+        _ = views.wait_for(|view| !view.is_primary() || view.term != term) => {
+            Err(ErrorKind::NotLeader.into())
+        }
+    }
+}
+
+/// Waits until this member has applied `index`, and [`node::Node::changes_after`] tells what it has
+/// changed: readers see a state a moment before that.
+pub async fn wait_applied(database: &Database, index: u64) -> Result<(), Error> {
+    match ask(|done| database.node.wait_applied(index, done)).await {
+        Some(Ok(_)) => Ok(()),
+        _ => Err(ErrorKind::ShuttingDown.into()),
+    }
+}

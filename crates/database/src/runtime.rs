@@ -1,0 +1,169 @@
+//! Everything that this crate needs from its environment: clocks, timers, tasks and threads.
+//!
+//! No other module reads a clock or starts a task. The `tokio::sync` types used elsewhere work
+//! under any executor.
+
+use std::future::poll_fn;
+use std::ops::Deref;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use bson::oid::ObjectId;
+use node::Node;
+use tokio::sync::oneshot;
+
+/// A future that an [`Executor`] returns or runs.
+pub type BoxFuture<T = ()> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// The environment of a [`crate::Database`].
+pub trait Executor: Send + Sync {
+    /// The monotonic clock.
+    fn now(&self) -> Instant;
+
+    /// Milliseconds since 1970. May jump in either direction.
+    fn wall_ms(&self) -> i64;
+
+    /// An id that no member has generated before.
+    fn object_id(&self) -> ObjectId;
+
+    /// Completes once [`Executor::now`] has reached `deadline`.
+    fn sleep_until(&self, deadline: Instant) -> BoxFuture;
+
+    /// Runs a task to its end, or until the executor shuts down.
+    fn spawn(&self, task: BoxFuture);
+
+    /// Runs work that blocks, without delaying tasks.
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
+
+    /// Calls `work` exactly once on this thread, without delaying other tasks.
+    fn block_in_place(&self, work: &mut dyn FnMut());
+
+    /// The reply of the member at the address `peer`; see [`Node::ask_peer`].
+    fn ask_peer(
+        &self,
+        node: &Node,
+        peer: &str,
+        kind: u8,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<Option<Vec<u8>>> {
+        let (node, peer) = (node.clone(), peer.to_owned());
+        let (sender, reply) = oneshot::channel();
+        self.spawn_blocking(Box::new(move || {
+            drop(sender.send(node.ask_peer(&peer, kind, &body, timeout)));
+        }));
+        Box::pin(async { reply.await.ok()?.ok() })
+    }
+}
+
+/// A shared [`Executor`], with the generic operations that a trait object cannot have.
+#[derive(Clone)]
+pub struct Runtime(Arc<dyn Executor>);
+
+/// The time limit passed first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Elapsed;
+
+impl Runtime {
+    /// Wraps an executor.
+    pub fn new(executor: impl Executor + 'static) -> Self {
+        Runtime(Arc::new(executor))
+    }
+
+    /// The time since `start`.
+    pub fn since(&self, start: Instant) -> Duration {
+        self.now().saturating_duration_since(start)
+    }
+
+    /// Completes after `duration`.
+    pub fn sleep(&self, duration: Duration) -> BoxFuture {
+        self.sleep_until(self.now() + duration)
+    }
+
+    /// Awaits `work` for at most `limit`. Work that is ready at once costs no timer.
+    pub async fn timeout<T>(
+        &self,
+        limit: Duration,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Elapsed> {
+        let (mut work, mut timer) = (pin!(work), None);
+        poll_fn(|context| match work.as_mut().poll(context) {
+            Poll::Ready(done) => Poll::Ready(Ok(done)),
+            Poll::Pending => {
+                let timer = timer.get_or_insert_with(|| self.sleep(limit));
+                timer.as_mut().poll(context).map(|()| Err(Elapsed))
+            }
+        })
+        .await
+    }
+
+    /// Runs `work` on this thread. If it `may_be_long`, other tasks move elsewhere first.
+    pub fn blocking<T>(&self, may_be_long: bool, work: impl FnOnce() -> T) -> T {
+        if !may_be_long {
+            return work();
+        }
+        let (mut work, mut result) = (Some(work), None);
+        self.block_in_place(&mut || result = work.take().map(|work| work()));
+        result.expect("the executor calls the work once")
+    }
+}
+
+impl Deref for Runtime {
+    type Target = dyn Executor;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.0
+    }
+}
+
+impl std::fmt::Debug for Runtime {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Runtime")
+    }
+}
+
+/// Runs a future on this thread, parking it while the future waits. Timers and tasks need an
+/// executor that runs on another thread.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+    struct Unpark(Thread);
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    // Inside a tokio task, channels would otherwise wait for a yield that never comes.
+    let mut future = pin!(tokio::task::unconstrained(future));
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(done) => return done,
+            Poll::Pending => thread::park(),
+        }
+    }
+}
+
+/// Lets other tasks run once.
+pub(crate) async fn yield_now() {
+    let mut next = Poll::Pending;
+    poll_fn(|context| {
+        if next.is_pending() {
+            context.waker().wake_by_ref();
+        }
+        std::mem::replace(&mut next, Poll::Ready(()))
+    })
+    .await;
+}
+
+/// Makes a request of the node, and awaits what it passes to the callback. `None` if the node
+/// drops the callback.
+pub(crate) async fn ask<T: Send + 'static>(
+    request: impl FnOnce(Box<dyn FnOnce(T) + Send>),
+) -> Option<T> {
+    let (sender, receiver) = oneshot::channel();
+    // The caller may have stopped waiting.
+    request(Box::new(move |result| drop(sender.send(result))));
+    receiver.await.ok()
+}

@@ -1,0 +1,74 @@
+//! The [`Executor`] of a real process: the system's clocks and a tokio runtime.
+
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use bson::oid::ObjectId;
+use tokio::runtime::Handle;
+
+use crate::runtime::{BoxFuture, Executor};
+
+/// Runs timers and background tasks on a tokio runtime.
+pub struct TokioExecutor {
+    handle: Handle,
+    /// Whether operations run on the runtime's worker threads, which long work must give up.
+    is_shared: bool,
+}
+
+impl TokioExecutor {
+    /// For operations that run as tasks of the current runtime, which must be multi-threaded.
+    pub fn current() -> Self {
+        TokioExecutor {
+            handle: Handle::current(),
+            is_shared: true,
+        }
+    }
+
+    /// For operations that run on their callers' threads, with [`crate::block_on`].
+    pub fn in_background(handle: Handle) -> Self {
+        TokioExecutor {
+            handle,
+            is_shared: false,
+        }
+    }
+}
+
+impl Executor for TokioExecutor {
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wall_ms(&self) -> i64 {
+        wall_ms()
+    }
+
+    fn object_id(&self) -> ObjectId {
+        ObjectId::new()
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> BoxFuture {
+        let _entered = self.handle.enter();
+        Box::pin(tokio::time::sleep_until(deadline.into()))
+    }
+
+    fn spawn(&self, task: BoxFuture) {
+        self.handle.spawn(task);
+    }
+
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        self.handle.spawn_blocking(work);
+    }
+
+    fn block_in_place(&self, work: &mut dyn FnMut()) {
+        if self.is_shared {
+            tokio::task::block_in_place(work);
+        } else {
+            work();
+        }
+    }
+}
+
+/// The system's clock, in milliseconds since 1970.
+pub fn wall_ms() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    i64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,313 @@
+//! This member's place in the replica set as drivers see it, with the counter that orders its
+//! changes.
+//!
+//! Promises: every visible change counts up and wakes all waiting `hello`s; an error never carries
+//! a counter ahead of what `hello` returns, since both read the same view.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use node::{NodeStatus, RoleName};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::Runtime;
+
+/// The year 2020: seconds since then fit an `i32` until 2088.
+const SET_VERSIONS_SINCE_S: u64 = 1_577_836_800;
+
+/// What this member is to a driver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Takes writes.
+    Primary,
+    /// A voter that serves reads.
+    Secondary,
+    /// A voter that has started and lacks what it may have shown before: neither primary nor
+    /// secondary.
+    Recovering,
+    /// Catching up; not in `hosts`.
+    Learner,
+    /// Not a member yet.
+    Outside,
+}
+
+/// One state of the topology. Never changes; a change makes a new one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct View {
+    /// `topologyVersion.counter`
+    pub counter: i64,
+    /// This member's role.
+    pub kind: Kind,
+    /// This member's id.
+    pub member: u64,
+    /// Its Raft term.
+    pub term: u64,
+    /// The latest change of who is a member, as drivers compare it.
+    pub set_version: i32,
+    /// The client addresses of the voters, of those that are to leave too while their votes count,
+    /// and of the primary.
+    pub hosts: Vec<String>,
+    /// This member's client address.
+    pub me: String,
+    /// The leader's client address.
+    pub primary: Option<String>,
+    /// The process is leaving: clients should go elsewhere.
+    pub stopping: bool,
+}
+
+/// The current view and those who wait for the next.
+pub struct Topology {
+    runtime: Runtime,
+    advertise: String,
+    view: watch::Sender<Arc<View>>,
+    changes: AtomicU64,
+    /// When this member last lost sight of a leader.
+    leaderless_since: Mutex<Instant>,
+}
+
+/// How long an answer may wait for the end of an election. One is over within a few election
+/// time-outs; what takes longer is an outage, of which clients had better know.
+pub const ELECTION_PATIENCE: Duration = Duration::from_millis(500);
+
+/// How long a refused proposal waits for the topology to say why.
+const SETTLE_TIMEOUT: Duration = Duration::from_millis(500);
+
+impl Topology {
+    /// A topology in which this member stands outside until its status is known.
+    pub fn new(advertise: String, runtime: Runtime) -> Self {
+        let outside = View {
+            counter: 0,
+            kind: Kind::Outside,
+            member: 0,
+            term: 0,
+            set_version: 1,
+            hosts: Vec::new(),
+            me: advertise.clone(),
+            primary: None,
+            stopping: false,
+        };
+        Topology {
+            advertise,
+            view: watch::Sender::new(Arc::new(outside)),
+            changes: AtomicU64::new(0),
+            leaderless_since: Mutex::new(runtime.now()),
+            runtime,
+        }
+    }
+
+    /// The latest view.
+    pub fn view(&self) -> Arc<View> {
+        self.view.borrow().clone()
+    }
+
+    /// Follows the views from now on.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<View>> {
+        self.view.subscribe()
+    }
+
+    /// Visible changes so far.
+    pub fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Relaxed)
+    }
+
+    /// Takes in the node's status; pushes a new view if anything in it is visible to drivers.
+    pub fn update(&self, status: &NodeStatus) {
+        self.replace(|old| View {
+            counter: old.counter,
+            stopping: old.stopping,
+            ..self.view_of(status)
+        });
+    }
+
+    /// Tells clients to go elsewhere.
+    pub fn announce_stop(&self) {
+        self.replace(|old| View {
+            stopping: true,
+            ..old.clone()
+        });
+    }
+
+    fn replace(&self, next: impl FnOnce(&View) -> View) {
+        self.view.send_if_modified(|current| {
+            let mut view = next(current);
+            if view == **current {
+                return false;
+            }
+            if view.primary.is_none() && current.primary.is_some() {
+                *self.leaderless_since.lock() = self.runtime.now();
+            }
+            view.counter += 1;
+            *current = Arc::new(view);
+            self.changes.fetch_add(1, Ordering::Relaxed);
+            true
+        });
+    }
+
+    fn view_of(&self, status: &NodeStatus) -> View {
+        // This member knows its own address best: the membership learns it, or a changed one, only
+        // through the log.
+        let address = |id| match status.member(id) {
+            _ if id == status.id => Some(self.advertise.clone()),
+            Some(context) if !context.addresses.client.is_empty() => Some(context.addresses.client),
+            _ => None,
+        };
+        let mut voters = status.membership.all_voters();
+        let is_member = status.membership.members.contains_key(&status.id);
+        let kind = match status.role {
+            RoleName::Leader if status.writable => Kind::Primary,
+            _ if !is_member => Kind::Outside,
+            _ if !voters.contains(&status.id) => Kind::Learner,
+            _ if !status.caught_up => Kind::Recovering,
+            _ => Kind::Secondary,
+        };
+        // A leader that cannot write yet is not a primary to anybody.
+        let leader = status
+            .leader
+            .filter(|leader| *leader != status.id || kind == Kind::Primary);
+        if kind == Kind::Primary {
+            // Drivers drop a primary that is not in its own list, though it may lead until its
+            // removal is committed.
+            voters.insert(status.id);
+        }
+        let hosts = voters.iter().filter_map(|id| address(*id)).collect();
+        View {
+            counter: 0,
+            kind,
+            member: status.id.0,
+            term: status.term.0,
+            set_version: set_version(status),
+            hosts,
+            me: self.advertise.clone(),
+            primary: leader.and_then(address),
+            stopping: false,
+        }
+    }
+
+    /// Returns once a leader is known here, or the election has taken so long that nobody should
+    /// wait for it. Drivers that run on one thread look at the members once and give up if none of
+    /// them leads.
+    pub async fn await_leader(&self) {
+        let waited = self.runtime.since(*self.leaderless_since.lock());
+        let mut views = self.subscribe();
+        let elected = views
+            .wait_for(|view| view.primary.is_some() || view.stopping || view.kind == Kind::Outside);
+        // Time being up is an answer too.
+        let left = ELECTION_PATIENCE.saturating_sub(waited);
+        let _ = self.runtime.timeout(left, elected).await;
+    }
+
+    /// Waits, briefly, until the topology no longer calls this member the primary of the term it was
+    /// refused in. `asked_in` is the view from before the question: a refusal by a member that was no
+    /// primary then needs no explanation, though it may have become one meanwhile.
+    pub async fn settle(&self, asked_in: &View) {
+        if !asked_in.is_primary() {
+            return;
+        }
+        let mut views = self.subscribe();
+        let changed = views.wait_for(|view| !view.is_primary() || view.term != asked_in.term);
+        // Still primary: the refusal was a passing one.
+        let _ = self.runtime.timeout(SETTLE_TIMEOUT, changed).await;
+    }
+}
+
+/// Counts the members there have been, as a new one takes the next id. Drivers of before 2022
+/// compare this first, and refuse a primary for which it runs backwards; a restored cluster counts
+/// its members anew. So the seconds come in with which its terms begin (`node::terms_begin_at_s`).
+fn set_version(status: &NodeStatus) -> i32 {
+    let began = node::terms_begin_at_s(status.term).saturating_sub(SET_VERSIONS_SINCE_S);
+    let version = began.saturating_add(status.membership.next_node_id);
+    i32::try_from(version).unwrap_or(i32::MAX).max(1)
+}
+
+impl View {
+    /// Whether this member may show its state without asking anybody.
+    pub fn is_readable(&self) -> bool {
+        matches!(self.kind, Kind::Primary | Kind::Secondary)
+    }
+
+    /// Whether this member accepts writes.
+    pub fn is_primary(&self) -> bool {
+        self.kind == Kind::Primary
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    use node::{Member, NodeId};
+
+    use super::*;
+    use crate::testing::{runtime, status};
+
+    /// A voter among three that follows `leader`.
+    fn follower(term: u64, leader: Option<u64>) -> NodeStatus {
+        let mut status = status(RoleName::Follower, term, false);
+        status.leader = leader.map(NodeId);
+        for id in 1..=3 {
+            let context = node::MemberContext {
+                addresses: node::Addresses {
+                    client: format!("127.0.0.1:{id}"),
+                    ..node::Addresses::default()
+                },
+                ..node::MemberContext::default()
+            };
+            let member = Member::new(context.encode());
+            status.membership.members.insert(NodeId(id), member);
+            status.membership.voters.insert(NodeId(id));
+        }
+        status
+    }
+
+    /// A driver on one thread asks once: an answer from the midst of an election would be its last.
+    #[tokio::test]
+    async fn an_answer_waits_for_the_end_of_an_election() {
+        let topology = Topology::new("127.0.0.1:1".to_owned(), runtime());
+        let mut context = Context::from_waker(Waker::noop());
+        topology.update(&follower(1, Some(2)));
+        assert_eq!(
+            pin!(topology.await_leader()).poll(&mut context),
+            Poll::Ready(())
+        );
+        topology.update(&follower(1, None));
+        let mut waiting = pin!(topology.await_leader());
+        assert_eq!(waiting.as_mut().poll(&mut context), Poll::Pending);
+        topology.update(&follower(2, Some(3)));
+        assert_eq!(waiting.as_mut().poll(&mut context), Poll::Ready(()));
+        // An outage is no election: nobody waits for its end.
+        topology.update(&follower(2, None));
+        *topology.leaderless_since.lock() -= ELECTION_PATIENCE;
+        topology.await_leader().await;
+        assert_eq!(topology.view().primary, None);
+    }
+
+    /// Drivers keep the greatest pair they saw, in either order, and refuse a primary that is
+    /// behind.
+    #[tokio::test]
+    async fn a_restored_cluster_is_newer_to_drivers_whatever_they_compare_first() {
+        let topology = Topology::new("h:1".to_owned(), runtime());
+        let mut old = status(RoleName::Leader, 90, true);
+        old.membership.next_node_id = 40;
+        topology.update(&old);
+        let before = topology.view();
+        topology.update(&status(RoleName::Leader, 1_790_000_000_000_001, true));
+        let after = topology.view();
+        assert!(after.term > before.term);
+        assert!(after.set_version > before.set_version);
+    }
+
+    #[tokio::test]
+    async fn a_member_that_has_just_started_is_neither_primary_nor_secondary() {
+        let topology = Topology::new("h:1".to_owned(), runtime());
+        let mut starting = follower(3, None);
+        starting.caught_up = false;
+        topology.update(&starting);
+        assert_eq!(topology.view().kind, Kind::Recovering);
+        starting.caught_up = true;
+        topology.update(&starting);
+        assert_eq!(topology.view().kind, Kind::Secondary);
+    }
+}

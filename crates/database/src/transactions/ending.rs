@@ -1,0 +1,264 @@
+//! The end of a transaction.
+//!
+//! A commit belongs to the member, not to the request that asked for it: the request may run out of
+//! time or lose its connection, and the transaction is still decided, once. Whoever asks again hears
+//! the same: from this table, or, also at the next primary, from the session's record in the
+//! replicated state.
+
+use std::sync::Arc;
+
+use node::ProposeOutcome;
+use state_machine::{Command, Reply, SessionStamp};
+
+use super::session_transaction::{SessionTransaction, Stage, Work};
+use super::strict::Reads;
+use super::{
+    Outcome, abort_quietly, committed, latest_on_leader, no_such, too_old, write_conflict,
+};
+use crate::runtime::ask;
+use crate::write_path::{
+    HOLDER_PATIENCE, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, take_turn, unexpected,
+};
+use crate::{Database, Error, ErrorKind, OperationContext, Resource, Retry, read_point};
+
+/// Returns once the transaction is committed and visible. Asking again gives the same answer.
+pub async fn commit(
+    context: &OperationContext<'_>,
+    session: &[u8],
+    number: i64,
+) -> Result<(), Error> {
+    let database = context.database;
+    let transaction = match latest_on_leader(database, session)? {
+        Some(latest) if latest.number == number => latest,
+        Some(latest) if latest.number > number => return Err(too_old(number, latest.number)),
+        _ => return recorded(context, session, number).await,
+    };
+    if transaction.begin_commit() {
+        database
+            .runtime
+            .spawn(Box::pin(decide(database.clone(), transaction.clone())));
+    }
+    context.write.note_proposed();
+    match transaction.ended().await {
+        Stage::Ended(failure) => Err(failure),
+        _ => Ok(()),
+    }
+}
+
+/// Aborts an open transaction.
+pub fn abort(database: &Database, session: &[u8], number: i64) -> Result<(), Error> {
+    let latest = latest_on_leader(database, session)?;
+    let Some(transaction) = latest.filter(|latest| latest.number == number) else {
+        return Err(no_such(number));
+    };
+    match transaction.stage() {
+        Stage::Open => {
+            abort_quietly(database, &transaction);
+            Ok(())
+        }
+        Stage::Committing | Stage::Committed => Err(committed(number)),
+        Stage::Ended(_) => Err(no_such(number)),
+    }
+}
+
+/// What the replicated state knows of a transaction that this member does not.
+async fn recorded(
+    context: &OperationContext<'_>,
+    session: &[u8],
+    number: i64,
+) -> Result<(), Error> {
+    let database = context.database;
+    let asked_in = database.topology.view();
+    // A leader that has confirmed its lead has applied whatever another may have committed.
+    read_point::confirm(database, false, context.deadline).await?;
+    let snapshot = database.node.reader().snapshot();
+    let latest = snapshot.latest_transaction(session)?;
+    let view = database.topology.view();
+    let has_led = view.is_primary() && view.term == asked_in.term;
+    fate(latest, number, has_led)
+}
+
+/// What a session's latest number, and whether that is committed, say of a transaction. Where they
+/// do not say that it is, only a member that has led all the while knows that it never will be: one
+/// that was deposed was told by its successor what to read, and the commit may still be on its way
+/// there.
+fn fate(latest: Option<(i64, bool)>, number: i64, has_led: bool) -> Result<(), Error> {
+    match latest {
+        Some((latest, true)) if latest == number => Ok(()),
+        Some((latest, _)) if latest > number => Err(too_old(number, latest)),
+        _ if !has_led => Err(ErrorKind::NotLeader.into()),
+        _ => Err(no_such(number)),
+    }
+}
+
+/// Ends the transaction, whatever becomes of those who wait for it.
+async fn decide(database: Arc<Database>, transaction: Arc<SessionTransaction>) {
+    let undecided = Undecided {
+        database: &database,
+        transaction: &transaction,
+        is_over: false,
+    };
+    let work = transaction.work.lock().await.take();
+    // What they have read is known once they are closed.
+    let cursors = &database.cursors;
+    cursors.close_transaction(&transaction.session, transaction.number);
+    let outcome = match work {
+        Some(work) => write(&database, &transaction, work).await,
+        None => Err(no_such(transaction.number)),
+    };
+    undecided.finish(outcome);
+}
+
+/// Tells those who wait, also if the work for it came to nothing.
+struct Undecided<'a> {
+    database: &'a Database,
+    transaction: &'a SessionTransaction,
+    is_over: bool,
+}
+
+impl Undecided<'_> {
+    fn finish(mut self, outcome: Result<(), Error>) {
+        self.is_over = true;
+        let (database, transaction) = (self.database, self.transaction);
+        let transactions = &database.transactions;
+        let cursors = &database.cursors;
+        cursors.close_transaction(&transaction.session, transaction.number);
+        let ending = match &outcome {
+            Ok(()) => Outcome::Committed,
+            Err(failure) if failure.is_state_change() => Outcome::Unknown,
+            Err(_) => Outcome::Aborted,
+        };
+        transactions.note_end(transaction, ending);
+        match ending {
+            // The log knows, or will: it is asked next time.
+            Outcome::Unknown => transactions.forget(transaction),
+            Outcome::Committed | Outcome::Aborted => transactions.close(transaction),
+        }
+        let stage = outcome.map_or_else(Stage::Ended, |()| Stage::Committed);
+        transaction.finish_commit(stage, database.runtime.now());
+    }
+}
+
+impl Drop for Undecided<'_> {
+    fn drop(&mut self) {
+        if !self.is_over {
+            self.database.node.end_transaction(self.transaction.id);
+            self.database.transactions.forget(self.transaction);
+            let failure = ErrorKind::OutcomeUnknown.into();
+            self.transaction
+                .finish_commit(Stage::Ended(failure), self.database.runtime.now());
+        }
+    }
+}
+
+async fn write(
+    database: &Database,
+    transaction: &Arc<SessionTransaction>,
+    work: Work,
+) -> Result<(), Error> {
+    let stamp = SessionStamp {
+        lsid: transaction.session.clone(),
+        txn_number: transaction.number,
+    };
+    let written = work
+        .transaction
+        .commit(stamp, work.term, database.runtime.wall_ms())?;
+    let Some(written) = written else {
+        database.node.end_transaction(transaction.id);
+        return Ok(());
+    };
+    let feature_level = database.node.status().feature_level;
+    let collections = written.collections.iter();
+    let mut namespaces: Vec<_> = collections.map(|it| it.namespace.clone()).collect();
+    namespaces.sort();
+    let encoded = Command::CommitTransaction(written).encode_for(feature_level);
+    let encoded = encoded.inspect_err(|_| database.node.end_transaction(transaction.id))?;
+    let mut reads = Reads::of(&work.transaction);
+    let start = database.runtime.now();
+    loop {
+        take_turn(database, encoded.len()).await;
+        let asked_in = database.topology.view();
+        let condition = reads.as_ref().map(Reads::condition);
+        let unpaused = database.claims.admit(&namespaces).await;
+        // Once asked for, a commit is not given up.
+        let admitted = database.fsync_lock.admit(database, || None).await?;
+        let id = transaction.id;
+        let proposed = ask(|done| {
+            database
+                .node
+                .propose_commit(id, encoded.clone(), condition, done)
+        });
+        let outcome = proposed.await.unwrap_or(ProposeOutcome::Unknown);
+        drop((admitted, unpaused));
+        match outcome {
+            ProposeOutcome::Applied { reply, .. } => return applied(&reply),
+            ProposeOutcome::Stopping => return Err(ErrorKind::ShuttingDown.into()),
+            ProposeOutcome::NotLeader { .. } => {
+                database.topology.settle(&asked_in).await;
+                return Err(ErrorKind::NotLeader.into());
+            }
+            ProposeOutcome::Unknown => {
+                database.topology.settle(&asked_in).await;
+                return Err(ErrorKind::OutcomeUnknown.into());
+            }
+            ProposeOutcome::TransactionOvertaken => return Err(write_conflict()),
+            // Another ends, and has the collection to itself for that moment.
+            ProposeOutcome::HeldBy(holder) => {
+                let transactions = &database.transactions;
+                transactions.await_end(holder, HOLDER_PATIENCE).await;
+            }
+            ProposeOutcome::CheckAgain { log_end } => {
+                if let Some(reads) = &mut reads
+                    && let Err(failure) = reads
+                        .check_again(database, transaction, &work.transaction, log_end)
+                        .await
+                {
+                    database.node.end_transaction(transaction.id);
+                    return Err(failure);
+                }
+            }
+            ProposeOutcome::DiskFull { what } => {
+                database.node.end_transaction(transaction.id);
+                return Err(ErrorKind::DiskFull(what).into());
+            }
+            ProposeOutcome::Overloaded if database.runtime.since(start) >= OVERLOAD_TIMEOUT => {
+                database.node.end_transaction(transaction.id);
+                let mut failure = Error::from(Resource::Queue);
+                failure.retry = Some(Retry::Transaction);
+                return Err(failure);
+            }
+            ProposeOutcome::Overloaded => database.runtime.sleep(OVERLOAD_PERIOD).await,
+        }
+    }
+}
+
+fn applied(reply: &Reply) -> Result<(), Error> {
+    match reply {
+        Reply::Committed => Ok(()),
+        Reply::Failed(error) => Err(error.clone().into()),
+        other => Err(unexpected(other)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_who_has_led_all_the_while_denies_a_commit() {
+        let refused = |latest, has_led| fate(latest, 7, has_led).err().map(|it| it.to_string());
+        for (latest, has_led, expected) in [
+            (Some((7, true)), true, None),
+            (Some((7, true)), false, None),
+            (Some((8, false)), false, Some(too_old(7, 8))),
+            (Some((7, false)), true, Some(no_such(7))),
+            (None, true, Some(no_such(7))),
+            (Some((7, false)), false, Some(ErrorKind::NotLeader.into())),
+            (Some((6, true)), false, Some(ErrorKind::NotLeader.into())),
+            (None, false, Some(ErrorKind::NotLeader.into())),
+        ] {
+            let expected = expected.map(|it| it.to_string());
+            assert_eq!(refused(latest, has_led), expected, "{latest:?} {has_led}");
+        }
+    }
+}

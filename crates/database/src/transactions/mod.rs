@@ -1,0 +1,299 @@
+//! The transactions of this member's clients, by session: begun, gone on with, ended.
+//!
+//! They live on the primary alone, and in memory. What one has written is the log's from the moment
+//! it is committed; until then it is nobody's but its client's. A change of the primary ends all of
+//! them, and drivers run them again.
+//!
+//! - `session_transaction`: one of them, and the stages it goes through.
+//! - `statement`: its reads and writes.
+//! - `ending`: commit and abort.
+//! - `strict`: what makes them as if they had run one after the other.
+//! - `report`: what operators are told.
+
+mod ending;
+mod report;
+mod session_transaction;
+mod statement;
+mod strict;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use node::TransactionId;
+use parking_lot::Mutex;
+
+use crate::limits::{ENDED_TRANSACTION_KEPT, OPEN_TRANSACTIONS_MAX, TRANSACTION_LIFETIME};
+use crate::{Database, Error, ErrorKind, OperationContext, Principal, Resource, Runtime};
+
+pub use ending::{abort, commit};
+pub use report::{Client, Outcome, Progress, Times};
+pub use session_transaction::{SessionTransaction, Stage};
+pub(crate) use statement::execute;
+pub use statement::view;
+
+/// Called with each transaction that has ended.
+type EndObserver = Box<dyn Fn(&SessionTransaction, Outcome) + Send + Sync>;
+
+/// All transactions of one member.
+pub struct Transactions {
+    runtime: Runtime,
+    table: Mutex<Table>,
+    on_end: OnceLock<EndObserver>,
+    issued: AtomicU64,
+    lifetime_s: AtomicU64,
+    /// Whether the table has any; so that other writes need not look.
+    known: AtomicU64,
+    /// Transactions begun since the start.
+    pub started: AtomicU64,
+    /// Those that committed.
+    pub committed: AtomicU64,
+    /// Those that aborted, or whose outcome is unknown here.
+    pub aborted: AtomicU64,
+}
+
+#[derive(Default)]
+struct Table {
+    /// The latest of each session, also for a while after it has ended.
+    by_session: HashMap<Vec<u8>, Arc<SessionTransaction>>,
+    /// Those that are open.
+    by_id: BTreeMap<TransactionId, Arc<SessionTransaction>>,
+}
+
+impl Transactions {
+    pub(crate) fn new(runtime: Runtime) -> Self {
+        Transactions {
+            runtime,
+            on_end: OnceLock::new(),
+            table: Mutex::default(),
+            issued: AtomicU64::new(0),
+            lifetime_s: AtomicU64::new(TRANSACTION_LIFETIME.as_secs()),
+            known: AtomicU64::new(0),
+            started: AtomicU64::new(0),
+            committed: AtomicU64::new(0),
+            aborted: AtomicU64::new(0),
+        }
+    }
+
+    /// How long one may stay open.
+    pub fn lifetime(&self) -> Duration {
+        Duration::from_secs(self.lifetime_s.load(Ordering::Relaxed))
+    }
+
+    /// Sets the observer of ended transactions. Only the first call has an effect.
+    pub fn on_end(&self, observer: impl Fn(&SessionTransaction, Outcome) + Send + Sync + 'static) {
+        self.on_end.get_or_init(|| Box::new(observer));
+    }
+
+    fn note_end(&self, transaction: &SessionTransaction, outcome: Outcome) {
+        let counter = match outcome {
+            Outcome::Committed => &self.committed,
+            Outcome::Aborted | Outcome::Unknown => &self.aborted,
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+        if let Some(observer) = self.on_end.get() {
+            observer(transaction, outcome);
+        }
+    }
+
+    /// Applies to those that are open too.
+    pub fn set_lifetime(&self, lifetime: Duration) {
+        self.lifetime_s.store(lifetime.as_secs(), Ordering::Relaxed);
+    }
+
+    /// Those that are open, oldest first.
+    pub fn open(&self) -> Vec<Arc<SessionTransaction>> {
+        self.table.lock().by_id.values().cloned().collect()
+    }
+
+    /// The latest of a session, if this member still knows it.
+    fn latest(&self, session: &[u8]) -> Option<Arc<SessionTransaction>> {
+        if self.known.load(Ordering::Relaxed) == 0 {
+            return None;
+        }
+        self.table.lock().by_session.get(session).cloned()
+    }
+
+    fn next_id(&self) -> TransactionId {
+        TransactionId(self.issued.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    fn add(&self, transaction: &Arc<SessionTransaction>) -> Result<(), Error> {
+        let mut table = self.table.lock();
+        if table.by_id.len() >= OPEN_TRANSACTIONS_MAX {
+            return Err(Resource::Transactions.into());
+        }
+        let session = transaction.session.clone();
+        table.by_session.insert(session, transaction.clone());
+        table.by_id.insert(transaction.id, transaction.clone());
+        self.note_size(&table);
+        drop(table);
+        self.started.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// It is open no more; its session remembers it.
+    fn close(&self, transaction: &SessionTransaction) {
+        self.table.lock().by_id.remove(&transaction.id);
+    }
+
+    /// Forgets it altogether: what became of it stands in the log.
+    fn forget(&self, transaction: &SessionTransaction) {
+        let mut table = self.table.lock();
+        table.by_id.remove(&transaction.id);
+        let session = &transaction.session;
+        if table.by_session.get(session).map(|latest| latest.id) == Some(transaction.id) {
+            table.by_session.remove(session);
+        }
+        self.note_size(&table);
+    }
+
+    fn note_size(&self, table: &Table) {
+        let known = table.by_session.len() as u64;
+        self.known.store(known, Ordering::Relaxed);
+    }
+
+    /// Waits for a transaction's end, at most for `patience`; whether it has ended.
+    pub async fn await_end(&self, id: TransactionId, patience: Duration) -> bool {
+        let found = self.table.lock().by_id.get(&id).cloned();
+        match found {
+            Some(open) => self.runtime.timeout(patience, open.ended()).await.is_ok(),
+            None => true,
+        }
+    }
+}
+
+/// Ends what has been open for too long, and forgets what ended a while ago. Called from time to
+/// time.
+pub fn sweep(database: &Database) {
+    let transactions = &database.transactions;
+    let lifetime = transactions.lifetime();
+    for transaction in transactions.open() {
+        if database.runtime.since(transaction.began) >= lifetime {
+            abort_quietly(database, &transaction);
+        }
+    }
+    let now = database.runtime.now();
+    let mut table = transactions.table.lock();
+    table.by_session.retain(|_, transaction| {
+        let ended = transaction.ended_at();
+        ended.is_none_or(|ended| now.saturating_duration_since(ended) < ENDED_TRANSACTION_KEPT)
+    });
+    transactions.note_size(&table);
+}
+
+/// Ends all that are open: this member leads no longer.
+pub fn abort_all(database: &Database) {
+    for transaction in database.transactions.open() {
+        abort_quietly(database, &transaction);
+    }
+}
+
+/// Ends the open transactions of a session: its client is done with it, or somebody wants it gone.
+pub fn end_session(database: &Database, session: &[u8]) {
+    if let Some(transaction) = database.transactions.latest(session) {
+        abort_quietly(database, &transaction);
+    }
+}
+
+/// Ends a transaction one of whose commands was killed, unless it is being committed.
+pub fn kill(database: &Database, session: &[u8], number: i64) {
+    let latest = database.transactions.latest(session);
+    if let Some(transaction) = latest.filter(|latest| latest.number == number) {
+        abort_quietly(database, &transaction);
+    }
+}
+
+/// A retryable write under a higher number says that the client has given up its transaction.
+pub fn supersede(database: &Database, session: &[u8], number: i64) {
+    if let Some(transaction) = database.transactions.latest(session)
+        && transaction.number < number
+    {
+        abort_quietly(database, &transaction);
+    }
+}
+
+/// Ends one, unless it is being committed: whose fate is the log's.
+pub fn abort_quietly(database: &Database, transaction: &SessionTransaction) {
+    if transaction.abort(no_such(transaction.number), database.runtime.now()) {
+        database
+            .transactions
+            .note_end(transaction, Outcome::Aborted);
+        database.node.end_transaction(transaction.id);
+        database.transactions.close(transaction);
+        let cursors = &database.cursors;
+        cursors.close_transaction(&transaction.session, transaction.number);
+    }
+}
+
+/// Opens a transaction on a linearizable snapshot, in place of the session's previous one.
+/// `number` must exceed every number that the session has used.
+pub async fn begin(
+    context: &OperationContext<'_>,
+    session: &[u8],
+    number: i64,
+    owner: Option<Principal>,
+) -> Result<Arc<SessionTransaction>, Error> {
+    let database = context.database;
+    if let Some(latest) = latest_on_leader(database, session)? {
+        check_new(number, latest.number)?;
+        abort_quietly(database, &latest);
+    }
+    session_transaction::begin(context, session, number, owner).await
+}
+
+/// The open transaction that a later statement belongs to. Fixes its snapshot.
+pub fn resume(
+    database: &Database,
+    session: &[u8],
+    number: i64,
+) -> Result<Arc<SessionTransaction>, Error> {
+    match latest_on_leader(database, session)? {
+        Some(latest) if latest.number == number => match latest.stage() {
+            Stage::Open | Stage::Committing => {
+                latest.fix_snapshot();
+                Ok(latest)
+            }
+            Stage::Committed => Err(committed(number)),
+            Stage::Ended(_) => Err(no_such(number)),
+        },
+        Some(latest) if latest.number > number => Err(too_old(number, latest.number)),
+        _ => Err(no_such(number)),
+    }
+}
+
+/// Whether a transaction of this number may begin after the session's latest number.
+fn check_new(number: i64, latest: i64) -> Result<(), Error> {
+    match number.cmp(&latest) {
+        std::cmp::Ordering::Greater => Ok(()),
+        std::cmp::Ordering::Less => Err(too_old(number, latest)),
+        std::cmp::Ordering::Equal => Err(ErrorKind::TransactionNumberUsed(number).into()),
+    }
+}
+
+fn latest_on_leader(
+    database: &Database,
+    session: &[u8],
+) -> Result<Option<Arc<SessionTransaction>>, Error> {
+    if !database.topology.view().is_primary() {
+        return Err(ErrorKind::NotLeader.into());
+    }
+    Ok(database.transactions.latest(session))
+}
+
+fn too_old(number: i64, latest: i64) -> Error {
+    ErrorKind::TransactionTooOld { number, latest }.into()
+}
+
+fn no_such(number: i64) -> Error {
+    ErrorKind::NoSuchTransaction(number).into()
+}
+
+fn committed(number: i64) -> Error {
+    ErrorKind::TransactionCommitted(number).into()
+}
+
+fn write_conflict() -> Error {
+    ErrorKind::WriteConflict.into()
+}

@@ -1,0 +1,274 @@
+//! One transaction, from its first statement on.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use node::{ReadError, TransactionId, TransactionStart};
+use query_language::resources::MemoryShare;
+use state_machine::{Snapshot, Transaction, TransactionView};
+use tokio::sync::{Mutex, watch};
+
+use super::{Progress, check_new, no_such};
+use crate::limits::TRANSACTION_MEMORY_BYTES_MAX;
+use crate::read_point::snapshot_at;
+use crate::runtime::ask;
+use crate::{
+    Database, Error, ErrorKind, OperationContext, Principal, ReadConcern, ReadLevel, Resource,
+};
+
+/// How far a transaction is. It only goes on from one to a later one.
+#[derive(Debug, Clone)]
+pub enum Stage {
+    /// Statements may follow.
+    Open,
+    /// Its end is on its way to the log: nothing but the log decides what becomes of it.
+    Committing,
+    /// All of it is there.
+    Committed,
+    /// Nothing of it will ever be there; or, if the failure says so, nobody here knows.
+    Ended(Error),
+}
+
+/// The latest transaction of a session.
+pub struct SessionTransaction {
+    /// Its name in the leader's lock table.
+    pub id: TransactionId,
+    /// The id of its session.
+    pub session: Vec<u8>,
+    /// Its number in that session.
+    pub number: i64,
+    /// When it began, on the runtime's clock.
+    pub began: Instant,
+    /// The same in milliseconds since 1970.
+    pub began_ms: i64,
+    /// What monitoring shows of it.
+    pub progress: Progress,
+    /// The user who began it.
+    pub owner: Option<Principal>,
+    /// No statement has a result yet, so the first may still restart on a newer snapshot.
+    may_restart: AtomicBool,
+    stage: watch::Sender<(Stage, Option<Instant>)>,
+    /// `None` once it has ended. Held by the statement that runs.
+    pub(super) work: Mutex<Option<Work>>,
+}
+
+/// The right to move a transaction to a newer snapshot. At most one is issued per transaction.
+pub(super) struct Restart(());
+
+/// What an open transaction has done.
+pub(super) struct Work {
+    /// The term in which it began, and has to end.
+    pub term: u64,
+    pub transaction: Transaction,
+    /// What it holds, of the memory that sorts and groups have.
+    pub memory: MemoryShare,
+    /// What it has read must still be so when it ends.
+    is_strict: bool,
+}
+
+impl SessionTransaction {
+    /// What its commands call it.
+    pub fn name(&self) -> (Vec<u8>, i64) {
+        (self.session.clone(), self.number)
+    }
+
+    /// Its current stage.
+    pub fn stage(&self) -> Stage {
+        self.stage.borrow().0.clone()
+    }
+
+    /// From now on the transaction keeps its snapshot. Every command after the first calls this on
+    /// entry, so only the first has to say when one of its statements has a result.
+    pub fn fix_snapshot(&self) {
+        self.may_restart.store(false, Ordering::SeqCst);
+    }
+
+    /// Fixes the snapshot for everyone but the caller, if it was not fixed before.
+    pub(super) fn take_restart(&self) -> Option<Restart> {
+        self.may_restart
+            .swap(false, Ordering::SeqCst)
+            .then_some(Restart(()))
+    }
+
+    /// When it came to its end, if it has.
+    pub(super) fn ended_at(&self) -> Option<Instant> {
+        self.stage.borrow().1
+    }
+
+    /// Returns once it has ended.
+    pub(super) async fn ended(&self) -> Stage {
+        let mut stages = self.stage.subscribe();
+        let ended = stages.wait_for(|(_, ended)| ended.is_some()).await;
+        ended.map_or(Stage::Ended(no_such(self.number)), |stage| stage.0.clone())
+    }
+
+    /// Goes from the open stage to a later one; false if it is not open.
+    fn leave_open(&self, next: Stage, ended_at: Option<Instant>) -> bool {
+        self.stage.send_if_modified(|(stage, ended)| {
+            let is_open = matches!(stage, Stage::Open);
+            if is_open {
+                *ended = ended_at;
+                *stage = next;
+            }
+            is_open
+        })
+    }
+
+    /// Ends it with this answer to whatever comes later, unless it has ended or is being committed.
+    pub(super) fn abort(&self, failure: Error, now: Instant) -> bool {
+        let is_aborted = self.leave_open(Stage::Ended(failure), Some(now));
+        // A statement that still runs gives it up itself.
+        if is_aborted && let Ok(mut work) = self.work.try_lock() {
+            *work = None;
+        }
+        is_aborted
+    }
+
+    /// From here on nobody can abort it; false if somebody has, or has asked for the same before.
+    pub(super) fn begin_commit(&self) -> bool {
+        self.leave_open(Stage::Committing, None)
+    }
+
+    pub(super) fn finish_commit(&self, stage: Stage, now: Instant) {
+        self.stage.send_replace((stage, Some(now)));
+    }
+
+    /// Runs a statement on it, after others that still run.
+    pub(super) async fn with_work<T>(
+        &self,
+        run: impl AsyncFnOnce(&mut Work) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut work = self.work.lock().await;
+        let Some(open) = work.as_mut() else {
+            return Err(no_such(self.number));
+        };
+        let result = run(open).await;
+        self.progress.note_work(&open.transaction);
+        if !matches!(self.stage(), Stage::Open | Stage::Committing) {
+            *work = None;
+        }
+        result
+    }
+
+    /// What it sees.
+    pub async fn view(&self) -> Result<TransactionView, Error> {
+        self.with_work(async |work| Ok(work.transaction.view().clone()))
+            .await
+    }
+}
+
+impl Work {
+    fn new(database: &Database, term: u64, snapshot: Snapshot, is_strict: bool) -> Work {
+        let pool = Arc::clone(&database.query_memory);
+        Work {
+            term,
+            transaction: transaction_on(snapshot, is_strict),
+            is_strict,
+            memory: MemoryShare::new(Some(pool), TRANSACTION_MEMORY_BYTES_MAX),
+        }
+    }
+
+    /// Reads a newer state, as if nothing had been done yet.
+    pub(super) fn restart(&mut self, _: Restart, snapshot: Snapshot) {
+        self.transaction = transaction_on(snapshot, self.is_strict);
+    }
+}
+
+fn transaction_on(snapshot: Snapshot, is_strict: bool) -> Transaction {
+    match is_strict {
+        true => Transaction::strict(snapshot),
+        false => Transaction::new(snapshot),
+    }
+}
+
+/// Opens a transaction on a linearizable snapshot.
+pub(super) async fn begin(
+    context: &OperationContext<'_>,
+    session: &[u8],
+    number: i64,
+    owner: Option<Principal>,
+) -> Result<Arc<SessionTransaction>, Error> {
+    let (database, concern) = (context.database, context.read_concern);
+    let id = database.transactions.next_id();
+    // Ended again if the client does not wait for it.
+    let guard = EndUnlessKept {
+        database,
+        id: Some(id),
+    };
+    let start = start(database, id).await?;
+    let snapshot = snapshot(database, concern, start)?;
+    if let Some((latest, _)) = database
+        .node
+        .reader()
+        .snapshot()
+        .latest_transaction(session)?
+    {
+        check_new(number, latest)?;
+    }
+    let is_strict =
+        database.config.strict_transactions || concern.level == Some(ReadLevel::Linearizable);
+    let work = Work::new(database, start.term, snapshot, is_strict);
+    let transaction = Arc::new(SessionTransaction {
+        id,
+        session: session.to_vec(),
+        number,
+        began: database.runtime.now(),
+        began_ms: database.runtime.wall_ms(),
+        progress: Progress::default(),
+        owner,
+        may_restart: AtomicBool::new(concern.at_index.is_none()),
+        stage: watch::channel((Stage::Open, None)).0,
+        work: Mutex::new(Some(work)),
+    });
+    database.transactions.add(&transaction)?;
+    guard.keep();
+    Ok(transaction)
+}
+
+struct EndUnlessKept<'a> {
+    database: &'a Database,
+    id: Option<TransactionId>,
+}
+
+impl EndUnlessKept<'_> {
+    fn keep(mut self) {
+        self.id = None;
+    }
+}
+
+impl Drop for EndUnlessKept<'_> {
+    fn drop(&mut self) {
+        if let Some(id) = self.id {
+            self.database.node.end_transaction(id);
+        }
+    }
+}
+
+async fn start(database: &Database, id: TransactionId) -> Result<TransactionStart, Error> {
+    let start = ask(|done| database.node.begin_transaction(id, done));
+    match start.await.unwrap_or(Err(ReadError::Stopping)) {
+        Ok(start) => Ok(start),
+        Err(ReadError::NoLeader) => Err(ErrorKind::NotLeader.into()),
+        Err(ReadError::Overloaded) => Err(Resource::Queue.into()),
+        Err(ReadError::Stopping) => Err(ErrorKind::ShuttingDown.into()),
+    }
+}
+
+/// The newest state, or that of the time which the client asks for.
+fn snapshot(
+    database: &Database,
+    concern: ReadConcern,
+    start: TransactionStart,
+) -> Result<Snapshot, Error> {
+    let newest = database.node.reader().snapshot();
+    let wanted = concern.after_index.or(concern.at_index);
+    if wanted.is_some_and(|index| index > newest.as_of().max(start.read_index)) {
+        return Err(Error::invalid_options(
+            "the readConcern timestamp is greater than the current clusterTime",
+        ));
+    }
+    concern
+        .at_index
+        .map_or(Ok(newest), |index| snapshot_at(database, index))
+}

@@ -1,0 +1,268 @@
+//! What the commands of a transaction do: reads of its view, and writes that stay with it.
+//!
+//! A write is evaluated on the transaction's view by the code that applies commands, and kept once
+//! the leader has given the documents it changes to the transaction. If somebody else has them, the
+//! transaction is a matter of its client, which runs it again; but while no statement has a result,
+//! the first waits a moment for the other and is planned again on a newer snapshot. A transaction
+//! that holds a lock never waits for another, so there are no deadlocks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use node::{HoldOutcome, TransactionId};
+use state_machine::limits::{
+    TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX, TRANSACTION_PRE_IMAGE_BYTES_MAX,
+};
+use state_machine::{
+    CatalogReply, Command, CommandError, Operation, ReadableState, Reply, Transaction,
+    TransactionView, WriteCommand, WriteReply, WriteSet,
+};
+
+use super::session_transaction::{Restart, SessionTransaction, Work};
+use super::{abort_quietly, no_such, write_conflict};
+use crate::read_point::wait_applied_as_leader;
+use crate::runtime::ask;
+use crate::{Database, Error, ErrorKind, OperationContext, Resource, write_path};
+
+/// How long a transaction that has lost a document stays away before its client hears of it: until
+/// the winner has ended, or for so long. Else both would only get in each other's way again.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
+/// How long a first statement waits for one other transaction. Who means to commit is done by then;
+/// who is not may well wait for this very client.
+const FIRST_PATIENCE: Duration = Duration::from_millis(500);
+/// How often a first statement begins anew behind others.
+const FIRST_TRIES_MAX: u32 = 100;
+/// Documents up to which a write is evaluated at once.
+const SHORT_DOCUMENTS_MAX: usize = 16;
+/// Memory up to which transactions are not counted.
+const UNCOUNTED_BYTES: usize = 64 << 10;
+
+/// What a read sees that is a part of the transaction.
+pub async fn view(transaction: &SessionTransaction) -> Result<TransactionView, Error> {
+    transaction.fix_snapshot();
+    transaction.view().await
+}
+
+/// Runs a command as a part of the transaction. An empty answer to a write means: plan it again.
+pub async fn execute(
+    context: &OperationContext<'_>,
+    transaction: &Arc<SessionTransaction>,
+    command: &Command,
+) -> Result<Reply, Error> {
+    let database = context.database;
+    let outcome = transaction
+        .with_work(async |work| {
+            if let Command::Write(write) = command {
+                draw_numbers(database, work, write).await?;
+            }
+            write(database, transaction, work, command).await
+        })
+        .await?;
+    match outcome {
+        Written::Kept(reply) => Ok(reply),
+        Written::Restarted => Ok(Reply::Write(WriteReply::default())),
+        Written::Lost(holder) => {
+            abort_quietly(database, transaction);
+            if let Some(holder) = holder {
+                database
+                    .transactions
+                    .await_end(holder, CONFLICT_PAUSE)
+                    .await;
+            }
+            Err(write_conflict())
+        }
+    }
+}
+
+/// What became of a write.
+enum Written {
+    Kept(Reply),
+    /// The transaction reads a newer state.
+    Restarted,
+    /// Somebody else has written to one of the documents: this one, if it is still open.
+    Lost(Option<TransactionId>),
+}
+
+async fn write(
+    database: &Database,
+    transaction: &SessionTransaction,
+    work: &mut Work,
+    command: &Command,
+) -> Result<Written, Error> {
+    check_is_new(&work.transaction, command)?;
+    let restart = transaction.take_restart();
+    let edition = Command::edition_for(database.node.status().feature_level);
+    let executed = database.runtime.blocking(!is_short(command), || {
+        work.transaction.execute(command.clone(), edition)
+    })?;
+    check_indexes(&work.transaction, command, &executed.reply)?;
+    let read_index = work.transaction.view().read_index();
+    let written = executed.written.clone();
+    if written.documents.is_empty() && written.collections.is_empty() {
+        // Nothing that anybody else could have: a collection, or nothing at all.
+        let reply = executed.reply.clone();
+        // The client hears of it all the same, and a collection must not get lost.
+        work.transaction.keep(executed);
+        return Ok(Written::Kept(reply));
+    }
+    let outcome = hold(database, transaction.id, Some(read_index), &written).await;
+    match (outcome, restart) {
+        (HoldOutcome::Held { .. }, _) => {
+            if let Some(warning) = executed.validation_warning() {
+                database
+                    .notices
+                    .warn(node::Part::Command, warning.to_string());
+            }
+            let reply = executed.reply.clone();
+            work.transaction.keep(executed);
+            check_size(work)?;
+            Ok(Written::Kept(reply))
+        }
+        (HoldOutcome::Ended, _) => Err(no_such(transaction.number)),
+        (_, Some(restart)) => {
+            lock_and_restart(database, transaction, work, &written, restart).await
+        }
+        (HoldOutcome::HeldBy(holder), None) => Ok(Written::Lost(Some(holder))),
+        (_, None) => Ok(Written::Lost(None)),
+    }
+}
+
+/// Whether evaluating it takes no longer than moving this thread's other tasks elsewhere.
+fn is_short(command: &Command) -> bool {
+    let Command::Write(write) = command else {
+        return false;
+    };
+    let named = write.statements.iter().map(|it| match &it.operation {
+        Operation::Insert { .. } => 1,
+        Operation::Update { candidates, .. } | Operation::Delete { candidates, .. } => {
+            1 + candidates.len()
+        }
+    });
+    named.sum::<usize>() <= SHORT_DOCUMENTS_MAX
+}
+
+/// Takes the documents as soon as they are free, and reads what they are by then.
+async fn lock_and_restart(
+    database: &Database,
+    transaction: &SessionTransaction,
+    work: &mut Work,
+    written: &WriteSet,
+    restart: Restart,
+) -> Result<Written, Error> {
+    for _ in 0..FIRST_TRIES_MAX {
+        match hold(database, transaction.id, None, written).await {
+            HoldOutcome::Held { log_end } => {
+                wait_applied_as_leader(database, log_end).await?;
+                work.restart(restart, database.node.reader().snapshot());
+                return Ok(Written::Restarted);
+            }
+            HoldOutcome::HeldBy(holder) => {
+                let transactions = &database.transactions;
+                if !transactions.await_end(holder, FIRST_PATIENCE).await {
+                    return Ok(Written::Lost(None));
+                }
+            }
+            _ => return Err(no_such(transaction.number)),
+        }
+    }
+    Ok(Written::Lost(None))
+}
+
+/// Locks documents. Waits for pending writes to them, so it never returns [`HoldOutcome::Pending`].
+pub(super) async fn hold(
+    database: &Database,
+    id: TransactionId,
+    read_index: Option<u64>,
+    written: &WriteSet,
+) -> HoldOutcome {
+    loop {
+        let outcome = ask(|done| {
+            database
+                .node
+                .hold_documents(id, read_index, written.clone(), done)
+        });
+        match outcome.await.unwrap_or(HoldOutcome::Ended) {
+            HoldOutcome::Pending { .. } => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Numbers of a field that counts up are everybody's: an aborted transaction leaves a gap.
+async fn draw_numbers(
+    database: &Database,
+    work: &mut Work,
+    write: &WriteCommand,
+) -> Result<(), Error> {
+    let Some(draw) = work.transaction.draw_numbers(write)? else {
+        return Ok(());
+    };
+    match write_path::propose(database, &draw).await? {
+        Reply::NumbersDrawn { first } => {
+            if let Some(first) = first {
+                work.transaction.use_numbers(&write.namespace, first);
+            }
+            Ok(())
+        }
+        Reply::Failed(error) => Err(error.into()),
+        other => Err(write_path::unexpected(&other)),
+    }
+}
+
+/// Outside transactions, asking for a collection that is there already is no error.
+fn check_is_new(transaction: &Transaction, command: &Command) -> Result<(), Error> {
+    let Command::CreateCollection { namespace, .. } = command else {
+        return Ok(());
+    };
+    match transaction.view().catalog().collection(namespace) {
+        Some(_) => {
+            let namespace = namespace.clone();
+            Err(CommandError::NamespaceExists { namespace }.into())
+        }
+        None => Ok(()),
+    }
+}
+
+/// Indexes can be made on collections that the transaction has made.
+fn check_indexes(transaction: &Transaction, command: &Command, reply: &Reply) -> Result<(), Error> {
+    let Command::CreateIndexes { namespace, .. } = command else {
+        return Ok(());
+    };
+    match reply {
+        Reply::Catalog(CatalogReply::IndexesCreated {
+            indexes_before,
+            indexes_after,
+            ..
+        }) if indexes_before != indexes_after && transaction.view().was_there(namespace) => {
+            Err(ErrorKind::NotInTransaction(format!(
+                    "Cannot create new indexes on existing collection {namespace} in a multi-document transaction."
+                )).into())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_size(work: &mut Work) -> Result<(), Error> {
+    let too_large = |what: String| Err(ErrorKind::TransactionTooLarge(what).into());
+    let (bytes, documents) = (work.transaction.bytes(), work.transaction.documents());
+    if bytes > TRANSACTION_BYTES_MAX {
+        return too_large(format!(
+            "Total size of all transaction operations must be less than {TRANSACTION_BYTES_MAX} \
+             bytes: split the transaction"
+        ));
+    }
+    if documents > TRANSACTION_DOCUMENTS_MAX {
+        return too_large(format!(
+            "a transaction can change at most {TRANSACTION_DOCUMENTS_MAX} documents: split the transaction"
+        ));
+    }
+    if work.transaction.pre_image_bytes() > TRANSACTION_PRE_IMAGE_BYTES_MAX {
+        return too_large(format!(
+            "the pre-images of this transaction exceed {TRANSACTION_PRE_IMAGE_BYTES_MAX} bytes; change fewer documents per transaction"
+        ));
+    }
+    if bytes > UNCOUNTED_BYTES && !work.memory.hold(bytes) {
+        return Err(Resource::TransactionMemory.into());
+    }
+    Ok(())
+}

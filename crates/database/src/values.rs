@@ -1,0 +1,182 @@
+//! Reading option values as leniently as MongoDB does, and refusing them in its words.
+
+use bson::raw::{RawArray, RawBsonRef, RawDocument};
+use document::raw::DocumentWriter;
+use document::{DocumentError, ErrorKind};
+
+/// MongoDB's name of a value's type.
+pub fn type_name(value: RawBsonRef<'_>) -> &'static str {
+    match value {
+        RawBsonRef::Double(_) => "double",
+        RawBsonRef::String(_) => "string",
+        RawBsonRef::Document(_) => "object",
+        RawBsonRef::Array(_) => "array",
+        RawBsonRef::Binary(_) => "binData",
+        RawBsonRef::Undefined => "undefined",
+        RawBsonRef::ObjectId(_) => "objectId",
+        RawBsonRef::Boolean(_) => "bool",
+        RawBsonRef::DateTime(_) => "date",
+        RawBsonRef::Null => "null",
+        RawBsonRef::RegularExpression(_) => "regex",
+        RawBsonRef::DbPointer(_) => "dbPointer",
+        RawBsonRef::JavaScriptCode(_) => "javascript",
+        RawBsonRef::Symbol(_) => "symbol",
+        RawBsonRef::JavaScriptCodeWithScope(_) => "javascriptWithScope",
+        RawBsonRef::Int32(_) => "int",
+        RawBsonRef::Timestamp(_) => "timestamp",
+        RawBsonRef::Int64(_) => "long",
+        RawBsonRef::Decimal128(_) => "decimal",
+        RawBsonRef::MinKey => "minKey",
+        RawBsonRef::MaxKey => "maxKey",
+    }
+}
+
+fn wrong_type(field: &str, value: RawBsonRef<'_>, expected: &str) -> DocumentError {
+    DocumentError::type_mismatch(format!(
+        "BSON field '{field}' is the wrong type '{}', expected type '{expected}'",
+        type_name(value)
+    ))
+}
+
+/// Whether an optional argument of this value is as good as left out. Holds for every command and
+/// for the options of its statements; what has to be there is then missing.
+pub fn is_absent(value: RawBsonRef<'_>) -> bool {
+    matches!(value, RawBsonRef::Null | RawBsonRef::Undefined)
+}
+
+/// The fields of an option's document, without those of `optional` that are null or undefined.
+pub fn given<'a>(
+    document: &'a RawDocument,
+    optional: &'static [&'static str],
+) -> impl Iterator<Item = Result<(&'a str, RawBsonRef<'a>), DocumentError>> {
+    document.iter().filter_map(|element| match element {
+        Ok((name, value)) if is_absent(value) && optional.contains(&name.as_str()) => None,
+        Ok((name, value)) => Some(Ok((name.as_str(), value))),
+        Err(error) => Some(Err(error.into())),
+    })
+}
+
+/// A whole number of any numeric type.
+pub fn integer(field: &str, value: RawBsonRef<'_>) -> Result<i64, DocumentError> {
+    match value {
+        RawBsonRef::Int32(number) => Ok(i64::from(number)),
+        RawBsonRef::Int64(number) => Ok(number),
+        RawBsonRef::Double(number) if number.fract() == 0.0 && number.abs() < 9.0e18 => {
+            Ok(number as i64)
+        }
+        RawBsonRef::Double(_) => Err(DocumentError::bad_value(format!(
+            "BSON field '{field}' must be a whole number"
+        ))),
+        RawBsonRef::Decimal128(number) => number.to_string().parse().map_err(|_| {
+            DocumentError::bad_value(format!("BSON field '{field}' must be a whole number"))
+        }),
+        other => Err(DocumentError::type_mismatch(format!(
+            "BSON field '{field}' is the wrong type '{}', expected types '[long, int, decimal, double]'",
+            type_name(other)
+        ))),
+    }
+}
+
+/// A whole number that is not negative.
+pub fn count(field: &str, value: RawBsonRef<'_>) -> Result<u64, DocumentError> {
+    let number = integer(field, value)?;
+    u64::try_from(number).map_err(|_| {
+        DocumentError::location(
+            51024,
+            format!("BSON field '{field}' value must be >= 0, actual value '{number}'"),
+        )
+    })
+}
+
+/// A whole number that is greater than 0.
+pub fn positive(field: &str, value: RawBsonRef<'_>) -> Result<u64, DocumentError> {
+    match integer(field, value)? {
+        number @ 1.. => Ok(number.unsigned_abs()),
+        number => Err(DocumentError::location(
+            51024,
+            format!("BSON field '{field}' value must be > 0, actual value '{number}'"),
+        )),
+    }
+}
+
+/// A boolean, or a number standing for one.
+pub fn boolean(field: &str, value: RawBsonRef<'_>) -> Result<bool, DocumentError> {
+    match value {
+        RawBsonRef::Boolean(value) => Ok(value),
+        RawBsonRef::Int32(number) => Ok(number != 0),
+        RawBsonRef::Int64(number) => Ok(number != 0),
+        RawBsonRef::Double(number) => Ok(number != 0.0),
+        RawBsonRef::Null | RawBsonRef::Undefined => Ok(false),
+        other => Err(DocumentError::type_mismatch(format!(
+            "BSON field '{field}' is the wrong type '{}', expected types '[bool, long, int, decimal, double]'",
+            type_name(other)
+        ))),
+    }
+}
+
+/// A string or symbol.
+pub fn string<'a>(field: &str, value: RawBsonRef<'a>) -> Result<&'a str, DocumentError> {
+    match value {
+        RawBsonRef::String(value) | RawBsonRef::Symbol(value) => Ok(value),
+        other => Err(wrong_type(field, other, "string")),
+    }
+}
+
+/// An embedded document.
+pub fn document<'a>(field: &str, value: RawBsonRef<'a>) -> Result<&'a RawDocument, DocumentError> {
+    value
+        .as_document()
+        .ok_or_else(|| wrong_type(field, value, "object"))
+}
+
+/// An array.
+pub fn array<'a>(field: &str, value: RawBsonRef<'a>) -> Result<&'a RawArray, DocumentError> {
+    value
+        .as_array()
+        .ok_or_else(|| wrong_type(field, value, "array"))
+}
+
+/// An array of documents.
+pub fn documents<'a>(
+    field: &str,
+    value: RawBsonRef<'a>,
+) -> Result<Vec<&'a RawDocument>, DocumentError> {
+    let mut found = Vec::new();
+    for (position, element) in array(field, value)?.into_iter().enumerate() {
+        found.push(document(&format!("{field}.{position}"), element?)?);
+    }
+    Ok(found)
+}
+
+/// Writes an owned value.
+pub fn write_bson(
+    fields: &mut DocumentWriter,
+    key: &str,
+    value: &bson::Bson,
+) -> Result<(), DocumentError> {
+    let raw: bson::RawBson = value.clone().try_into()?;
+    fields.value(key, raw.as_raw_bson_ref());
+    Ok(())
+}
+
+/// The error for a field that `parent` does not have.
+pub fn unknown_field(parent: &str, field: &str) -> DocumentError {
+    DocumentError::location(
+        40415,
+        format!("BSON field '{parent}.{field}' is an unknown field."),
+    )
+}
+
+/// The error for a required field that is absent.
+pub fn missing_field(parent: &str, field: &str) -> DocumentError {
+    let message = format!("BSON field '{parent}.{field}' is missing but a required field");
+    DocumentError::location(40414, message)
+}
+
+/// The error for an option or feature that only MongoDB has.
+pub fn not_supported(what: impl std::fmt::Display) -> DocumentError {
+    DocumentError::new(
+        ErrorKind::CommandNotSupported,
+        format!("{what} is not supported"),
+    )
+}

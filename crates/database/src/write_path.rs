@@ -1,0 +1,593 @@
+//! Writes: drives a plan through the log, and turns how a proposal ended into what a driver can act
+//! on.
+//!
+//! A write whose time is up (`maxTimeMS`, `wtimeout`) is given up only while nothing of it was
+//! proposed. After that it may take effect, so its outcome is waited for: it is known within
+//! moments, also when the lead is lost. The reply then tells it, with a `writeConcernError` that
+//! says it came late.
+//!
+//! Never reports a change of leadership that drivers cannot see: an answer that says "not primary"
+//! waits until `hello` says so too, or drivers would come straight back.
+
+mod claim_queue;
+mod parts;
+
+pub(crate) use claim_queue::ClaimQueues;
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bson::{RawBson, RawDocumentBuf, Timestamp, rawdoc};
+use document::DocumentError;
+use node::{BlockedWrite, ProposeOutcome};
+use query::write::{Environment, Step, WriteOutcome, WritePlanner};
+use state_machine::{
+    Command, Image, Namespace, NoOp, Operation, Reply, Statement, StatementResult, Upsert,
+    WriteCommand, WriteSet, WriteTerms,
+};
+
+use self::claim_queue::{Admission, ClaimTurn};
+use self::parts::Parts;
+use crate::runtime::ask;
+use crate::{
+    Acknowledgement, Database, Error, ErrorKind, OperationContext, Resource, Runtime, WriteConcern,
+    read_point, transactions,
+};
+
+/// How long the outcome of a write is waited for after its time. A member that loses its majority
+/// notices within a few election timeouts.
+const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a write waits for a place in the node's queue before it is turned away.
+pub(super) const OVERLOAD_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const OVERLOAD_PERIOD: Duration = Duration::from_millis(5);
+/// How long a write waits for the members to say what they read.
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+const ANNOUNCEMENT_PERIOD: Duration = Duration::from_millis(5);
+/// How long a write waits for a transaction that holds a document, before it asks again whether it
+/// does.
+pub(super) const HOLDER_PATIENCE: Duration = Duration::from_millis(100);
+/// By how much the time in the log may be behind when a collection is changed.
+const TIME_AGE_MAX_MS: i64 = 1_000;
+/// How long a member that says it leads may refuse proposals.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// MongoDB's number for the error of a statement that the deadline prevented.
+const MAX_TIME_EXPIRED: i32 = 50;
+
+/// Gives timestamps to documents that ask for the current time.
+#[derive(Debug, Default)]
+pub(crate) struct Timestamps(AtomicU64);
+
+impl Timestamps {
+    /// The second, and how many there were in it; greater than all before.
+    fn next(&self, now_ms: i64) -> Timestamp {
+        let second = u32::try_from(now_ms / 1_000).unwrap_or_default();
+        let least = u64::from(second) << 32 | 1;
+        let after = |last: u64| least.max(last + 1);
+        let last = self
+            .0
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| {
+                Some(after(last))
+            });
+        let next = after(last.unwrap_or_else(|last| last));
+        Timestamp {
+            time: (next >> 32) as u32,
+            increment: next as u32,
+        }
+    }
+}
+
+/// How far the writing of one request has come.
+#[derive(Debug, Default)]
+pub struct WriteProgress {
+    /// Something was proposed.
+    has_proposed: AtomicBool,
+    /// An outcome is open, or has to be told.
+    owes_answer: AtomicBool,
+    /// An outcome came after its time.
+    is_late: AtomicBool,
+    /// A statement was refused.
+    is_refused: AtomicBool,
+    claim_turn: ClaimTurn,
+}
+
+impl WriteProgress {
+    /// Something was proposed elsewhere, on behalf of the request.
+    pub fn note_proposed(&self) {
+        self.has_proposed.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the request has come to change anything, or to be refused by what is stored.
+    pub fn has_proposed(&self) -> bool {
+        self.has_proposed.load(Ordering::Relaxed)
+    }
+
+    fn note_refused(&self) {
+        self.is_refused.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether one of its statements was refused.
+    pub fn is_refused(&self) -> bool {
+        self.is_refused.load(Ordering::Relaxed)
+    }
+
+    /// Whether its effect came after `maxTimeMS` or `wtimeout`.
+    pub fn is_late(&self) -> bool {
+        self.is_late.load(Ordering::Relaxed)
+    }
+}
+
+/// Continues an operation whose deadline has passed, if it has proposed something: its outcome is
+/// known soon.
+pub async fn finish_late<T>(
+    runtime: &Runtime,
+    progress: &WriteProgress,
+    running: impl Future<Output = T>,
+) -> Result<T, Error> {
+    if !progress.owes_answer.load(Ordering::Relaxed) {
+        return Err(ErrorKind::TimeLimit.into());
+    }
+    let finished = runtime.timeout(LATE_OUTCOME_TIMEOUT, running).await;
+    finished.map_err(|_| ErrorKind::TimeLimitAfterProposal.into())
+}
+
+/// Proposes a command of a client, and notes when its time passes meanwhile; what is a part of a
+/// transaction stays with that.
+pub async fn propose_for(
+    context: &OperationContext<'_>,
+    command: &Command,
+) -> Result<Reply, Error> {
+    match try_propose_for(context, command).await? {
+        Some(reply) => Ok(reply),
+        None => propose_blocked(context.database, command, Some(context)).await,
+    }
+}
+
+/// [`propose_for`] without waiting for locks: `None` if a transaction blocks the command.
+async fn try_propose_for(
+    context: &OperationContext<'_>,
+    command: &Command,
+) -> Result<Option<Reply>, Error> {
+    if command.is_about_access() {
+        return Err(ErrorKind::AccessCollection.into());
+    }
+    if let Some(transaction) = &context.transaction {
+        let outcome = transactions::execute(context, transaction, command).await;
+        // `killOp` has ended the transaction. The driver must not hear that it can run it again.
+        return match context.caller.is_killed() {
+            true => Err(ErrorKind::Interrupted.into()),
+            false => outcome.map(Some),
+        };
+    }
+    propose_noting(context.database, command, Some(context), OnLock::Return).await
+}
+
+/// Proposes a command and returns the state machine's reply.
+pub async fn propose(database: &Database, command: &Command) -> Result<Reply, Error> {
+    match propose_noting(database, command, None, OnLock::Return).await? {
+        Some(reply) => Ok(reply),
+        None => propose_blocked(database, command, None).await,
+    }
+}
+
+/// Proposes a command that a transaction has blocked, as soon as that is possible.
+async fn propose_blocked(
+    database: &Database,
+    command: &Command,
+    context: Option<&OperationContext<'_>>,
+) -> Result<Reply, Error> {
+    let _queued = database.queue.writer();
+    let mut command = command.clone();
+    loop {
+        if let Command::Write(write) = &mut command {
+            parts::refresh_current_date(write, database.runtime.wall_ms());
+        }
+        if let Some(reply) = propose_noting(database, &command, context, OnLock::Wait).await? {
+            return Ok(reply);
+        }
+    }
+}
+
+/// What a proposal does when it names a locked document.
+#[derive(Clone, Copy)]
+enum OnLock {
+    Return,
+    /// Waits up to [`HOLDER_PATIENCE`], unless it changes nothing.
+    Wait,
+}
+
+/// Writes one document of the server's own, on behalf of a request.
+pub async fn write_one(
+    context: &OperationContext<'_>,
+    namespace: Namespace,
+    operation: Operation,
+) -> Result<(), Error> {
+    let command = Command::Write(WriteCommand {
+        namespace,
+        session: None,
+        ordered: true,
+        now_ms: context.database.runtime.wall_ms(),
+        terms: WriteTerms::default(),
+        statements: vec![Statement {
+            statement_id: 0,
+            operation,
+        }],
+    });
+    let reply = propose(context.database, &command).await?;
+    context.write.note_proposed();
+    match reply {
+        Reply::Failed(error) => Err(error.into()),
+        Reply::Write(mut reply) => match reply.results.pop() {
+            Some((_, StatementResult::Failed(error))) => Err(error.into()),
+            _ => Ok(()),
+        },
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// Puts a document in place of the one with this `_id`, if there is one.
+pub fn replacement(id: &str, document: RawDocumentBuf) -> Operation {
+    Operation::Update {
+        filter: rawdoc! { "_id": id },
+        update: RawBson::Document(document),
+        array_filters: Vec::new(),
+        candidates: Vec::new(),
+        multi: false,
+        upsert: Some(Upsert { generated_id: None }),
+        image: Image::None,
+    }
+}
+
+/// `None` if a transaction blocks the command.
+async fn propose_noting(
+    database: &Database,
+    command: &Command,
+    context: Option<&OperationContext<'_>>,
+    on_lock: OnLock,
+) -> Result<Option<Reply>, Error> {
+    await_announcements(database).await;
+    let feature_level = database.node.status().feature_level;
+    let start = database.runtime.now();
+    loop {
+        let encoded = command.encode_for(feature_level)?;
+        if let Some(failure) = context.and_then(ended_before) {
+            return Err(failure);
+        }
+        take_turn(database, encoded.len()).await;
+        let unpaused = await_claims(database, command, context, on_lock).await;
+        let ended = || context.and_then(ended_before);
+        let admitted = database.fsync_lock.admit(database, ended).await?;
+        if changes_catalog(command) {
+            mark_time(database).await;
+        }
+        let blocked = match on_lock {
+            OnLock::Return => None,
+            OnLock::Wait => {
+                let (snapshot, edition) = (
+                    database.node.reader().snapshot(),
+                    Command::edition(&encoded),
+                );
+                let left = context
+                    .and_then(OperationContext::remaining)
+                    .unwrap_or(Duration::MAX);
+                Some(BlockedWrite {
+                    written: WriteSet::of(command),
+                    no_op: database
+                        .runtime
+                        .blocking(true, || NoOp::prove(command, snapshot, edition))?,
+                    timeout: HOLDER_PATIENCE.min(left),
+                })
+            }
+        };
+        let asked_in = database.topology.view();
+        let proposing = propose_once(database, command, encoded, blocked);
+        let outcome = match context {
+            Some(context) => propose_in_time(context, proposing).await,
+            None => proposing.await,
+        };
+        drop((admitted, unpaused));
+        match outcome {
+            ProposeOutcome::Applied { reply, .. } => return Ok(Some(reply)),
+            ProposeOutcome::Stopping => return Err(ErrorKind::ShuttingDown.into()),
+            ProposeOutcome::Unknown => {
+                database.topology.settle(&asked_in).await;
+                return Err(ErrorKind::OutcomeUnknown.into());
+            }
+            ProposeOutcome::NotLeader { .. } => {
+                database.topology.settle(&asked_in).await;
+                if !database.topology.view().is_primary()
+                    || database.runtime.since(start) >= REFUSAL_TIMEOUT
+                {
+                    return Err(ErrorKind::NotLeader.into());
+                }
+            }
+            ProposeOutcome::HeldBy(_) => return Ok(None),
+            ProposeOutcome::TransactionOvertaken | ProposeOutcome::CheckAgain { .. } => {
+                return Err(unexpected_outcome());
+            }
+            ProposeOutcome::DiskFull { what } => return Err(ErrorKind::DiskFull(what).into()),
+            ProposeOutcome::Overloaded => {
+                if database.runtime.since(start) >= OVERLOAD_TIMEOUT {
+                    return Err(Resource::Queue.into());
+                }
+                let _queued = database.queue.writer();
+                database.runtime.sleep(OVERLOAD_PERIOD).await;
+            }
+        }
+    }
+}
+
+/// Waits while another request's claim has paused the collection. A write that waits for a lock
+/// must neither hold nor delay a pause, which would block the commit that releases the lock.
+async fn await_claims(
+    database: &Database,
+    command: &Command,
+    context: Option<&OperationContext<'_>>,
+    on_lock: OnLock,
+) -> Admission {
+    let turn = context.map(|it| &it.write.claim_turn);
+    match (on_lock, command) {
+        (OnLock::Wait, _) => turn.into_iter().for_each(ClaimTurn::release),
+        (OnLock::Return, Command::Write(write)) if !turn.is_some_and(ClaimTurn::holds_pause) => {
+            return database
+                .claims
+                .admit(std::slice::from_ref(&write.namespace))
+                .await;
+        }
+        (OnLock::Return, _) => {}
+    }
+    Admission::new()
+}
+
+/// Whether it changes collections or indexes, for which it does not say when it was planned.
+fn changes_catalog(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::CreateCollection { .. }
+            | Command::ModifyCollection { .. }
+            | Command::DropCollection { .. }
+            | Command::DropDatabase { .. }
+            | Command::RenameCollection { .. }
+            | Command::CreateIndexes { .. }
+            | Command::DropIndexes { .. }
+    )
+}
+
+/// Puts the time into the log if it is older there: whoever watches is told that a collection was
+/// changed when the last command was planned that says its own time.
+async fn mark_time(database: &Database) {
+    let now_ms = database.runtime.wall_ms();
+    let is_recent = |ms: i64| now_ms.saturating_sub(ms) < TIME_AGE_MAX_MS;
+    if database.node.written_ms().is_some_and(is_recent) {
+        return;
+    }
+    let mark = Command::time_mark(now_ms);
+    // Older members do without.
+    if let Ok(encoded) = mark.encode_for(database.node.status().feature_level) {
+        // The change itself is told what is in its way.
+        propose_once(database, &mark, encoded, None).await;
+    }
+}
+
+/// Why a request is of no use any more of which nothing was proposed.
+fn ended_before(context: &OperationContext<'_>) -> Option<Error> {
+    let ended = match context.is_out_of_time() {
+        true => ErrorKind::TimeLimit,
+        false if context.caller.is_killed() => ErrorKind::Interrupted,
+        false => return None,
+    };
+    Some(Error::from(ended).before_any_write())
+}
+
+/// Waits for a writer's turn: while the engine has more before it than it should, writers take turns
+/// instead of being turned away.
+pub(super) async fn take_turn(database: &Database, bytes: usize) {
+    let delay = database.node.write_delay(bytes, database.runtime.now());
+    if delay.is_zero() {
+        return;
+    }
+    let _queued = database.queue.writer();
+    database.runtime.sleep(delay).await;
+    let micros = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
+    database
+        .throttled_micros
+        .fetch_add(micros, Ordering::Relaxed);
+}
+
+/// Returns once every member has said what it reads. Whoever founds a cluster does so a moment
+/// after it leads, and counts as the oldest version until then.
+async fn await_announcements(database: &Database) {
+    let give_up = database.runtime.now() + ANNOUNCEMENT_TIMEOUT;
+    loop {
+        let status = database.node.status();
+        let announced = status.feature_level >= node::FEATURE_LEVEL
+            || status.membership.members.keys().all(|id| {
+                let member = status.member(*id).unwrap_or_default();
+                !member.addresses.client.is_empty()
+            });
+        if announced || database.runtime.now() >= give_up {
+            return;
+        }
+        database.runtime.sleep(ANNOUNCEMENT_PERIOD).await;
+    }
+}
+
+/// Proposes for a request, which owes its client an answer from then on.
+async fn propose_in_time(
+    context: &OperationContext<'_>,
+    proposing: impl Future<Output = ProposeOutcome>,
+) -> ProposeOutcome {
+    let (progress, runtime) = (&context.write, &context.database.runtime);
+    let owed_before = progress.owes_answer.swap(true, Ordering::Relaxed);
+    let asked = runtime.now();
+    let outcome = proposing.await;
+    if let ProposeOutcome::Applied { .. } = outcome {
+        progress.has_proposed.store(true, Ordering::Relaxed);
+        let concern = &context.write_concern;
+        if is_overdue(concern, runtime.since(asked)) || context.is_out_of_time() {
+            progress.is_late.store(true, Ordering::Relaxed);
+        }
+    }
+    progress.owes_answer.store(owed_before, Ordering::Relaxed);
+    outcome
+}
+
+/// Whether a write that was acknowledged after so long has missed its `wtimeout`.
+fn is_overdue(concern: &WriteConcern, taken: Duration) -> bool {
+    let limit = concern.timeout_ms.filter(|ms| *ms > 0);
+    match concern.w {
+        // The first member to apply it is this one.
+        Acknowledgement::Members(0 | 1) => false,
+        _ => limit.is_some_and(|ms| taken > Duration::from_millis(ms)),
+    }
+}
+
+async fn propose_once(
+    database: &Database,
+    command: &Command,
+    encoded: Vec<u8>,
+    blocked: Option<BlockedWrite>,
+) -> ProposeOutcome {
+    let outcome = ask(|done| match blocked {
+        Some(write) => database.node.propose_blocked(encoded, write, done),
+        None if database.node.has_open_transactions() => {
+            let written = WriteSet::of(command);
+            database.node.propose_named(encoded, written, done);
+        }
+        None => database.node.propose(encoded, done),
+    });
+    outcome.await.unwrap_or(ProposeOutcome::Unknown)
+}
+
+/// Only the end of a transaction is answered so.
+fn unexpected_outcome() -> Error {
+    Error::internal("a non-transactional write was rejected as a transaction commit")
+}
+
+/// Runs a plan to its end.
+pub async fn run(
+    context: &OperationContext<'_>,
+    planner: WritePlanner,
+) -> Result<WriteOutcome, Error> {
+    run_after(context, planner, false).await
+}
+
+/// Runs a plan to its end, after others of the same request that may have changed something.
+pub async fn run_after(
+    context: &OperationContext<'_>,
+    planner: WritePlanner,
+    anything_applied: bool,
+) -> Result<WriteOutcome, Error> {
+    let outcome = run_steps(context, planner, anything_applied).await;
+    context.write.claim_turn.release();
+    outcome
+}
+
+async fn run_steps(
+    context: &OperationContext<'_>,
+    mut planner: WritePlanner,
+    mut anything_applied: bool,
+) -> Result<WriteOutcome, Error> {
+    let database = context.database;
+    let mut searching = false;
+    let at_most_once = context.is_retryable;
+    // Nothing of a transaction lasts before its end.
+    let lasts = context.transaction.is_none();
+    anything_applied &= lasts;
+    if anything_applied {
+        context.write.owes_answer.store(true, Ordering::Relaxed);
+    }
+    loop {
+        // Looking for candidates may take long; naming documents does not.
+        let step = database
+            .runtime
+            .blocking(searching, || next_step(database, &mut planner));
+        if let Some(transaction) = &context.transaction
+            && planner.has_results()
+        {
+            transaction.fix_snapshot();
+        }
+        // A search that could not go on has not found all that it should.
+        if searching && context.caller.is_cut_short() {
+            return Err(match anything_applied {
+                true => after_a_part(ErrorKind::Interrupted.into(), at_most_once),
+                false => ErrorKind::Interrupted.into(),
+            });
+        }
+        let claim_turn = &context.write.claim_turn;
+        claim_turn.release_unless_claiming(&planner);
+        let done = match step {
+            Ok(Step::Finished) => {
+                let outcome = planner.outcome();
+                if outcome.errors().next().is_some() {
+                    context.write.note_refused();
+                }
+                return Ok(outcome);
+            }
+            Ok(_) if anything_applied && context.is_out_of_time() => {
+                Err(ErrorKind::TimeLimit.into())
+            }
+            Ok(Step::NeedSnapshot) => {
+                searching = true;
+                if lasts {
+                    claim_turn.wait(&database.claims, &mut planner).await;
+                }
+                let view = read_point::planning_view(context).await;
+                view.map(|view| planner.snapshot(&*view))
+            }
+            Ok(Step::Propose(command)) => {
+                let mut parts = Parts::default();
+                let proposed = parts.propose(context, &mut planner, command).await;
+                let reply = parts.into_reply();
+                anything_applied |= lasts && reply.is_some();
+                planner.applied(Reply::Write(reply.unwrap_or_default()))?;
+                proposed
+            }
+            Err(failure) => Err(failure),
+        };
+        match done {
+            Ok(()) => {}
+            // What was done is told, and which statements were not reached.
+            Err(failure) if anything_applied && matches!(failure.kind(), ErrorKind::TimeLimit) => {
+                let error = DocumentError::location(MAX_TIME_EXPIRED, failure.to_string());
+                planner.give_up(&error.into());
+                return Ok(planner.outcome());
+            }
+            Err(failure) if anything_applied => return Err(after_a_part(failure, at_most_once)),
+            Err(failure) => return Err(failure),
+        }
+    }
+}
+
+/// A failure that came after a part of the command was applied. To run the command again is safe
+/// only where the session remembers that part: otherwise nothing may invite the driver to it.
+fn after_a_part(mut failure: Error, at_most_once: bool) -> Error {
+    failure.nothing_written = false;
+    if !at_most_once {
+        failure.retry = None;
+    }
+    failure
+}
+
+fn next_step(database: &Database, planner: &mut WritePlanner) -> Result<Step, Error> {
+    planner.set_edition(Command::edition_for(database.node.status().feature_level));
+    let now_ms = database.runtime.wall_ms();
+    let mut environment = Environment {
+        now_ms,
+        generate_id: &mut || database.runtime.object_id(),
+        next_timestamp: &mut || database.timestamps.next(now_ms),
+    };
+    planner
+        .next(&mut environment)
+        .map_err(|error| Error::from(error).before_any_write())
+}
+
+/// A reply of another command's kind: a defect, reported as such.
+pub fn unexpected(reply: &Reply) -> Error {
+    Error::internal(format!(
+        "unexpected reply from the state machine: {reply:?}"
+    ))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,190 @@
+//! Proposes one write command, in parts if transactions have locked some of its documents.
+//!
+//! As in MongoDB, such a write proceeds in order up to a locked document, waits for that one and
+//! continues. It never needs all of its documents unlocked at once. Without contention the command
+//! is one log entry.
+
+use std::sync::atomic::Ordering;
+
+use bson::RawBson;
+use query::write::WritePlanner;
+use state_machine::{Command, Operation, Reply, Split, StatementResult, WriteCommand, WriteReply};
+
+use super::{propose_blocked, try_propose_for, unexpected};
+use crate::{Error, OperationContext};
+
+/// The progress of one command.
+#[derive(Default)]
+pub(super) struct Parts {
+    /// The remainders that have not been proposed, the next one last.
+    remaining: Vec<Split>,
+    /// The results of complete statements; `None` until a part is applied.
+    reply: Option<WriteReply>,
+}
+
+impl Parts {
+    /// After a failure, earlier parts may have been applied: see [`Parts::into_reply`].
+    pub(super) async fn propose(
+        &mut self,
+        context: &OperationContext<'_>,
+        planner: &mut WritePlanner,
+        mut part: WriteCommand,
+    ) -> Result<(), Error> {
+        let (ordered, mut now_ms) = (part.ordered, part.now_ms);
+        // The counts so far of a statement whose documents are spread over several parts.
+        let mut earlier = None;
+        loop {
+            let Some((statements, WriteReply { mut results })) =
+                self.propose_prefix(context, planner, part).await?
+            else {
+                return Ok(());
+            };
+            if context.transaction.is_none() {
+                context.write.owes_answer.store(true, Ordering::Relaxed);
+            }
+            if let (Some(earlier), Some((_, result))) = (earlier.take(), results.first_mut()) {
+                add_counts(result, &earlier);
+            }
+            if let Some((_, StatementResult::Suspended { remaining, .. })) = results.last_mut() {
+                self.return_candidates(remaining);
+            }
+            let failed = matches!(
+                results.last(),
+                Some((_, StatementResult::Failed(_) | StatementResult::Stale))
+            );
+            let continues = |rest: Option<&Split>| matches!(rest, Some(Split::Documents(_)));
+            while failed && continues(self.remaining.last()) {
+                self.remaining.pop();
+            }
+            // The planner takes care of the statements that have no result.
+            if results.len() < statements || (failed && ordered) {
+                self.remaining.clear();
+            }
+            if continues(self.remaining.last()) {
+                earlier = results.pop().map(|(_, result)| result);
+            }
+            self.reply.get_or_insert_default().results.extend(results);
+            let Some(Split::Statements(next) | Split::Documents(next)) = self.remaining.pop()
+            else {
+                return Ok(());
+            };
+            // The time also seeds `$rand`, which must not repeat its numbers in every part.
+            now_ms += 1;
+            part = WriteCommand { now_ms, ..next };
+            refresh_current_date(&mut part, context.database.runtime.wall_ms());
+            now_ms = part.now_ms;
+        }
+    }
+
+    /// Gives up the later parts. The planner continues a suspended statement, with their candidates too.
+    fn return_candidates(&mut self, unreached: &mut Vec<RawBson>) {
+        while let Some(Split::Documents(mut part)) = self.remaining.pop() {
+            if let Operation::Update { candidates, .. } | Operation::Delete { candidates, .. } =
+                &mut part.statements[0].operation
+            {
+                unreached.append(candidates);
+            }
+        }
+        self.remaining.clear();
+    }
+
+    /// The results so far; `None` if nothing was applied.
+    pub(super) fn into_reply(self) -> Option<WriteReply> {
+        self.reply
+    }
+
+    /// Halves `part` until it is not blocked or cannot be split, and applies that much. Returns
+    /// the number of statements proposed, and their results; `None` if the planner takes the
+    /// rest of the command back.
+    async fn propose_prefix(
+        &mut self,
+        context: &OperationContext<'_>,
+        planner: &mut WritePlanner,
+        part: WriteCommand,
+    ) -> Result<Option<(usize, WriteReply)>, Error> {
+        let mut statements = part.statements.len();
+        let mut command = Command::Write(part);
+        let reply = loop {
+            if let Some(reply) = try_propose_for(context, &command).await? {
+                break reply;
+            }
+            let Command::Write(part) = &mut command else {
+                unreachable!("it was built as a write");
+            };
+            match part.split() {
+                None => {
+                    let position = self.reply.as_ref().map_or(0, |it| it.results.len());
+                    // With candidates it may be a later part of its statement.
+                    if !has_candidates(&part.statements[0].operation)
+                        && planner.require_search(position)
+                    {
+                        return Ok(None);
+                    }
+                    break propose_blocked(context.database, &command, Some(context)).await?;
+                }
+                Some(Split::Narrowed) => {}
+                Some(rest) => self.remaining.push(rest),
+            }
+            statements = part.statements.len();
+        };
+        match reply {
+            Reply::Write(reply) => Ok(Some((statements, reply))),
+            Reply::Failed(error) => Err(error.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+/// Keeps `$currentDate` from storing the time before a wait. A command has only one time, so one
+/// that may read `$$NOW` keeps the time for which its candidates were chosen.
+pub(super) fn refresh_current_date(write: &mut WriteCommand, wall_ms: i64) {
+    const NOW: &[u8] = b"$$NOW";
+    let reads_now = |bytes: &[u8]| bytes.windows(NOW.len()).any(|window| window == NOW);
+    let mut operations = write.statements.iter().map(|it| &it.operation);
+    let sets_date = operations.clone().any(|operation| {
+        matches!(operation, Operation::Update { update: RawBson::Document(update), .. }
+            if update.get_document("$currentDate").is_ok())
+    });
+    let needs_old_time = |operation: &Operation| match operation {
+        Operation::Insert { .. } => false,
+        Operation::Delete { filter, .. } => reads_now(filter.as_bytes()),
+        Operation::Update { filter, update, .. } => {
+            reads_now(filter.as_bytes())
+                || update.as_array().is_some_and(|it| reads_now(it.as_bytes()))
+        }
+    };
+    if sets_date && !operations.any(needs_old_time) {
+        write.now_ms = write.now_ms.max(wall_ms);
+    }
+}
+
+fn has_candidates(operation: &Operation) -> bool {
+    match operation {
+        Operation::Insert { .. } => false,
+        Operation::Update { candidates, .. } | Operation::Delete { candidates, .. } => {
+            !candidates.is_empty()
+        }
+    }
+}
+
+fn add_counts(result: &mut StatementResult, earlier: &StatementResult) {
+    use StatementResult::{Deleted, Suspended, Updated};
+    match (result, earlier) {
+        (
+            Updated {
+                matched, modified, ..
+            },
+            Updated {
+                matched: matched_before,
+                modified: modified_before,
+                ..
+            },
+        ) => {
+            *matched += matched_before;
+            *modified += modified_before;
+        }
+        (Suspended { done, .. }, _) => add_counts(done, earlier),
+        (Deleted { n, .. }, Deleted { n: before, .. }) => *n += before,
+        _ => {}
+    }
+}

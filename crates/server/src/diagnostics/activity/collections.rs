@@ -1,0 +1,63 @@
+//! Which collections are busy: how much the totals of [`Latencies`] rose in the last five to ten
+//! seconds.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use super::member_report::CollectionRates;
+use crate::diagnostics::latencies::{Latencies, Totals};
+
+/// Collections that are told of.
+const COLLECTIONS_MAX: usize = 20;
+
+type ByNamespace = BTreeMap<String, Totals>;
+
+/// The totals at two earlier times.
+#[derive(Debug, Default)]
+pub(super) struct Collections {
+    older: Option<(Instant, ByNamespace)>,
+    newer: Option<(Instant, ByNamespace)>,
+}
+
+impl Collections {
+    /// Notes how the totals stand; to be called every five seconds.
+    pub(super) fn note(&mut self, latencies: &Latencies) {
+        self.older = self.newer.take();
+        self.newer = Some((Instant::now(), latencies.by_collection()));
+    }
+
+    /// The busiest collections, those first that took most time.
+    pub(super) fn rates(&self, latencies: &Latencies) -> Vec<CollectionRates> {
+        let Some((since, before)) = self.older.as_ref().or(self.newer.as_ref()) else {
+            return Vec::new();
+        };
+        let seconds = since.elapsed().as_secs_f64().max(1.0);
+        let now = latencies.by_collection().into_iter();
+        let mut rates: Vec<_> = now
+            .map(|(namespace, now)| {
+                // One that was dropped meanwhile has begun anew.
+                let before = before.get(&namespace).copied().unwrap_or_default();
+                let rise = |of: fn(&Totals) -> u64| {
+                    of(&now).checked_sub(of(&before)).unwrap_or(of(&now)) as f64 / seconds
+                };
+                CollectionRates {
+                    reads: rise(|it| it.reads),
+                    writes: rise(|it| it.writes),
+                    read_ms: rise(|it| it.read_micros) / 1_000.0,
+                    write_ms: rise(|it| it.write_micros) / 1_000.0,
+                    namespace,
+                }
+            })
+            .filter(|rates| rates.reads + rates.writes > 0.0)
+            .collect();
+        busiest(&mut rates);
+        rates
+    }
+}
+
+/// Leaves those that took most time, in that order.
+pub(super) fn busiest(rates: &mut Vec<CollectionRates>) {
+    let time = |rates: &CollectionRates| rates.read_ms + rates.write_ms;
+    rates.sort_by(|a, b| time(b).total_cmp(&time(a)));
+    rates.truncate(COLLECTIONS_MAX);
+}

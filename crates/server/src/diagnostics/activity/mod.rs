@@ -1,0 +1,123 @@
+//! What goes on in the cluster, for people who look on: the dashboard and `cstore top`.
+//!
+//! ```text
+//! each command ── counters ── a sample a second ── history of this member ─┐
+//! the others' samples, every five seconds, or as often as somebody looks ───┴─ overview
+//! ```
+//!
+//! While nobody looks, a member reads some hundred counters a second, and asks each other member one
+//! small question every five seconds, so that the last minutes of a member that is lost are known.
+
+mod collections;
+mod history;
+mod latest_slow;
+mod member_report;
+mod overview;
+mod timings;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use database::wall_ms;
+use parking_lot::Mutex;
+
+use self::collections::Collections;
+use self::history::{History, Sample};
+use self::member_report::{MemberReport, Question};
+use self::overview::Overview;
+use self::timings::{Counters, Counts};
+use super::Diagnostics;
+use super::latencies::Kind;
+
+pub(crate) use latest_slow::LatestSlow;
+pub(crate) use overview::document;
+
+/// The kind of question, for the peer transport's small requests.
+pub(super) const ACTIVITY: u8 = 3;
+/// Seconds between two looks at the other members and at the collections' totals.
+const LOOK_PERIOD: i64 = 5;
+
+/// What this member knows of what goes on.
+#[derive(Default)]
+pub(crate) struct Activity {
+    reads: Counters,
+    writes: Counters,
+    commands: AtomicU64,
+    history: Mutex<History>,
+    collections: Mutex<Collections>,
+    /// By how many seconds the other members' clocks are ahead.
+    clocks: Mutex<BTreeMap<u64, i64>>,
+    /// What each member has told last, as far as it stays true when the member is gone.
+    remembered: Mutex<BTreeMap<u64, MemberReport>>,
+    overview: tokio::sync::Mutex<Option<(Instant, Arc<Overview>)>>,
+}
+
+impl Activity {
+    /// Counts a command that has ended.
+    pub(crate) fn note(&self, kind: Kind, elapsed: Duration) {
+        match kind {
+            Kind::Read => self.reads.add(elapsed),
+            Kind::Write => self.writes.add(elapsed),
+            Kind::Command => {
+                self.commands.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    }
+}
+
+/// What the counters showed last.
+#[derive(Default)]
+struct Shown {
+    reads: Counts,
+    writes: Counts,
+    commands: u64,
+}
+
+/// Keeps the history until the task is dropped.
+pub(crate) async fn run(diagnostics: Arc<Diagnostics>) {
+    let mut shown = Shown::default();
+    loop {
+        // Just after the turn of the second, on every member.
+        let into = u64::try_from(wall_ms().rem_euclid(1_000)).unwrap_or(0);
+        tokio::time::sleep(Duration::from_millis(1_002 - into)).await;
+        let second = wall_ms().div_euclid(1_000);
+        take_sample(&diagnostics, second, &mut shown);
+        if second % LOOK_PERIOD == 0 {
+            diagnostics
+                .activity
+                .collections
+                .lock()
+                .note(&diagnostics.latencies);
+            let diagnostics = diagnostics.clone();
+            tokio::spawn(async move { overview::ask_all(&diagnostics, false).await });
+        }
+    }
+}
+
+fn take_sample(diagnostics: &Diagnostics, second: i64, shown: &mut Shown) {
+    let activity = &diagnostics.activity;
+    let now = Shown {
+        reads: activity.reads.read(),
+        writes: activity.writes.read(),
+        commands: activity.commands.load(Ordering::Relaxed),
+    };
+    let sample = Sample {
+        second: second - 1,
+        reads: now.reads.since(&shown.reads),
+        writes: now.writes.since(&shown.writes),
+        commands: now.commands - shown.commands,
+    };
+    let member = diagnostics.node.status().id.0;
+    activity.history.lock().note(member, sample);
+    *shown = now;
+}
+
+/// This member's answer to another's question.
+pub(super) fn answer(diagnostics: &Diagnostics, question: &[u8]) -> Result<Vec<u8>, String> {
+    let malformed = |error: bson::error::Error| format!("malformed request: {error}");
+    let question: Question = bson::deserialize_from_slice(question).map_err(malformed)?;
+    let report = member_report::own(diagnostics, question);
+    bson::serialize_to_vec(&report).map_err(|error| error.to_string())
+}

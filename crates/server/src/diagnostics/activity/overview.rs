@@ -1,0 +1,381 @@
+//! The whole cluster as one member sees it: every member's status and report, brought together.
+//!
+//! Whoever looks, over HTTP or the wire protocol, gets the same document. Members are asked at most
+//! once in half a second, however many look.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bson::Document;
+use database::containment::blocking;
+use database::wall_ms;
+use node::hex;
+use serde::Serialize;
+
+use super::ACTIVITY;
+use super::collections::busiest;
+use super::history::MEMBERS_MAX;
+use super::member_report::{
+    self, CollectionRates, Event, MemberReport, OpenTransaction, Question, RunningCommand,
+    SlowCommand,
+};
+use crate::diagnostics::member_status::MemberStatus;
+use crate::diagnostics::{Diagnostics, cluster_status};
+use crate::failure::Failure;
+
+/// How long what was found out is good enough for the next who looks.
+const FRESH: Duration = Duration::from_millis(500);
+/// How long a member has to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// Two members tell of the same thing if they do so within this time.
+const SAME_EVENT_MS: i64 = 10_000;
+const EVENTS_MAX: usize = 100;
+const ROWS_MAX: usize = 50;
+
+/// The cluster at one time. Times are by the clock of the member that answers, in milliseconds since
+/// 1970.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct Overview {
+    now_ms: i64,
+    /// The member that answers.
+    member: u64,
+    cluster_id: String,
+    replica_set: String,
+    term: i64,
+    leader: Option<u64>,
+    /// A change of the members is under way.
+    joint: bool,
+    members: Vec<MemberOverview>,
+    transactions: Vec<OpenTransaction>,
+    running: Vec<RunningCommand>,
+    /// The least of what the members call slow.
+    slow_ms: i32,
+    slow: Vec<SlowCommand>,
+    collections: Vec<CollectionRates>,
+    events: Vec<Event>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+struct MemberOverview {
+    #[serde(flatten)]
+    status: MemberStatus,
+    /// Commands a second that read, and wrote, documents.
+    reads: f64,
+    writes: f64,
+    connections: u64,
+    cursors: u64,
+    change_streams: u64,
+    transactions_open: u64,
+}
+
+/// What goes on in the cluster, with its course after the second `since`.
+pub(crate) async fn document(
+    diagnostics: &Arc<Diagnostics>,
+    since: i64,
+) -> Result<Document, Failure> {
+    let overview = overview(diagnostics).await;
+    let mut document = bson::serialize_to_document(&*overview)?;
+    let course = {
+        let history = diagnostics.activity.history.lock();
+        history.course(since, last_complete())
+    };
+    document.insert("course", bson::serialize_to_document(&course)?);
+    Ok(document)
+}
+
+/// The last second of which all members have told by now.
+fn last_complete() -> i64 {
+    wall_ms() / 1_000 - 1
+}
+
+async fn overview(diagnostics: &Arc<Diagnostics>) -> Arc<Overview> {
+    // Others who look meanwhile wait for the same answers.
+    let mut latest = diagnostics.activity.overview.lock().await;
+    if let Some((at, overview)) = &*latest
+        && at.elapsed() < FRESH
+    {
+        return overview.clone();
+    }
+    let (members, reports) = tokio::join!(
+        cluster_status::collect(diagnostics),
+        ask_all(diagnostics, true)
+    );
+    let overview = Arc::new(bring_together(diagnostics, members, reports));
+    *latest = Some((Instant::now(), overview.clone()));
+    overview
+}
+
+/// Asks all members what goes on at them, and remembers what they did in the last seconds. Those that
+/// do not answer, or do not know the question, are left out.
+pub(super) async fn ask_all(
+    diagnostics: &Arc<Diagnostics>,
+    in_full: bool,
+) -> BTreeMap<u64, MemberReport> {
+    let status = diagnostics.node.status();
+    let mut asked = Vec::new();
+    for id in status.membership.members.keys().copied() {
+        let shared = diagnostics.clone();
+        if id == status.id {
+            if in_full {
+                let question = Question {
+                    after: i64::MAX,
+                    in_full,
+                };
+                let own = move || Some(member_report::own(&shared, question));
+                asked.push((
+                    id.0,
+                    blocking(&diagnostics.database, "a status report", own),
+                ));
+            }
+            continue;
+        }
+        let peer = status.member(id).unwrap_or_default().addresses.peer;
+        asked.push((
+            id.0,
+            blocking(&diagnostics.database, "a peer status request", move || {
+                ask(&shared, id.0, &peer, in_full)
+            }),
+        ));
+    }
+    let mut reports = BTreeMap::new();
+    for (id, task) in asked {
+        // A task that panicked has told so.
+        if let Ok(Some(report)) = task.await {
+            reports.insert(id, report);
+        }
+    }
+    reports
+}
+
+/// What a member answers, with all times by this member's clock.
+fn ask(diagnostics: &Diagnostics, id: u64, peer: &str, in_full: bool) -> Option<MemberReport> {
+    let known = diagnostics.activity.history.lock().last(id);
+    let ahead = diagnostics.activity.clocks.lock().get(&id).copied();
+    let question = Question {
+        after: known + ahead.unwrap_or(0),
+        in_full,
+    };
+    let question = bson::serialize_to_vec(&question).ok()?;
+    let answer = diagnostics
+        .node
+        .ask_peer(peer, ACTIVITY, &question, ANSWER_TIMEOUT)
+        .ok()?;
+    let mut report: MemberReport = bson::deserialize_from_slice(&answer).ok()?;
+    // In whole seconds, so that the way of an answer moves nothing.
+    let ahead = (report.now_ms - wall_ms() + 500).div_euclid(1_000);
+    diagnostics.activity.clocks.lock().insert(id, ahead);
+    report.set_back(ahead);
+    let mut history = diagnostics.activity.history.lock();
+    for sample in std::mem::take(&mut report.seconds) {
+        history.note(id, sample);
+    }
+    Some(report)
+}
+
+impl MemberReport {
+    fn set_back(&mut self, seconds: i64) {
+        for sample in &mut self.seconds {
+            sample.second -= seconds;
+        }
+        for slow in &mut self.slow {
+            slow.at_ms -= seconds * 1_000;
+        }
+        for event in &mut self.events {
+            event.at_ms -= seconds * 1_000;
+        }
+    }
+}
+
+fn bring_together(
+    diagnostics: &Diagnostics,
+    members: Vec<MemberStatus>,
+    mut reports: BTreeMap<u64, MemberReport>,
+) -> Overview {
+    let status = diagnostics.node.status();
+    let until = last_complete();
+    let members = members.into_iter().map(|status| {
+        let rates = diagnostics.activity.history.lock().rates(status.id, until);
+        let report = reports.get(&status.id);
+        let number = |of: fn(&MemberReport) -> u64| report.map_or(0, of);
+        MemberOverview {
+            reads: rates.reads,
+            writes: rates.writes,
+            connections: number(|it| it.connections),
+            cursors: number(|it| it.cursors),
+            change_streams: number(|it| it.change_streams),
+            transactions_open: number(|it| it.transactions_open),
+            status,
+        }
+    });
+    let members = members.collect();
+    let slow_ms = reports.values().map(|report| report.slow_ms).min();
+    remember(&mut diagnostics.activity.remembered.lock(), &mut reports);
+    let mut all = MemberReport::default();
+    for report in reports.values_mut() {
+        all.transactions.append(&mut report.transactions);
+        all.running.append(&mut report.running);
+        all.slow.append(&mut report.slow);
+        all.collections.append(&mut report.collections);
+        all.events.append(&mut report.events);
+    }
+    all.transactions
+        .sort_by_key(|it| std::cmp::Reverse(it.open_ms));
+    all.transactions.truncate(ROWS_MAX);
+    all.running
+        .sort_by_key(|it| std::cmp::Reverse(it.running_ms));
+    all.running.truncate(ROWS_MAX);
+    all.slow.sort_by_key(|it| std::cmp::Reverse(it.at_ms));
+    all.slow.truncate(ROWS_MAX);
+    Overview {
+        now_ms: wall_ms(),
+        member: status.id.0,
+        cluster_id: hex(&status.cluster_id),
+        replica_set: diagnostics.settings.replica_set.clone(),
+        term: i64::try_from(status.term.0).unwrap_or(i64::MAX),
+        leader: status.leader.map(|leader| leader.0),
+        joint: status.membership.outgoing.is_some(),
+        members,
+        transactions: all.transactions,
+        running: all.running,
+        slow_ms: slow_ms.unwrap_or_default(),
+        slow: all.slow,
+        collections: sum(all.collections),
+        events: told_once(all.events),
+    }
+}
+
+/// Adds what the members that are gone have told before: one wants to know what led to it.
+fn remember(
+    remembered: &mut BTreeMap<u64, MemberReport>,
+    reports: &mut BTreeMap<u64, MemberReport>,
+) {
+    for (id, report) in reports.iter() {
+        let past = MemberReport {
+            slow: report.slow.clone(),
+            events: report.events.clone(),
+            ..MemberReport::default()
+        };
+        remembered.insert(*id, past);
+    }
+    while remembered.len() > MEMBERS_MAX {
+        remembered.pop_first();
+    }
+    for (id, past) in remembered.iter() {
+        reports.entry(*id).or_insert_with(|| past.clone());
+    }
+}
+
+/// Each collection once, with what all members did to it.
+fn sum(rates: Vec<CollectionRates>) -> Vec<CollectionRates> {
+    let mut sums: BTreeMap<String, CollectionRates> = BTreeMap::new();
+    for rates in rates {
+        let sum = sums.entry(rates.namespace.clone()).or_default();
+        sum.namespace = rates.namespace;
+        sum.reads += rates.reads;
+        sum.writes += rates.writes;
+        sum.read_ms += rates.read_ms;
+        sum.write_ms += rates.write_ms;
+    }
+    let mut sums = sums.into_values().collect();
+    busiest(&mut sums);
+    sums
+}
+
+/// The latest first; what several members tell alike stands there once, with all who told of it.
+fn told_once(mut events: Vec<Event>) -> Vec<Event> {
+    events.sort_by_key(|event| event.at_ms);
+    let mut once: Vec<Event> = Vec::new();
+    for event in events {
+        let recent = once.iter_mut().rev();
+        let mut recent = recent.take_while(|it| event.at_ms - it.at_ms <= SAME_EVENT_MS);
+        let same =
+            recent.find(|it| gist(it) == gist(&event) && !it.members.contains(&event.members[0]));
+        match same {
+            Some(same) => same.members.extend(event.members),
+            None => once.push(event),
+        }
+    }
+    once.reverse();
+    once.truncate(EVENTS_MAX);
+    once
+}
+
+/// What has happened, without how long it took and why: each member may see that otherwise.
+fn gist(event: &Event) -> &str {
+    let sentence = event.sentence.as_str();
+    let ends = ["; ", ": ", ", after "].into_iter();
+    let end = ends.filter_map(|end| sentence.find(end)).min();
+    &sentence[..end.unwrap_or(sentence.len())]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_several_members_tell_stands_there_once() {
+        let event = |at_ms, member, sentence: &str| Event {
+            at_ms,
+            sentence: sentence.to_owned(),
+            members: vec![member],
+            ..Event::default()
+        };
+        let events = told_once(vec![
+            event(1_000, 1, "member 2 (h:1) elected leader; failover 9 ms"),
+            event(1_000, 1, "member 3 (h:2) is unreachable: reset"),
+            event(1_400, 2, "member 2 (h:1) elected leader; failover 12 ms"),
+            event(2_000, 1, "member 2 (h:1) elected leader"),
+            event(99_000, 3, "member 2 (h:1) elected leader"),
+        ]);
+        let told: Vec<_> = events
+            .iter()
+            .map(|it| (it.at_ms, it.members.as_slice()))
+            .collect();
+        assert_eq!(
+            told,
+            [
+                (99_000, &[3_u64][..]),
+                (2_000, &[1]),
+                (1_000, &[1]),
+                (1_000, &[1, 2]),
+            ]
+        );
+    }
+
+    #[test]
+    fn what_a_lost_member_has_told_is_remembered() {
+        let report = |sentence: &str| MemberReport {
+            connections: 7,
+            events: vec![Event {
+                sentence: sentence.to_owned(),
+                ..Event::default()
+            }],
+            ..MemberReport::default()
+        };
+        let mut remembered = BTreeMap::new();
+        let mut reports = BTreeMap::from([(1, report("a")), (2, report("b"))]);
+        remember(&mut remembered, &mut reports);
+        let mut later = BTreeMap::from([(1, report("c"))]);
+        remember(&mut remembered, &mut later);
+        assert_eq!(later[&1].events[0].sentence, "c");
+        assert_eq!(later[&2].events[0].sentence, "b");
+        assert_eq!(later[&2].connections, 0, "it has none any more");
+    }
+
+    #[test]
+    fn a_collection_s_work_on_all_members_is_one_row() {
+        let rates = |namespace: &str, reads, read_ms| CollectionRates {
+            namespace: namespace.to_owned(),
+            reads,
+            read_ms,
+            ..CollectionRates::default()
+        };
+        let sums = sum(vec![
+            rates("a.b", 1.0, 2.0),
+            rates("a.c", 9.0, 3.0),
+            rates("a.b", 2.0, 5.0),
+        ]);
+        assert_eq!(sums, [rates("a.b", 3.0, 7.0), rates("a.c", 9.0, 3.0)]);
+    }
+}

@@ -1,0 +1,246 @@
+//! What each member says of itself, gathered over the peer port; a member that does not answer in
+//! time is listed as unreachable.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bson::Document;
+use database::containment::blocking;
+use node::{NodeId, NodeStatus, RoleName, hex};
+
+use super::member_status::MemberStatus;
+use super::{Diagnostics, memory_use, space_report};
+
+/// The kind of question, for the peer transport's small requests.
+pub(super) const MEMBER_REPORT: u8 = 1;
+/// How long a member has to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_000);
+
+/// This member. Lists its directory: not to be called where nothing may wait.
+pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
+    let status = diagnostics.node.status();
+    let indices = diagnostics.node.indices();
+    let settings = &diagnostics.settings;
+    let archive = diagnostics.node.archive();
+    let recorded = recorded(&status, status.id);
+    // Each field by its name: one that is added is not forgotten here.
+    MemberStatus {
+        id: recorded.id,
+        role: role_name(status.role).to_owned(),
+        voter: recorded.voter,
+        leaving: recorded.leaving,
+        priority: recorded.priority,
+        feature_level: recorded.feature_level,
+        held_feature_level: diagnostics.node.held_feature_level(),
+        pid: std::process::id(),
+        listen: settings.advertise.clone(),
+        peer_listen: settings.peer_advertise.clone(),
+        admin_listen: settings.admin_advertise.clone(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        uptime_s: diagnostics.started.elapsed().as_secs(),
+        last_index: indices.last,
+        commit_index: indices.commit,
+        applied_index: indices.applied,
+        durable_index: indices.durable,
+        written_ms: diagnostics.node.written_ms(),
+        snapshot_bytes: diagnostics.node.incoming_snapshot_bytes(),
+        memory: named_numbers(memory_use::report(diagnostics)),
+        archived_index: archive.as_ref().map(|archive| archive.archived_index),
+        archive_error: archive.and_then(|archive| archive.trouble()),
+        disk_full: status.disk_full.clone(),
+        space: named_numbers(space_report::of_member(diagnostics)),
+        reachable: true,
+        lag_entries: None,
+        error: None,
+    }
+}
+
+fn named_numbers(numbers: Vec<(&'static str, u64)>) -> Document {
+    let signed = |number| i64::try_from(number).unwrap_or(i64::MAX);
+    numbers
+        .into_iter()
+        .map(|(name, number)| (name.to_owned(), signed(number).into()))
+        .collect()
+}
+
+/// What the membership says of a member.
+fn recorded(status: &NodeStatus, id: NodeId) -> MemberStatus {
+    let membership = &status.membership;
+    let context = status.member(id).unwrap_or_default();
+    let outgoing = membership.outgoing.as_ref();
+    MemberStatus {
+        id: id.0,
+        role: "unknown".to_owned(),
+        voter: membership.voters.contains(&id),
+        leaving: outgoing.is_some_and(|old| old.contains(&id)) && !membership.voters.contains(&id),
+        priority: membership
+            .members
+            .get(&id)
+            .map_or(0, |member| member.priority),
+        feature_level: context.feature_level,
+        listen: context.addresses.client,
+        peer_listen: context.addresses.peer,
+        admin_listen: context.addresses.admin,
+        ..MemberStatus::default()
+    }
+}
+
+fn role_name(role: RoleName) -> &'static str {
+    match role {
+        RoleName::Leader => "leader",
+        RoleName::Follower => "follower",
+        RoleName::Candidate | RoleName::PreCandidate => "candidate",
+        RoleName::Learner => "learner",
+    }
+}
+
+/// The reply to another member's request for this one's status.
+pub(super) fn answer_member(diagnostics: &Diagnostics) -> Result<Vec<u8>, String> {
+    answer(
+        &hex(&diagnostics.node.status().cluster_id),
+        &own(diagnostics),
+    )
+}
+
+/// What a member of `cluster` answers.
+fn answer(cluster: &str, own: &MemberStatus) -> Result<Vec<u8>, String> {
+    let mut answer = bson::doc! { "cluster_id": cluster };
+    answer.extend(bson::serialize_to_document(own).map_err(|error| error.to_string())?);
+    for field in MemberStatus::OF_THE_ASKER {
+        answer.remove(field);
+    }
+    answer.to_vec().map_err(|error| error.to_string())
+}
+
+/// What a member of `cluster` has said of itself, besides what is `recorded` of it; or why it
+/// cannot be believed.
+fn believe(recorded: &MemberStatus, answer: &[u8], cluster: &str) -> Result<MemberStatus, String> {
+    let malformed = |_| "malformed response".to_owned();
+    let answer = Document::from_reader(answer).map_err(malformed)?;
+    let theirs = answer.get_str("cluster_id").unwrap_or_default();
+    if theirs != cluster {
+        return Err(format!(
+            "the node at {} belongs to another cluster ({theirs})",
+            recorded.peer_listen
+        ));
+    }
+    let recorded = recorded.clone();
+    Ok(MemberStatus {
+        id: recorded.id,
+        voter: recorded.voter,
+        leaving: recorded.leaving,
+        priority: recorded.priority,
+        feature_level: recorded.feature_level,
+        listen: recorded.listen,
+        peer_listen: recorded.peer_listen,
+        admin_listen: recorded.admin_listen,
+        reachable: true,
+        ..bson::deserialize_from_document(answer).map_err(malformed)?
+    })
+}
+
+/// All members, in order of id.
+pub(crate) async fn collect(diagnostics: &Arc<Diagnostics>) -> Vec<MemberStatus> {
+    let status = diagnostics.node.status();
+    let mut asked = Vec::new();
+    for id in status.membership.members.keys() {
+        if *id == status.id {
+            let shared = diagnostics.clone();
+            asked.push(blocking(
+                &diagnostics.database,
+                "a status report",
+                move || own(&shared),
+            ));
+            continue;
+        }
+        let recorded = recorded(&status, *id);
+        let (node, cluster) = (diagnostics.node.clone(), hex(&status.cluster_id));
+        asked.push(blocking(
+            &diagnostics.database,
+            "a peer status request",
+            move || {
+                let peer = &recorded.peer_listen;
+                node.ask_peer(peer, MEMBER_REPORT, &[], ANSWER_TIMEOUT)
+                    .and_then(|answer| believe(&recorded, &answer, &cluster))
+                    .unwrap_or_else(|error| MemberStatus {
+                        error: Some(error),
+                        ..recorded
+                    })
+            },
+        ));
+    }
+    let mut members = Vec::with_capacity(asked.len());
+    for task in asked {
+        // A task that panicked has told so; its member is left out.
+        members.extend(task.await.ok());
+    }
+    note_lag(&mut members);
+    members
+}
+
+fn note_lag(members: &mut [MemberStatus]) {
+    let newest = members.iter().map(|member| member.last_index).max();
+    for member in members.iter_mut().filter(|member| member.reachable) {
+        let behind = newest.map(|newest| newest.saturating_sub(member.applied_index));
+        member.lag_entries = behind;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bson::doc;
+
+    #[test]
+    fn a_member_hears_what_another_says_of_itself() {
+        let said = MemberStatus {
+            id: 7,
+            role: "learner".to_owned(),
+            last_index: 1 << 40,
+            memory: doc! { "budget": 1_i64 << 30, "memtables": 7_i64 },
+            reachable: true,
+            ..MemberStatus::default()
+        };
+        let answer = answer("c", &said).expect("written");
+        let recorded = MemberStatus {
+            id: 2,
+            peer_listen: "b:1".to_owned(),
+            ..MemberStatus::default()
+        };
+        let heard = believe(&recorded, &answer, "c").expect("believed");
+        let expected = MemberStatus {
+            id: 2,
+            peer_listen: "b:1".to_owned(),
+            ..said
+        };
+        assert_eq!(heard, expected);
+        let other = believe(&recorded, &answer, "d").expect_err("another cluster");
+        assert_eq!(other, "the node at b:1 belongs to another cluster (c)");
+    }
+
+    /// Fields stand in the order in which programs print them; what the asker adds is not part of
+    /// an answer.
+    #[test]
+    fn an_answer_has_the_fields_that_other_versions_read() {
+        let bytes = answer("c", &MemberStatus::default()).expect("written");
+        let answer = Document::from_reader(&*bytes).expect("a document");
+        // Others may be among them.
+        let known = "cluster_id id role voter leaving priority feature_level pid listen peer_listen admin_listen version \
+                     uptime_s last_index commit_index applied_index durable_index";
+        let known: Vec<&str> = known.split(' ').collect();
+        let mut names: Vec<&str> = answer.keys().map(String::as_str).collect();
+        assert!(
+            MemberStatus::OF_THE_ASKER
+                .iter()
+                .all(|name| !names.contains(name))
+        );
+        names.retain(|name| known.contains(name));
+        assert_eq!(names, known);
+        assert!(
+            answer
+                .values()
+                .skip(1)
+                .all(|value| !matches!(value, bson::Bson::Int32(_)))
+        );
+    }
+}

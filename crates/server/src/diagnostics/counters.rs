@@ -1,0 +1,34 @@
+//! Counters of connections and commands.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+/// What `serverStatus` and `/metrics` show.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    pub connections: AtomicUsize,
+    pub connections_created: AtomicU64,
+    pub connections_refused: AtomicU64,
+    pub protocol_errors: AtomicU64,
+    pub requests: AtomicU64,
+    pub failures: AtomicU64,
+    pub bytes_in: AtomicU64,
+    pub bytes_out: AtomicU64,
+    pub inserts: AtomicU64,
+    pub queries: AtomicU64,
+    pub updates: AtomicU64,
+    pub deletes: AtomicU64,
+    pub get_mores: AtomicU64,
+    pub commands: AtomicU64,
+    /// Commands that a fault of the program has ended.
+    pub faults: AtomicU64,
+}
+
+impl Counters {
+    pub(crate) fn add(counter: &AtomicU64, amount: u64) {
+        counter.fetch_add(amount, Ordering::Relaxed);
+    }
+
+    pub(crate) fn read(counter: &AtomicU64) -> u64 {
+        counter.load(Ordering::Relaxed)
+    }
+}

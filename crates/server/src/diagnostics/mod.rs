@@ -1,0 +1,164 @@
+//! What operators can learn about a member: counters, running and slow operations, the profiler,
+//! latencies, and the status of the other members. Nothing here changes data.
+
+pub(crate) mod activity;
+pub(crate) mod cluster_status;
+mod counters;
+pub(crate) mod elections;
+pub(crate) mod ended_command;
+pub(crate) mod excerpt;
+pub(crate) mod latencies;
+pub(crate) mod member_status;
+pub(crate) mod memory_use;
+pub(crate) mod operation;
+pub(crate) mod profiler;
+pub(crate) mod slow_log;
+pub(crate) mod space_report;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use database::Database;
+use database::change_streams::transfer;
+use database::transactions::{Client, SessionTransaction};
+use node::{Node, Notices};
+
+use crate::program_log::ProgramLog;
+use crate::settings::Settings;
+
+pub(crate) use counters::Counters;
+
+/// The diagnostic state of one member, and the sources that it reports on.
+pub(crate) struct Diagnostics {
+    pub database: Arc<Database>,
+    pub node: Node,
+    pub settings: Settings,
+    /// The server log.
+    pub log: Arc<ProgramLog>,
+    /// The way into it.
+    pub notices: Notices,
+    pub counters: Counters,
+    pub operations: operation::Operations,
+    pub slow_log: slow_log::SlowLog,
+    pub profiler: profiler::Profiler,
+    pub latencies: latencies::Latencies,
+    pub activity: activity::Activity,
+    pub elections: elections::Elections,
+    pub started: Instant,
+    /// The memory that messages hold.
+    message_bytes: Box<dyn Fn() -> usize + Send + Sync>,
+}
+
+impl Diagnostics {
+    pub(crate) fn new(
+        database: Arc<Database>,
+        settings: Settings,
+        log: Arc<ProgramLog>,
+        message_bytes: impl Fn() -> usize + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let diagnostics = Arc::new(Diagnostics {
+            node: database.node.clone(),
+            notices: database.notices.clone(),
+            counters: Counters::default(),
+            operations: Default::default(),
+            slow_log: slow_log::SlowLog::new(settings.slow_ms, log.clone()),
+            profiler: Default::default(),
+            latencies: Default::default(),
+            activity: Default::default(),
+            elections: Default::default(),
+            started: Instant::now(),
+            message_bytes: Box::new(message_bytes),
+            database,
+            settings,
+            log,
+        });
+        let weak = Arc::downgrade(&diagnostics);
+        diagnostics.node.on_change(Box::new(move |status| {
+            if let Some(this) = weak.upgrade() {
+                this.elections.update(status);
+            }
+        }));
+        let weak = Arc::downgrade(&diagnostics);
+        diagnostics
+            .database
+            .transactions
+            .on_end(move |transaction, outcome| {
+                if let Some(this) = weak.upgrade() {
+                    let open = transaction.began.elapsed();
+                    this.latencies.note_transaction(open);
+                    this.slow_log
+                        .note_transaction(transaction, outcome, open, &this.operations);
+                }
+            });
+        diagnostics
+    }
+
+    /// Answers other members' requests from now on.
+    pub(crate) fn answer_members(self: &Arc<Self>) {
+        let weak = Arc::downgrade(self);
+        self.node.set_request_handler(Box::new(move |kind, body| {
+            let this = weak.upgrade().ok_or("the node is stopping")?;
+            match kind {
+                cluster_status::MEMBER_REPORT => cluster_status::answer_member(&this),
+                transfer::CHANGES => transfer::answer(&this.node, body),
+                activity::ACTIVITY => activity::answer(&this, body),
+                _ => Err(format!("unknown request kind {kind}")),
+            }
+        }));
+    }
+
+    /// Counts a command that has ended, and logs or profiles it if it qualifies.
+    pub(crate) fn note(&self, ended: &ended_command::EndedCommand<'_>) {
+        let (operation, elapsed) = (ended.operation, ended.elapsed);
+        if let Some(transaction) = ended.transaction {
+            transaction
+                .progress
+                .note_statement(elapsed, operation.connection, || Client {
+                    connection: operation.connection,
+                    peer: operation.identity.peer,
+                    app_name: operation.app_name.lock().clone(),
+                });
+        }
+        match self.profiler.rules_of(ended) {
+            None => self
+                .slow_log
+                .note(ended, || self.slow_log.is_chosen(elapsed)),
+            Some(rules) => self.profiler.note(ended, &rules, &self.slow_log),
+        }
+        let kind = self.latencies.note(ended.command, ended.request, elapsed);
+        self.activity.note(kind, elapsed);
+    }
+
+    /// Connections that are open.
+    pub(crate) fn connections_open(&self) -> usize {
+        self.counters.connections.load(Ordering::Relaxed)
+    }
+}
+
+/// The transactions of this member, in numbers.
+pub(crate) struct TransactionTotals {
+    /// Begun and not ended.
+    pub open: u64,
+    /// Of these, those whose statement or end is under way; the others wait for their clients.
+    pub active: u64,
+    /// The rest counts from the start of the process.
+    pub started: u64,
+    pub committed: u64,
+    /// All that were not committed, or not for all that this member knows.
+    pub aborted: u64,
+}
+
+pub(crate) fn transaction_totals(diagnostics: &Diagnostics) -> TransactionTotals {
+    let transactions = &diagnostics.database.transactions;
+    let open = transactions.open();
+    let under_way = diagnostics.operations.transactions_under_way();
+    let is_active = |it: &SessionTransaction| under_way.contains_key(&it.name());
+    TransactionTotals {
+        open: open.len() as u64,
+        active: open.iter().filter(|it| is_active(it)).count() as u64,
+        started: Counters::read(&transactions.started),
+        committed: Counters::read(&transactions.committed),
+        aborted: Counters::read(&transactions.aborted),
+    }
+}

@@ -1,0 +1,397 @@
+//! The commands that connections run, as others may see and stop them. A connection runs one at a
+//! time, so each has one place, which is used again: a command costs a lock that is hardly ever
+//! waited for, and a copy of its first KiB.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bson::Document;
+use database::cursors::Control;
+use database::{Caller, ClientId, Runtime};
+use parking_lot::Mutex;
+use query::{Interrupt, Owner, PlanSummary};
+use query_language::interruption::Requester;
+
+use super::excerpt::Excerpt;
+use crate::command_entry::{Access, Class, Entry};
+use crate::request::Request;
+use crate::security::{Identity, Login};
+
+/// The place of one connection.
+#[derive(Debug)]
+pub(crate) struct Operation {
+    pub connection: i64,
+    pub identity: Identity,
+    /// `client.application.name` of the handshake.
+    pub app_name: Mutex<Option<String>>,
+    state: Mutex<State>,
+    /// Serves the commands that open no cursor.
+    own: Arc<Control>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// `None` between two commands; what else is in here is then that of the last one.
+    id: Option<i32>,
+    name: &'static str,
+    class: Class,
+    access: Access,
+    began: Instant,
+    namespace: String,
+    /// Its session; empty if it has none.
+    session: Vec<u8>,
+    /// The number of the transaction that it is a part of, or ends.
+    transaction: Option<i64>,
+    excerpt: Excerpt,
+    /// What the command heeds; `None` if it has not come to anything that could be stopped.
+    control: Option<Arc<Control>>,
+    killed: bool,
+    /// The reply is the command's only effect.
+    is_read: bool,
+    deadline: Option<Instant>,
+    /// Some of its work was told to end before it was done.
+    cut_short: bool,
+    progress: Option<Progress>,
+}
+
+/// How far a command has come that knows how much it has to do.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Progress {
+    pub done: u64,
+    pub total: u64,
+}
+
+impl State {
+    fn must_end(&self) -> bool {
+        let is_late = self
+            .deadline
+            .is_some_and(|deadline| Instant::now() >= deadline);
+        let control = self.control.as_ref();
+        self.killed || is_late || control.is_some_and(|control| control.reason().is_some())
+    }
+}
+
+impl Requester for Operation {
+    fn has_given_up(&self) -> bool {
+        let mut state = self.state.lock();
+        state.cut_short |= state.must_end();
+        state.cut_short
+    }
+}
+
+impl Caller for Operation {
+    fn client_id(&self) -> ClientId {
+        self.identity.client_id()
+    }
+
+    /// Whether `killOp` named the command.
+    fn is_killed(&self) -> bool {
+        self.state.lock().killed
+    }
+
+    fn is_cut_short(&self) -> bool {
+        self.state.lock().cut_short
+    }
+
+    fn interrupt(&self, time_left: Option<Duration>) -> Interrupt {
+        self.control_within(time_left).interrupt()
+    }
+}
+
+/// A command under way; it has ended when this is dropped.
+pub(crate) struct OperationGuard<'a>(&'a Operation);
+
+impl Drop for OperationGuard<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        state.id = None;
+        state.control = None;
+    }
+}
+
+/// What is told of a connection.
+pub(crate) struct Report {
+    pub connection: i64,
+    pub peer: SocketAddr,
+    pub owner: Option<Arc<Login>>,
+    /// `None`: it waits for its client.
+    pub command: Option<CommandReport>,
+}
+
+/// What is told of a command.
+pub(crate) struct CommandReport {
+    pub id: i32,
+    pub name: &'static str,
+    pub class: Class,
+    pub namespace: String,
+    /// Empty if it has none.
+    pub session: Vec<u8>,
+    /// The number of its transaction.
+    pub transaction: Option<i64>,
+    pub command: Document,
+    pub running: Duration,
+    pub plan: Option<PlanSummary>,
+    pub progress: Option<Progress>,
+    pub killed: bool,
+    /// It waits for others to change something.
+    pub waits: bool,
+}
+
+impl Operation {
+    fn new(connection: i64, identity: Identity, runtime: Runtime) -> Self {
+        Operation {
+            connection,
+            identity,
+            app_name: Mutex::default(),
+            state: Mutex::new(State {
+                id: None,
+                name: "",
+                class: Class::Other,
+                access: Access::Free,
+                began: Instant::now(),
+                namespace: String::new(),
+                session: Vec::new(),
+                transaction: None,
+                excerpt: Excerpt::default(),
+                control: None,
+                killed: false,
+                is_read: false,
+                deadline: None,
+                cut_short: false,
+                progress: None,
+            }),
+            own: Control::new(runtime),
+        }
+    }
+
+    /// A command begins.
+    pub(crate) fn begin(
+        &self,
+        id: i32,
+        command: &Entry,
+        request: &Request<'_>,
+    ) -> OperationGuard<'_> {
+        let mut state = self.state.lock();
+        state.id = Some(id);
+        (state.name, state.class, state.access) = (command.name, command.class, command.access);
+        state.began = Instant::now();
+        state.namespace.clear();
+        request.write_namespace(&mut state.namespace);
+        let options = &request.options;
+        state.session.clear();
+        state.session.extend(options.lsid.unwrap_or_default());
+        let number = options.txn_number;
+        state.transaction = number.filter(|_| options.is_in_transaction());
+        state.excerpt.take(request, command.has_secrets);
+        state.control = None;
+        state.killed = false;
+        state.is_read = command.is_query(request);
+        let limit = request.options.max_time_ms.map(Duration::from_millis);
+        state.deadline = limit.and_then(|limit| state.began.checked_add(limit));
+        state.cut_short = false;
+        state.progress = None;
+        OperationGuard(self)
+    }
+
+    /// The command works under this control from here on.
+    pub(crate) fn runs_under(&self, control: &Arc<Control>) {
+        let mut state = self.state.lock();
+        if state.killed {
+            control.kill();
+        }
+        state.control = Some(control.clone());
+    }
+
+    /// The control that the command works under, if it has come to one.
+    pub(crate) fn control(&self) -> Option<Arc<Control>> {
+        self.state.lock().control.clone()
+    }
+
+    /// How long the command has waited for others to change something, as a tail does.
+    pub(crate) fn waited(&self) -> Duration {
+        let state = self.state.lock();
+        state
+            .control
+            .as_ref()
+            .map(|control| control.waited())
+            .unwrap_or_default()
+    }
+
+    /// The same, or one that ends with the command, within what is left of the command's time.
+    pub(crate) fn control_within(&self, time_left: Option<Duration>) -> Arc<Control> {
+        let mut state = self.state.lock();
+        if let Some(control) = &state.control {
+            return control.clone();
+        }
+        self.own.serve_anew();
+        self.own.limit(time_left);
+        if state.killed {
+            self.own.kill();
+        }
+        state.control = Some(self.own.clone());
+        self.own.clone()
+    }
+
+    /// For `currentOp` to show.
+    pub(crate) fn set_progress(&self, done: u64, total: u64) {
+        self.state.lock().progress = Some(Progress { done, total });
+    }
+
+    fn report(&self) -> Report {
+        let state = self.state.lock();
+        let command = state.id.map(|id| CommandReport {
+            id,
+            name: state.name,
+            class: state.class,
+            namespace: state.namespace.clone(),
+            session: state.session.clone(),
+            transaction: state.transaction,
+            command: state.excerpt.document(),
+            running: state.began.elapsed(),
+            plan: state.control.as_ref().and_then(|control| control.plan()),
+            progress: state.progress,
+            killed: state.killed,
+            waits: state
+                .control
+                .as_ref()
+                .is_some_and(|control| control.waits()),
+        });
+        Report {
+            connection: self.connection,
+            peer: self.identity.peer,
+            owner: self.identity.login(),
+            command,
+        }
+    }
+
+    /// The transaction whose command is under way, and for how long.
+    fn transaction_under_way(&self) -> Option<(TransactionName, Duration)> {
+        let state = self.state.lock();
+        state.id?;
+        let name = (state.session.clone(), state.transaction?);
+        Some((name, state.began.elapsed()))
+    }
+
+    /// Stops the command if it has this number. Returns its transaction, if it is a part of one.
+    fn kill(&self, id: i32) -> Option<TransactionName> {
+        let mut state = self.state.lock();
+        if state.id != Some(id) {
+            return None;
+        }
+        state.killed = true;
+        if let Some(control) = &state.control {
+            control.kill();
+        }
+        Some((state.session.clone(), state.transaction?))
+    }
+}
+
+/// Session and number of a transaction.
+pub(crate) type TransactionName = (Vec<u8>, i64);
+
+/// How many commands are under way, by what they do with data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct ActiveCommands {
+    pub readers: usize,
+    pub writers: usize,
+    pub others: usize,
+}
+
+/// All connections' places.
+#[derive(Debug, Default)]
+pub(crate) struct Operations {
+    places: Mutex<BTreeMap<i64, Arc<Operation>>>,
+    issued: AtomicU64,
+}
+
+impl Operations {
+    /// A place for a new connection.
+    pub(crate) fn open(
+        &self,
+        connection: i64,
+        identity: Identity,
+        runtime: Runtime,
+    ) -> Arc<Operation> {
+        let operation = Arc::new(Operation::new(connection, identity, runtime));
+        self.places.lock().insert(connection, operation.clone());
+        operation
+    }
+
+    /// The connection has ended.
+    pub(crate) fn close(&self, connection: i64) {
+        self.places.lock().remove(&connection);
+    }
+
+    /// The number of the next command: from 1 on, and from there again after the largest int.
+    pub(crate) fn next_id(&self) -> i32 {
+        const IDS: u64 = i32::MAX as u64;
+        (self.issued.fetch_add(1, Ordering::Relaxed) % IDS) as i32 + 1
+    }
+
+    /// What every connection does, in the order in which they came.
+    pub(crate) fn reports(&self) -> Vec<Report> {
+        self.all().iter().map(|place| place.report()).collect()
+    }
+
+    /// Commands under way, without those that wait for rows of a change stream.
+    pub(crate) fn active(&self) -> ActiveCommands {
+        let mut active = ActiveCommands::default();
+        for place in self.all() {
+            let state = place.state.lock();
+            let waits = |control: &Arc<Control>| control.waits();
+            if state.id.is_none() || state.control.as_ref().is_some_and(waits) {
+                continue;
+            }
+            *match (state.class, state.access) {
+                (Class::GetMore, _) | (_, Access::Read) => &mut active.readers,
+                (_, Access::Write) => &mut active.writers,
+                _ => &mut active.others,
+            } += 1;
+        }
+        active
+    }
+
+    /// Whose command has this number; `None` if it is not under way.
+    pub(crate) fn owner_of(&self, id: i32) -> Option<Option<Arc<Login>>> {
+        let places = self.all();
+        let place = places
+            .iter()
+            .find(|place| place.state.lock().id == Some(id));
+        place.map(|place| place.identity.login())
+    }
+
+    /// Stops the command of this number, if it is still under way, as soon as it asks. Returns the
+    /// transaction that it is a part of.
+    pub(crate) fn kill(&self, id: i32) -> Option<TransactionName> {
+        self.all().iter().find_map(|place| place.kill(id))
+    }
+
+    /// Interrupts reads that have run for at least `age` and whose connection `is_closed`. Writes
+    /// run to completion: a client may send one and disconnect on purpose.
+    pub(crate) fn kill_abandoned_reads(&self, age: Duration, is_closed: impl Fn(i64) -> bool) {
+        for operation in self.all() {
+            let state = operation.state.lock();
+            let id = state
+                .id
+                .filter(|_| state.is_read && state.began.elapsed() >= age);
+            drop(state);
+            if let Some(id) = id.filter(|_| is_closed(operation.connection)) {
+                operation.kill(id);
+            }
+        }
+    }
+
+    /// The transactions with a command under way, and for how long that is.
+    pub(crate) fn transactions_under_way(&self) -> HashMap<TransactionName, Duration> {
+        let places = self.all();
+        let under_way = places.iter().filter_map(|it| it.transaction_under_way());
+        under_way.collect()
+    }
+
+    fn all(&self) -> Vec<Arc<Operation>> {
+        self.places.lock().values().cloned().collect()
+    }
+}

@@ -1,0 +1,262 @@
+//! The log of slow operations: one line of JSON for each command that took longer than the
+//! threshold, in the shape of MongoDB's "Slow query" lines; and one for each transaction that was
+//! open for longer, however short its commands were, in the shape of its "transaction" lines.
+//!
+//! Costs a command that is not slow two readings of the clock. What a line tells of plan and counts
+//! was left in the command's [`database::cursors::Control`]; what is not known is left out.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bson::{Document, doc};
+use database::transactions::{Outcome, SessionTransaction};
+use database::{timestamp_of, wall_ms};
+use node::{Part, Severity};
+use parking_lot::Mutex;
+
+use super::activity::LatestSlow;
+use super::ended_command::{EndedCommand, message_bytes, number};
+use super::operation::Operations;
+use crate::program_log::ProgramLog;
+
+/// Lines a second at most: when everything is slow, writing about it must not make it slower.
+const LINES_PER_SECOND_MAX: u32 = 100;
+
+/// Which operations are told of, and where to.
+pub(crate) struct SlowLog {
+    slow_ms: AtomicI32,
+    /// The bits of a number from 0 to 1: the share of slow operations that is told of.
+    sample_rate: AtomicU64,
+    log: Arc<ProgramLog>,
+    pub latest: LatestSlow,
+    written: Mutex<LineLimit>,
+}
+
+/// What was written in the current second, and left out since the last line.
+#[derive(Default)]
+struct LineLimit {
+    second: i64,
+    lines: u32,
+    left_out: i64,
+}
+
+impl LineLimit {
+    /// Whether a line may be written now; if so, how many were left out before it.
+    fn admit(&mut self, now_ms: i64) -> Option<i64> {
+        let second = now_ms / 1_000;
+        if second != self.second {
+            self.second = second;
+            self.lines = 0;
+        }
+        if self.lines == LINES_PER_SECOND_MAX {
+            self.left_out += 1;
+            return None;
+        }
+        self.lines += 1;
+        Some(std::mem::take(&mut self.left_out))
+    }
+}
+
+impl SlowLog {
+    pub(crate) fn new(slow_ms: i32, log: Arc<ProgramLog>) -> Self {
+        SlowLog {
+            slow_ms: AtomicI32::new(slow_ms),
+            sample_rate: AtomicU64::new(1.0_f64.to_bits()),
+            log,
+            latest: LatestSlow::default(),
+            written: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn slow_ms(&self) -> i32 {
+        self.slow_ms.load(Ordering::Relaxed)
+    }
+
+    /// A negative threshold tells of everything.
+    pub(crate) fn set_slow_ms(&self, slow_ms: i32) {
+        self.slow_ms.store(slow_ms, Ordering::Relaxed);
+    }
+
+    pub(crate) fn sample_rate(&self) -> f64 {
+        f64::from_bits(self.sample_rate.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_sample_rate(&self, rate: f64) {
+        self.sample_rate.store(rate.to_bits(), Ordering::Relaxed);
+    }
+
+    /// Whether an operation that took so long is slow, and drawn among those.
+    pub(crate) fn is_chosen(&self, elapsed: Duration) -> bool {
+        // Compared as they are measured: 100.2 ms are longer than 100 ms.
+        let slow = match u64::try_from(self.slow_ms()) {
+            Ok(slow_ms) => elapsed > Duration::from_millis(slow_ms),
+            Err(_) => true,
+        };
+        slow && self.is_drawn()
+    }
+
+    fn tells_of(&self, part: Part, is_chosen: impl FnOnce() -> bool) -> bool {
+        let levels = self.log.levels();
+        levels.lets_through(part, Severity::Info)
+            && (levels.lets_through(part, Severity::Debug) || is_chosen())
+    }
+
+    fn is_drawn(&self) -> bool {
+        let rate = self.sample_rate();
+        // The hasher's keys are random.
+        let drawn = || (RandomState::new().hash_one(0) >> 11) as f64 / (1_u64 << 53) as f64;
+        rate >= 1.0 || drawn() < rate
+    }
+
+    /// Writes a line of a command if it is chosen, or the log tells of all.
+    pub(crate) fn note(&self, ended: &EndedCommand<'_>, is_chosen: impl FnOnce() -> bool) {
+        if self.tells_of(Part::Command, is_chosen) {
+            self.write(|| line(ended));
+        }
+    }
+
+    /// Writes a line if the transaction, which has ended, was open for long.
+    pub(crate) fn note_transaction(
+        &self,
+        transaction: &SessionTransaction,
+        outcome: Outcome,
+        open: Duration,
+        operations: &Operations,
+    ) {
+        if self.tells_of(Part::Transaction, || self.is_chosen(open)) {
+            self.write(|| transaction_line(transaction, outcome, open, operations));
+        }
+    }
+
+    fn write(&self, line: impl FnOnce() -> Document) {
+        let Some(left_out) = self.written.lock().admit(wall_ms()) else {
+            return;
+        };
+        let mut line = line();
+        if left_out > 0 {
+            line.insert("linesLeftOut", left_out);
+        }
+        self.latest.keep(&line);
+        self.log.write_document(&line);
+    }
+}
+
+fn line(ended: &EndedCommand<'_>) -> Document {
+    let operation = ended.operation;
+    let mut about = doc! {
+        "type": "command",
+        "ns": ended.namespace(),
+        "name": ended.command.name,
+        "command": ended.excerpt(),
+    };
+    if let Some(app_name) = &*operation.app_name.lock() {
+        about.insert("appName", app_name.as_str());
+    }
+    ended.add_counts(&mut about);
+    ended.add_error(&mut about);
+    about.insert("reslen", number(message_bytes(ended.reply)));
+    about.insert("remote", operation.identity.peer.to_string());
+    about.insert("durationMillis", whole(ended.elapsed.as_millis()));
+    doc! {
+        "t": bson::DateTime::from_millis(wall_ms()),
+        "s": "I",
+        "c": "COMMAND",
+        "ctx": format!("conn{}", operation.connection),
+        "msg": "Slow query",
+        "attr": about,
+    }
+}
+
+fn transaction_line(
+    transaction: &SessionTransaction,
+    outcome: Outcome,
+    open: Duration,
+    operations: &Operations,
+) -> Document {
+    let cause = match outcome {
+        Outcome::Committed => "committed",
+        Outcome::Aborted => "aborted",
+        Outcome::Unknown => "unknown",
+    };
+    let progress = &transaction.progress;
+    // The command that ends it is still under way.
+    let under_way = operations.transactions_under_way();
+    let last = under_way.get(&transaction.name()).copied();
+    let times = progress.times(open, last.unwrap_or_default());
+    let mut about = doc! {
+        "parameters": {
+            "lsid": { "id": { "$uuid": uuid(&transaction.session) } },
+            "txnNumber": transaction.number,
+            "autocommit": false,
+        },
+        "readTimestamp": timestamp_of(progress.read_index()),
+        "documentsWritten": count(progress.documents()),
+        "bytesWritten": count(progress.bytes()),
+        "terminationCause": cause,
+        "timeActiveMicros": times.active_micros,
+        "timeInactiveMicros": times.inactive_micros,
+    };
+    let client = progress.client();
+    if let Some(client) = &client {
+        if let Some(app_name) = &client.app_name {
+            about.insert("appName", app_name.as_str());
+        }
+        about.insert("remote", client.peer.to_string());
+    }
+    about.insert("durationMillis", whole(open.as_millis()));
+    doc! {
+        "t": bson::DateTime::from_millis(wall_ms()),
+        "s": "I",
+        "c": "TXN",
+        "ctx": client.map_or("transactions".to_owned(), |client| format!("conn{}", client.connection)),
+        "msg": "transaction",
+        "attr": about,
+    }
+}
+
+fn uuid(bytes: &[u8]) -> String {
+    let bytes = bytes.try_into().unwrap_or_default();
+    bson::Uuid::from_bytes(bytes).to_string()
+}
+
+fn count(count: u64) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
+}
+
+fn whole(number: u128) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::program_log::{Levels, LogFormat};
+
+    #[test]
+    fn lines_beyond_a_second_s_share_are_counted_instead_of_written() {
+        let mut written = LineLimit::default();
+        for _ in 0..LINES_PER_SECOND_MAX {
+            assert_eq!(written.admit(5_000), Some(0));
+        }
+        assert_eq!(written.admit(5_999), None);
+        assert_eq!(written.admit(5_999), None);
+        assert_eq!(written.admit(6_000), Some(2));
+        assert_eq!(written.admit(6_001), Some(0));
+    }
+
+    #[test]
+    fn longer_than_the_threshold_is_slow() {
+        let log = SlowLog::new(
+            100,
+            ProgramLog::new(LogFormat::Text, Levels::default(), |_, _| {}),
+        );
+        assert!(!log.is_chosen(Duration::from_millis(100)));
+        assert!(log.is_chosen(Duration::from_micros(100_001)));
+        log.set_slow_ms(-1);
+        assert!(log.is_chosen(Duration::ZERO));
+        log.set_sample_rate(0.0);
+        assert!(!log.is_chosen(Duration::from_secs(9)));
+    }
+}

@@ -1,0 +1,125 @@
+//! Where a member's bytes are, as named numbers: what travels between members, and what
+//! `cstoreStatus` and `/metrics` show.
+//!
+//! Names are added, never given another meaning: members of other versions read what they know.
+
+use node::Space;
+
+use super::Diagnostics;
+
+/// A number with what it means.
+pub(crate) struct Gauge {
+    pub name: &'static str,
+    pub help: &'static str,
+    pub value: u64,
+}
+
+/// All of this member's. Lists its directory: not to be called where nothing may wait.
+pub(crate) fn of_member(diagnostics: &Diagnostics) -> Vec<(&'static str, u64)> {
+    let files = files(diagnostics).into_iter();
+    let files = files.map(|number| (number.name, number.value));
+    files.chain(running(diagnostics)).collect()
+}
+
+/// Of log and engine, with what was written since the process started; `/metrics` has more of it
+/// under names of its own.
+fn running(diagnostics: &Diagnostics) -> [(&'static str, u64); 7] {
+    let metrics = diagnostics.node.metrics();
+    let (log, engine) = (metrics.log, metrics.engine);
+    [
+        ("engine_table_bytes", engine.disk_bytes),
+        (
+            "memtable_bytes",
+            engine.memtable_bytes + engine.sealed_bytes,
+        ),
+        ("log_segments", log.segments),
+        ("log_fsyncs", log.syncs),
+        ("log_written_bytes", log.written_bytes),
+        ("flushed_bytes", engine.flushed_bytes),
+        ("compacted_bytes", engine.compacted_bytes),
+    ]
+}
+
+/// This member's files, the free disk space, and what is kept for readers. Lists the directory: not
+/// to be called where nothing may wait.
+pub(crate) fn files(diagnostics: &Diagnostics) -> Vec<Gauge> {
+    let space = diagnostics.node.space();
+    let mut numbers = of_space(&space);
+    numbers.push(gauge(
+        "spilled_bytes",
+        "Size of the spill files of sorts and groups.",
+        diagnostics.database.spill.used_bytes(),
+    ));
+    // The log may be a link to another disk.
+    let log = diagnostics.settings.data_dir.join("wal");
+    if let Ok(file_system) = platform::file_system_space(&log) {
+        numbers.push(gauge(
+            "log_disk_free_bytes",
+            "Free space on the file system that holds the WAL.",
+            file_system.available_bytes,
+        ));
+    }
+    // A file system that does not say is not shown as having nothing.
+    if let Ok(file_system) = platform::file_system_space(&diagnostics.settings.data_dir) {
+        numbers.push(gauge(
+            "disk_bytes",
+            "Size of the file system that holds the data directory.",
+            file_system.total_bytes,
+        ));
+        numbers.push(gauge(
+            "disk_free_bytes",
+            "Free space on the file system that holds the data directory.",
+            file_system.available_bytes,
+        ));
+    }
+    numbers
+}
+
+fn gauge(name: &'static str, help: &'static str, value: u64) -> Gauge {
+    Gauge { name, help, value }
+}
+
+fn of_space(space: &Space) -> Vec<Gauge> {
+    vec![
+        gauge(
+            "log_bytes",
+            "Size of active WAL segments, including the preallocated one.",
+            space.log_bytes,
+        ),
+        gauge(
+            "log_spare_bytes",
+            "Size of WAL segments kept for reuse.",
+            space.log_spare_bytes,
+        ),
+        gauge(
+            "engine_bytes",
+            "Size of the storage engine's files.",
+            space.engine_bytes,
+        ),
+        gauge(
+            "staging_bytes",
+            "Size of an incoming snapshot, or of the data that it replaced.",
+            space.staging_bytes,
+        ),
+        gauge(
+            "damaged_bytes",
+            "Size of quarantined corrupt files.",
+            space.damaged_bytes,
+        ),
+        gauge(
+            "other_bytes",
+            "Size of other files in the data directory.",
+            space.other_bytes,
+        ),
+        gauge(
+            "snapshots_held",
+            "Snapshots pinned by cursors, backups and snapshot transfers.",
+            space.snapshots_held,
+        ),
+        gauge(
+            "oldest_version_age",
+            "Log entries applied since the oldest pinned snapshot.",
+            space.oldest_version_age,
+        ),
+    ]
+}

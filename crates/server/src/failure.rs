@@ -1,0 +1,352 @@
+//! A command that fails: code, message, labels, and what the failure carries besides; and how the
+//! errors of the layers below become MongoDB's.
+
+use bson::{RawDocument, RawDocumentBuf};
+use database::{ErrorKind as Kind, Retry};
+use document::raw::DocumentWriter;
+use document::{DocumentError, ErrorKind};
+use query::QueryError;
+use state_machine::CommandError;
+
+pub(crate) use wire_protocol::Code;
+
+pub(crate) const RETRYABLE_WRITE: &str = "RetryableWriteError";
+pub(crate) const NO_WRITES_PERFORMED: &str = "NoWritesPerformed";
+pub(crate) const SYSTEM_OVERLOADED: &str = "SystemOverloadedError";
+pub(crate) const RESUMABLE_CHANGE_STREAM: &str = "ResumableChangeStreamError";
+pub(crate) const NON_RESUMABLE_CHANGE_STREAM: &str = "NonResumableChangeStreamError";
+pub(crate) const TRANSIENT_TRANSACTION: &str = "TransientTransactionError";
+pub(crate) const RETRYABLE: &str = "RetryableError";
+
+/// Why a command failed.
+#[derive(Debug, Clone)]
+pub(crate) struct Failure {
+    pub code: Code,
+    pub message: String,
+    /// Nothing of the command took effect, as far as this member knows.
+    pub nothing_written: bool,
+    /// Labels beyond those that follow from code and request.
+    pub labels: Vec<&'static str>,
+    /// Set by a fail point: the labels that replace the computed ones, if it names any. Nothing
+    /// changed here, so such a failure carries no `topologyVersion`.
+    pub injected: Option<Option<Vec<String>>>,
+    /// A unique index's key pattern and value.
+    pub duplicate: Option<Box<Duplicate>>,
+    /// What a refused document does not satisfy.
+    pub info: Option<Box<RawDocumentBuf>>,
+    /// Fields of the reply besides: how far the command came.
+    pub report: Option<Box<RawDocumentBuf>>,
+}
+
+/// What a duplicate-key error tells of the index.
+#[derive(Debug, Clone)]
+pub(crate) struct Duplicate {
+    pub key_pattern: RawDocumentBuf,
+    pub key_value: RawDocumentBuf,
+}
+
+impl Failure {
+    pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
+        Failure {
+            code,
+            message: message.into(),
+            nothing_written: false,
+            labels: Vec::new(),
+            injected: None,
+            duplicate: None,
+            info: None,
+            report: None,
+        }
+    }
+
+    pub(crate) fn bad_value(message: impl Into<String>) -> Self {
+        Self::new(Code::BadValue, message)
+    }
+
+    pub(crate) fn type_mismatch(message: impl Into<String>) -> Self {
+        Self::new(Code::TypeMismatch, message)
+    }
+
+    /// An option or feature that MongoDB has and this server does not.
+    pub(crate) fn not_supported(what: impl std::fmt::Display) -> Self {
+        database::values::not_supported(what).into()
+    }
+
+    pub(crate) fn max_time_expired() -> Self {
+        Kind::TimeLimit.into()
+    }
+
+    /// `killOp` named the command.
+    pub(crate) fn interrupted() -> Self {
+        Kind::Interrupted.into()
+    }
+
+    /// The same for drivers from before `helloOk`, which know a change of the primary by these
+    /// words alone.
+    pub(crate) fn in_old_words(self) -> Self {
+        let message = match self.code {
+            Code::NotWritablePrimary => "not master".to_owned(),
+            Code::NotPrimaryNoSecondaryOk => "not master and slaveOk=false".to_owned(),
+            Code::NotPrimaryOrSecondary => format!("not master or secondary; {}", self.message),
+            _ => return self,
+        };
+        Failure { message, ..self }
+    }
+
+    /// The same when it has ended a transaction: only the whole transaction can be run again.
+    pub(crate) fn ending_transaction(mut self) -> Self {
+        if self.labels.contains(&RETRYABLE) {
+            self.labels = vec![TRANSIENT_TRANSACTION];
+        }
+        self
+    }
+
+    /// Writes `code`, `codeName`, `errmsg` and details. Labels and `ok` are the dispatcher's.
+    pub(crate) fn write_to(&self, writer: &mut DocumentWriter) {
+        let report = self.report.iter().flat_map(|report| report.iter());
+        for (name, value) in report.flatten() {
+            writer.value(name.as_str(), value);
+        }
+        writer.string("errmsg", &self.message);
+        self.write_code(writer);
+    }
+
+    /// The failure that an element of `writeErrors` tells of.
+    pub(crate) fn of_write_error(error: &RawDocument) -> Result<Self, Failure> {
+        let mut failure = Failure::new(
+            Code::from_number(error.get_i32("code")?),
+            error.get_str("errmsg")?,
+        );
+        if let (Ok(pattern), Ok(value)) = (
+            error.get_document("keyPattern"),
+            error.get_document("keyValue"),
+        ) {
+            failure.duplicate = Some(Box::new(Duplicate {
+                key_pattern: pattern.to_owned(),
+                key_value: value.to_owned(),
+            }));
+        }
+        failure.info = error
+            .get_document("errInfo")
+            .ok()
+            .map(|info| Box::new(info.to_owned()));
+        Ok(failure)
+    }
+
+    /// Writes `code` and `codeName` and a duplicate's details.
+    fn write_code(&self, writer: &mut DocumentWriter) {
+        writer.i32("code", self.code.number());
+        writer.string("codeName", &self.code.name());
+        self.write_details(writer);
+    }
+
+    fn write_details(&self, writer: &mut DocumentWriter) {
+        if let Some(duplicate) = &self.duplicate {
+            writer.document("keyPattern", &duplicate.key_pattern);
+            writer.document("keyValue", &duplicate.key_value);
+        }
+        if let Some(info) = &self.info {
+            writer.document("errInfo", info);
+        }
+    }
+
+    /// Writes the failure's fields into the row of an operation.
+    pub(crate) fn write_as_row(&self, writer: &mut DocumentWriter) {
+        writer.i32("code", self.code.number());
+        writer.string("errmsg", &self.message);
+        self.write_details(writer);
+    }
+
+    /// Writes the failure as one element of `writeErrors`. Without its text it is as short as can
+    /// be.
+    pub(crate) fn write_as_write_error(
+        &self,
+        writer: &mut DocumentWriter,
+        index: usize,
+        with_text: bool,
+    ) {
+        writer.push_open_document();
+        writer.i32("index", i32::try_from(index).expect("batches are bounded"));
+        writer.i32("code", self.code.number());
+        if with_text {
+            self.write_details(writer);
+        }
+        writer.string("errmsg", if with_text { &self.message } else { "" });
+        writer.close();
+    }
+}
+
+impl From<DocumentError> for Failure {
+    fn from(error: DocumentError) -> Self {
+        Failure::new(Code::from_number(error.kind.code()), error.message)
+    }
+}
+
+impl From<CommandError> for Failure {
+    fn from(error: CommandError) -> Self {
+        let message = error.to_string();
+        let code = match &error {
+            CommandError::Document(inner) => Code::from_number(inner.kind.code()),
+            CommandError::DuplicateKey { .. } => Code::DuplicateKey,
+            CommandError::NamespaceNotFound { .. } => Code::NamespaceNotFound,
+            CommandError::NamespaceExists { .. } => Code::NamespaceExists,
+            CommandError::InvalidNamespace { .. } => Code::InvalidNamespace,
+            CommandError::IndexOptionsConflict { .. } => Code::IndexOptionsConflict,
+            CommandError::IndexKeySpecsConflict { .. } => Code::IndexKeySpecsConflict,
+            CommandError::IndexNotFound { .. } => Code::IndexNotFound,
+            CommandError::CannotCreateIndex { .. } => Code::CannotCreateIndex,
+            CommandError::InvalidIndexSpecificationOption { .. } => {
+                Code::InvalidIndexSpecificationOption
+            }
+            CommandError::NotSupported { .. } => Code::CommandNotSupported,
+            CommandError::InvalidOptions { .. } => Code::InvalidOptions,
+            CommandError::IllegalOperation { .. } => Code::IllegalOperation,
+            CommandError::TransactionTooOld { .. } => Code::TransactionTooOld,
+            CommandError::WriteConflict { .. } => Code::WriteConflict,
+            CommandError::TransactionLost(_) => Code::NoSuchTransaction,
+            // MongoDB's number for keys that do not fit an index.
+            CommandError::KeyTooLong { .. } => Code::Location(17280),
+            CommandError::DocumentValidation { .. } => Code::DocumentValidationFailure,
+            CommandError::NotOnView { .. } => Code::CommandNotSupportedOnView,
+            CommandError::ViewCycle { .. } => Code::GraphContainsCycle,
+            CommandError::ViewTooDeep => Code::ViewDepthLimitExceeded,
+            CommandError::Malformed(_) => Code::InternalError,
+        };
+        let mut failure = Failure::new(code, message);
+        match error {
+            CommandError::DuplicateKey {
+                key_pattern,
+                key_value,
+                ..
+            } => {
+                failure.duplicate = Some(Box::new(Duplicate {
+                    key_pattern,
+                    key_value,
+                }));
+            }
+            CommandError::DocumentValidation { info } => failure.info = Some(Box::new(info)),
+            _ => {}
+        }
+        failure
+    }
+}
+
+impl From<database::Error> for Failure {
+    fn from(error: database::Error) -> Self {
+        let nothing_written = error.nothing_written;
+        let labels = match (error.retry, error.kind()) {
+            (Some(Retry::Transaction), _) => vec![TRANSIENT_TRANSACTION],
+            (Some(Retry::Operation), _) => vec![SYSTEM_OVERLOADED, RETRYABLE],
+            (None, Kind::Overloaded(_)) => vec![SYSTEM_OVERLOADED],
+            (None, _) => Vec::new(),
+        };
+        Failure {
+            nothing_written,
+            labels,
+            ..of_kind(error.into_kind())
+        }
+    }
+}
+
+fn of_kind(kind: Kind) -> Failure {
+    let code = match kind {
+        Kind::Command(error) => return error.into(),
+        // The node stops by itself, and the client goes elsewhere.
+        Kind::Storage(_) => Code::InterruptedAtShutdown,
+        Kind::NotLeader => Code::NotWritablePrimary,
+        Kind::NotLeaderForRead => Code::NotPrimaryNoSecondaryOk,
+        Kind::Recovering(_) => Code::NotPrimaryOrSecondary,
+        Kind::NoQuorum => Code::ReadConcernMajorityNotAvailableYet,
+        Kind::OutcomeUnknown => Code::InterruptedDueToReplStateChange,
+        Kind::ShuttingDown => Code::ShutdownInProgress,
+        Kind::Overloaded(_) => Code::IngressRequestRateLimitExceeded,
+        Kind::DiskFull(_) => Code::OutOfDiskSpace,
+        Kind::TimeLimit | Kind::TimeLimitAfterProposal => Code::MaxTimeMSExpired,
+        Kind::Interrupted => Code::Interrupted,
+        Kind::CursorKilled => Code::CursorKilled,
+        Kind::FeatureLevel { .. } => Code::CommandNotSupported,
+        Kind::AccessCollection | Kind::ForeignCursor(_) => Code::Unauthorized,
+        Kind::SnapshotTooOld => Code::SnapshotTooOld,
+        Kind::WriteConflict | Kind::ReadConflict(_) => Code::WriteConflict,
+        Kind::NoSuchTransaction(_) => Code::NoSuchTransaction,
+        Kind::TransactionCommitted(_) => Code::TransactionCommitted,
+        Kind::TransactionNumberUsed(_) => Code::Location(50911),
+        Kind::TransactionTooOld { .. } => Code::TransactionTooOld,
+        Kind::TransactionTooLarge(_) => Code::TransactionTooLarge,
+        Kind::NotInTransaction(_) => Code::OperationNotSupportedInTransaction,
+        Kind::HistoryLost(_) => Code::ChangeStreamHistoryLost,
+        Kind::StreamFailed(_) => Code::ChangeStreamFatalError,
+        Kind::InvalidResumeToken(_) => Code::InvalidResumeToken,
+        Kind::MissingImage(..) => Code::NoMatchingDocument,
+        Kind::CursorNotFound(_) => Code::CursorNotFound,
+        Kind::CursorInUse(_) => Code::CursorInUse,
+        Kind::SourceDropped(_) => Code::QueryPlanKilled,
+        Kind::AmbiguousIndex(_) => Code::AmbiguousIndexKeyPattern,
+        Kind::TooManyBackups(_) => Code::ConflictingOperationInProgress,
+        Kind::LockTimeout => Code::LockTimeout,
+        Kind::Internal(_) => Code::InternalError,
+    };
+    Failure::new(code, kind.to_string())
+}
+
+impl From<Kind> for Failure {
+    fn from(kind: Kind) -> Self {
+        database::Error::from(kind).into()
+    }
+}
+
+impl From<QueryError> for Failure {
+    fn from(error: QueryError) -> Self {
+        database::Error::from(error).into()
+    }
+}
+
+impl From<state_machine::StorageFault> for Failure {
+    fn from(fault: state_machine::StorageFault) -> Self {
+        database::Error::from(fault).into()
+    }
+}
+
+/// Errors in bytes that should have been BSON.
+impl From<bson::error::Error> for Failure {
+    fn from(error: bson::error::Error) -> Self {
+        DocumentError::new(ErrorKind::InvalidBson, error.to_string()).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_and_numbers_are_mongodbs() {
+        for (code, number, name) in [
+            (Code::NotWritablePrimary, 10107, "NotWritablePrimary"),
+            (Code::IDLUnknownField, 40415, "IDLUnknownField"),
+            (Code::Location(16840), 16840, "Location16840"),
+        ] {
+            assert_eq!(code.number(), number);
+            assert_eq!(code.name(), name);
+            assert_eq!(Code::from_number(number), code);
+        }
+    }
+
+    #[test]
+    fn every_document_error_keeps_its_number_and_name() {
+        for kind in [
+            ErrorKind::BadValue,
+            ErrorKind::FailedToParse,
+            ErrorKind::PathNotViable,
+            ErrorKind::ConflictingUpdateOperators,
+            ErrorKind::ImmutableField,
+            ErrorKind::InvalidBson,
+            ErrorKind::BsonObjectTooLarge,
+            ErrorKind::CannotIndexParallelArrays,
+            ErrorKind::OutOfDiskSpace,
+        ] {
+            let failure = Failure::from(DocumentError::new(kind, "m"));
+            assert_eq!(failure.code.number(), kind.code());
+            assert_eq!(failure.code.name(), kind.name());
+        }
+    }
+}

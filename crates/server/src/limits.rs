@@ -1,0 +1,50 @@
+//! The wire layer's limits, and the relations between them that the code relies on.
+
+use std::time::Duration;
+
+pub(crate) use database::limits::{
+    CLIENT_THREADS_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_OVERHEAD_BYTES,
+};
+pub(crate) use wire_protocol::frame::MESSAGE_BYTES_MAX;
+
+/// Statements in one write command.
+pub(crate) const WRITE_BATCH_MAX: usize = 100_000;
+/// Documents in a first batch when the client names no size.
+pub(crate) const FIRST_BATCH_DOCUMENTS_DEFAULT: usize = 101;
+/// Bytes of documents in one batch of a cursor.
+pub(crate) const BATCH_BYTES_MAX: usize = DOCUMENT_BYTES_MAX;
+/// Minutes a logical session lives unused, as drivers are told.
+pub(crate) const SESSION_TIMEOUT_MINUTES: i32 = 30;
+/// Wire versions claimed: 25 is MongoDB 8.0.
+pub(crate) const WIRE_VERSION_MIN: i32 = 0;
+pub(crate) const WIRE_VERSION_MAX: i32 = 25;
+/// The MongoDB version whose behaviour is followed.
+pub(crate) const MONGODB_VERSION: [i32; 4] = [8, 0, 0, 0];
+
+/// An idle connection keeps at most this much of each buffer.
+pub(crate) const IDLE_BUFFER_BYTES_MAX: usize = 16 * 1024;
+/// What a connection reads at least per call.
+pub(crate) const READ_BYTES_MIN: usize = 4 * 1024;
+/// Messages and replies up to this size are not counted against the shared budget, so a stalled
+/// connection holds about as much outside the budget as an idle one.
+pub(crate) const UNCOUNTED_BYTES_MAX: usize = IDLE_BUFFER_BYTES_MAX;
+/// Batches reserve memory in steps of this size. The first step is always granted.
+pub(crate) const BATCH_STEP_BYTES: usize = 64 * 1024;
+/// A client that stops in the middle of a message, or reads nothing of a reply, is dropped after
+/// this.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longest time for a client and this member to agree on encryption.
+pub(crate) const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Replies gathered before they are written while more requests are already buffered.
+pub(crate) const REPLY_BATCH_BYTES_MAX: usize = UNCOUNTED_BYTES_MAX;
+/// A spool file is charged to its client in whole units, which bounds both files and bytes.
+pub(crate) const SPOOL_UNIT_BYTES: usize = 4 << 20;
+/// Spool units of one client: half of the spool's quota.
+pub(crate) const CLIENT_SPOOL_UNITS_MAX: usize = 1024;
+/// Interval between checks for reads whose client has disconnected. Shorter reads are not checked.
+pub(crate) const DISCONNECT_CHECK_PERIOD: Duration = Duration::from_millis(250);
+
+const _: () = assert!(DOCUMENT_BYTES_MAX + DOCUMENT_OVERHEAD_BYTES < MESSAGE_BYTES_MAX);
+const _: () = assert!(BATCH_STEP_BYTES < BATCH_BYTES_MAX / 16);
+const _: () = assert!(database::limits::SPOOL_CHUNK_BYTES <= UNCOUNTED_BYTES_MAX);
+const _: () = assert!(READ_BYTES_MIN <= IDLE_BUFFER_BYTES_MAX);

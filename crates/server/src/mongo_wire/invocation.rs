@@ -1,0 +1,100 @@
+//! What a command receives, and what it returns.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use database::{OperationContext, ReadConcern, index_of};
+use document::raw::DocumentWriter;
+
+use super::budget::Reservation;
+use super::server::Server;
+use super::session::Session;
+use crate::command_entry::Entry;
+use crate::request::Request;
+use crate::security::{Clearance, Subject};
+
+/// One command being run.
+pub(crate) struct Invocation<'a> {
+    pub server: &'a Arc<Server>,
+    pub session: &'a Session,
+    pub command: &'static Entry,
+    pub request: Request<'a>,
+    pub clearance: Clearance,
+    /// The same request, as the database sees it.
+    pub context: OperationContext<'a>,
+}
+
+impl<'a> Invocation<'a> {
+    pub(crate) fn new(
+        server: &'a Arc<Server>,
+        session: &'a Session,
+        command: &'static Entry,
+        request: Request<'a>,
+        clearance: Clearance,
+        deadline: Option<Instant>,
+    ) -> Self {
+        let options = &request.options;
+        let context = OperationContext {
+            deadline,
+            read_concern: ReadConcern {
+                level: options.read_level,
+                // What is in `local` is each member's own.
+                allows_follower: request.database == "local"
+                    || options
+                        .read_preference
+                        .is_some_and(|mode| mode != "primary"),
+                after_index: options.after_cluster_time.map(index_of),
+                at_index: options.at_cluster_time.map(index_of),
+            },
+            write_concern: options.write_concern.clone(),
+            is_retryable: options.txn_number.is_some(),
+            ..OperationContext::new(&server.database, &*session.operation)
+        };
+        Invocation {
+            server,
+            session,
+            command,
+            request,
+            clearance,
+            context,
+        }
+    }
+
+    /// The client, for checks of its privileges.
+    pub(crate) fn subject(&self) -> Subject<'a> {
+        self.server
+            .security
+            .subject(&self.session.operation.identity)
+    }
+}
+
+/// What a command gives back: its fields; the dispatcher adds the rest.
+pub(crate) struct Answer {
+    pub fields: DocumentWriter,
+    pub reservation: Option<Reservation>,
+    pub stream: Option<Watch>,
+    /// The cursor whose next batch follows by itself.
+    pub repeat: Option<i64>,
+    /// A command that usually reads has written: its write concern counts.
+    pub wrote: bool,
+}
+
+impl From<DocumentWriter> for Answer {
+    fn from(fields: DocumentWriter) -> Self {
+        Answer {
+            fields,
+            reservation: None,
+            stream: None,
+            repeat: None,
+            wrote: false,
+        }
+    }
+}
+
+/// A `hello` that goes on answering.
+#[derive(Clone, Copy)]
+pub(crate) struct Watch {
+    pub legacy: bool,
+    pub seen: i64,
+    pub await_time: Duration,
+}

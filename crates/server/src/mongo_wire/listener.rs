@@ -1,0 +1,99 @@
+//! Accepts client connections within their limits, and notices clients that disconnect.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker};
+
+use tokio::io::Interest;
+use tokio::net::{TcpListener, TcpStream};
+
+use super::connection;
+use super::server::Server;
+use crate::diagnostics::Counters;
+use crate::limits::DISCONNECT_CHECK_PERIOD;
+
+/// Accepts clients, and interrupts the reads of those that disconnect, until the task is
+/// dropped. Drop it before [`Server::close_connections`], which looks like a disconnect.
+pub(crate) async fn accept(server: Arc<Server>, listener: TcpListener) {
+    tokio::join!(
+        accept_connections(&server, listener),
+        watch_disconnects(&server)
+    );
+}
+
+/// A connection's own task cannot do this, because a long read blocks it.
+async fn watch_disconnects(server: &Server) {
+    loop {
+        tokio::time::sleep(DISCONNECT_CHECK_PERIOD).await;
+        server
+            .diagnostics
+            .operations
+            .kill_abandoned_reads(DISCONNECT_CHECK_PERIOD, |connection| {
+                let stream = server
+                    .connections
+                    .lock()
+                    .get(&connection)
+                    .and_then(Weak::upgrade);
+                stream.is_some_and(|stream| is_closed_by_peer(&stream))
+            });
+    }
+}
+
+async fn accept_connections(server: &Arc<Server>, listener: TcpListener) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, peer)) => admit(server.clone(), stream, peer),
+            // Out of descriptors or memory: let connections end before asking again.
+            Err(_) => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
+        }
+    }
+}
+
+fn admit(server: Arc<Server>, stream: TcpStream, peer: SocketAddr) {
+    if !server.connection_limit.lock().admits(peer.ip()) {
+        let reason = "too many open connections; close unused ones, or raise --connections-max";
+        server
+            .refusals
+            .tell(&server.diagnostics.notices, peer, reason);
+        Counters::add(&server.diagnostics.counters.connections_refused, 1);
+        return;
+    }
+    let connections_max = server.settings.connections_max;
+    if server.settings.auth && !server.security.logins.admit(peer.ip(), connections_max) {
+        Counters::add(&server.diagnostics.counters.connections_refused, 1);
+        return;
+    }
+    server.connection_limit.lock().opened(peer.ip());
+    let id = server.next_connection.fetch_add(1, Ordering::Relaxed);
+    let stream = Arc::new(stream);
+    server
+        .connections
+        .lock()
+        .insert(id, Arc::downgrade(&stream));
+    server
+        .diagnostics
+        .counters
+        .connections
+        .fetch_add(1, Ordering::Relaxed);
+    Counters::add(&server.diagnostics.counters.connections_created, 1);
+    tokio::spawn(async move {
+        connection::serve(&server, &stream, peer, id).await;
+        server.connections.lock().remove(&id);
+        server.connection_limit.lock().closed(peer.ip());
+        server
+            .diagnostics
+            .counters
+            .connections
+            .fetch_sub(1, Ordering::Relaxed);
+    });
+}
+
+/// Uses the readiness that the reactor has recorded: this needs no system call, and works when
+/// unread bytes, such as a TLS close alert, precede the end of the stream.
+fn is_closed_by_peer(stream: &TcpStream) -> bool {
+    let ready = pin!(stream.ready(Interest::READABLE));
+    let ready = ready.poll(&mut Context::from_waker(Waker::noop()));
+    matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
+}

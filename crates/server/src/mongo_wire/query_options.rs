@@ -1,0 +1,53 @@
+//! The options that all commands with a query share.
+
+use bson::oid::ObjectId;
+use database::{values, wall_ms};
+use document::Collation;
+use query::Hint;
+use query_language::Context;
+
+use super::server::Server;
+use crate::failure::Failure;
+use crate::request::Request;
+
+/// What the expressions of a command may know: the time, random numbers, and its `let`.
+pub(crate) fn context(request: &Request<'_>) -> Result<Context, Failure> {
+    let mut context = database::query_context(wall_ms(), ObjectId::new());
+    if let Some(collation) = collation(request)? {
+        context = context.with_collation(collation);
+    }
+    match request.document("let")? {
+        Some(variables) => Ok(context.with_let(variables)?),
+        None => Ok(context),
+    }
+}
+
+/// Lends memory to what sorts and groups, and disk space for what does not fit there, unless the
+/// client says `allowDiskUse: false`.
+pub(crate) fn spilling(
+    server: &Server,
+    request: &Request<'_>,
+    context: Context,
+) -> Result<Context, Failure> {
+    let refused = match request.field("allowDiskUse")? {
+        Some(allowed) => !values::boolean("allowDiskUse", allowed)?,
+        None => false,
+    };
+    Ok(server.database.with_resources(context, !refused))
+}
+
+/// `hint` of any command that reads.
+pub(crate) fn hint(request: &Request<'_>) -> Result<Option<Hint>, Failure> {
+    match request.field("hint")? {
+        Some(value) => Ok(Hint::parse(value)?),
+        None => Ok(None),
+    }
+}
+
+/// The request's `collation`: outer `None` if it names none, inner if that is the simple one.
+pub(crate) fn collation(request: &Request<'_>) -> Result<Option<Option<Collation>>, Failure> {
+    match request.document("collation")? {
+        Some(collation) if !collation.is_empty() => Ok(Some(Collation::parse(collation)?)),
+        _ => Ok(None),
+    }
+}

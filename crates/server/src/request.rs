@@ -1,0 +1,590 @@
+//! A parsed command: its name, target database, the options every command may carry, and its own
+//! fields.
+//!
+//! Options that would change what a command means and that are not offered are refused by name;
+//! harmless ones (comments, client metadata) are accepted.
+
+use bson::raw::{RawBsonRef, RawDocument};
+use bson::{RawDocumentBuf, Timestamp};
+use database::{Acknowledgement, ReadLevel, WriteConcern, values};
+use state_machine::SessionStamp;
+use wire_protocol::frame::Sequence;
+
+use crate::failure::{Code, Failure};
+
+/// The nesting a command may have: a stored document's, and the command around it.
+pub(crate) const COMMAND_NESTING_MAX: usize = 180;
+
+/// One command as it came.
+pub(crate) struct Request<'a> {
+    pub name: &'a str,
+    /// The command's own value: usually the collection's name.
+    pub target: RawBsonRef<'a>,
+    pub database: &'a str,
+    pub body: &'a RawDocument,
+    /// The fields of the body in their order: a command asks for many that are not there.
+    fields: Vec<(&'a str, RawBsonRef<'a>)>,
+    pub sequences: &'a [Sequence<'a>],
+    pub options: Options<'a>,
+    /// OP_MSG's exhaustAllowed.
+    pub exhaust_allowed: bool,
+    /// The client reads no reply (`w: 0`).
+    pub is_silent: bool,
+    /// A fail point lets only so many of a write's statements run.
+    pub statements_max: usize,
+}
+
+/// Fields that most commands have no more of.
+const FIELDS_USUAL: usize = 12;
+/// No command knows so many; a field takes less in a message than it does here.
+const FIELDS_MAX: usize = 1_000;
+/// `bulkWrite` has two.
+const SEQUENCES_MAX: usize = 2;
+
+/// What any command may carry; those that [`Options::read`] does not know change nothing here.
+pub(super) const ANY_COMMANDS: &[&str] = &[
+    "lsid",
+    "txnNumber",
+    "autocommit",
+    "startTransaction",
+    "maxTimeMS",
+    "readConcern",
+    "writeConcern",
+    "$readPreference",
+    "apiVersion",
+    "apiStrict",
+    "apiDeprecationErrors",
+    "$db",
+    "$clusterTime",
+    "comment",
+    "maxTimeMSOpOnly",
+    "$client",
+    "$audit",
+    "$configServerState",
+    "$queryOptions",
+    "$tracing",
+];
+
+/// Where the write commands have their statements.
+const STATEMENT_FIELDS: &[&str] = &["documents", "updates", "deletes", "ops"];
+
+/// Options that any command may carry.
+#[derive(Debug, Default)]
+pub(crate) struct Options<'a> {
+    pub lsid: Option<&'a [u8]>,
+    pub txn_number: Option<i64>,
+    /// False in a transaction.
+    pub autocommit: Option<bool>,
+    pub start_transaction: Option<bool>,
+    pub max_time_ms: Option<u64>,
+    /// How long a `getMore` waits for changes: what `maxTimeMS` means there.
+    pub await_ms: Option<u64>,
+    pub read_level: Option<ReadLevel>,
+    pub after_cluster_time: Option<Timestamp>,
+    /// The point in time that a snapshot read asks for.
+    pub at_cluster_time: Option<Timestamp>,
+    pub write_concern: WriteConcern,
+    /// The request has a `readConcern`, whatever it says.
+    pub names_read_concern: bool,
+    /// The request has a `writeConcern`, whatever it says.
+    pub names_write_concern: bool,
+    /// That says something: another than the default counts.
+    pub has_own_write_concern: bool,
+    /// `$readPreference.mode`, when there is one.
+    pub read_preference: Option<&'a str>,
+    pub api_strict: bool,
+    /// `apiVersion` was given, and is 1.
+    api_version: bool,
+    /// `apiStrict` or `apiDeprecationErrors`, which mean nothing without a version.
+    api_option: Option<&'a str>,
+}
+
+impl<'a> Options<'a> {
+    /// Whether the command is a part of a transaction.
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.autocommit == Some(false)
+    }
+
+    /// The session and number of a retryable write.
+    pub(crate) fn stamp(&self) -> Option<SessionStamp> {
+        if self.is_in_transaction() {
+            return None;
+        }
+        Some(SessionStamp {
+            lsid: self.lsid?.to_vec(),
+            txn_number: self.txn_number?,
+        })
+    }
+
+    /// Reads the option of this name, one of [`ANY_COMMANDS`].
+    fn read(&mut self, name: &'a str, value: RawBsonRef<'a>) -> Result<(), Failure> {
+        match name {
+            "lsid" => self.lsid = session_id(value)?,
+            "txnNumber" => self.txn_number = Some(transaction_number(value)?),
+            "autocommit" => self.autocommit = Some(values::boolean(name, value)?),
+            "startTransaction" => self.start_transaction = Some(values::boolean(name, value)?),
+            "maxTimeMS" => self.max_time_ms = Some(max_time(value)?).filter(|ms| *ms > 0),
+            "readConcern" => {
+                self.read_concern(values::document(name, value)?)?;
+                self.names_read_concern = true;
+            }
+            "writeConcern" => {
+                self.write_concern = write_concern(value)?;
+                self.names_write_concern = true;
+                self.has_own_write_concern = !values::document(name, value)?.is_empty();
+            }
+            "$readPreference" => {
+                let mode = values::document(name, value)?.get("mode")?;
+                self.read_preference = mode.map(|mode| values::string("mode", mode)).transpose()?;
+            }
+            "apiVersion" if value == RawBsonRef::String("1") => self.api_version = true,
+            "apiVersion" => {
+                return Err(Failure::new(
+                    Code::APIVersionError,
+                    "API version must be \"1\"",
+                ));
+            }
+            "apiStrict" | "apiDeprecationErrors" => {
+                self.api_option = Some(name);
+                self.api_strict |= name == "apiStrict" && values::boolean(name, value)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn read_concern(&mut self, concern: &'a RawDocument) -> Result<(), Failure> {
+        for element in values::given(concern, &["level", "afterClusterTime", "atClusterTime"]) {
+            let (name, value) = element?;
+            match name {
+                "level" => self.read_level = read_level(values::string("level", value)?)?,
+                "afterClusterTime" => match value {
+                    RawBsonRef::Timestamp(time) => self.after_cluster_time = Some(time),
+                    _ => {
+                        return Err(Failure::type_mismatch(
+                            "'afterClusterTime' must be a timestamp",
+                        ));
+                    }
+                },
+                "provenance" => {}
+                "atClusterTime" => match value {
+                    RawBsonRef::Timestamp(time) => self.at_cluster_time = Some(time),
+                    _ => {
+                        return Err(Failure::type_mismatch(
+                            "'atClusterTime' must be a timestamp",
+                        ));
+                    }
+                },
+                other => return Err(unknown_field("readConcern", other)),
+            }
+        }
+        if self.at_cluster_time.is_some() && self.read_level != Some(ReadLevel::Snapshot) {
+            return Err(Failure::new(
+                Code::InvalidOptions,
+                "readConcern level 'snapshot' is required when specifying atClusterTime",
+            ));
+        }
+        if self.at_cluster_time.is_some() && self.after_cluster_time.is_some() {
+            return Err(Failure::new(
+                Code::InvalidOptions,
+                "Specifying both atClusterTime and afterClusterTime is not allowed",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// `BSON field 'command.field' is an unknown field.`
+pub(crate) fn unknown_field(command: &str, field: &str) -> Failure {
+    values::unknown_field(command, field).into()
+}
+
+/// What a command takes, for [`Request::check_fields`].
+pub(crate) struct Fields {
+    /// Its own options.
+    pub known: &'static [&'static str],
+    /// Options MongoDB has and this server refuses, unless they say nothing (false, 0, null or
+    /// empty).
+    pub refused: &'static [&'static str],
+}
+
+impl<'a> Request<'a> {
+    /// Reads a command whose documents were checked to be well-formed.
+    pub(crate) fn parse(
+        body: &'a RawDocument,
+        sequences: &'a [Sequence<'a>],
+        database: Option<&'a str>,
+        exhaust_allowed: bool,
+    ) -> Result<Self, Failure> {
+        let mut fields = Vec::with_capacity(FIELDS_USUAL);
+        for element in body {
+            let (name, value) = element?;
+            if fields.len() == FIELDS_MAX {
+                let text = format!("a command has at most {FIELDS_MAX} fields");
+                return Err(Failure::new(Code::BadValue, text));
+            }
+            fields.push((name.as_str(), value));
+        }
+        let Some((name, target)) = fields.first().copied() else {
+            return Err(Failure::new(Code::CommandNotFound, "no such command: ''"));
+        };
+        let database = match (database, first(&fields, "$db")) {
+            (Some(database), _) => database,
+            (None, Some(value)) => values::string("$db", value)?,
+            (None, None) => {
+                return Err(Failure::new(
+                    Code::IDLFailedToParse,
+                    format!("BSON field '{name}.$db' is missing but a required field"),
+                ));
+            }
+        };
+        Ok(Request {
+            name,
+            target,
+            database,
+            body,
+            fields,
+            sequences,
+            options: Options::default(),
+            exhaust_allowed,
+            is_silent: false,
+            statements_max: usize::MAX,
+        })
+    }
+
+    /// Reads the options every command may carry, and refuses fields that are neither those nor in
+    /// `fields`. `None` takes any field.
+    pub(crate) fn check_fields(
+        &mut self,
+        command: &str,
+        fields: Option<&Fields>,
+    ) -> Result<(), Failure> {
+        for (position, (name, value)) in self.fields.iter().copied().enumerate().skip(1) {
+            if ANY_COMMANDS.contains(&name) {
+                if !values::is_absent(value) {
+                    self.options.read(name, value)?;
+                }
+            } else if let Some(fields) = fields
+                && !fields.known.contains(&name)
+                && !fields.refused.contains(&name)
+            {
+                return Err(unknown_field(command, name));
+            }
+            // Only names that are known come this far, so that these are few.
+            if fields.is_some() && first(&self.fields[..position], name).is_some() {
+                return Err(Failure::new(
+                    Code::IDLDuplicateField,
+                    format!("BSON field '{command}.{name}' is a duplicate field"),
+                ));
+            }
+        }
+        // In the table's order, where what makes a feature stands before what only describes it.
+        let refused = fields.map_or(&[][..], |fields| fields.refused);
+        for name in refused {
+            if first(&self.fields, name).is_some_and(|value| !says_nothing(value)) {
+                return Err(refused_option(command, name));
+            }
+        }
+        if let Some(option) = self.options.api_option
+            && !self.options.api_version
+        {
+            // MongoDB's number for it.
+            return Err(Failure::new(
+                Code::Location(4886600),
+                format!("Provided {option} without passing apiVersion"),
+            ));
+        }
+        self.check_sequences(command, fields)
+    }
+
+    fn check_sequences(&self, command: &str, fields: Option<&Fields>) -> Result<(), Failure> {
+        if self.sequences.len() > SEQUENCES_MAX {
+            return Err(Failure::new(
+                Code::TooManyDocumentSequences,
+                "Too many document sequences in OP_MSG",
+            ));
+        }
+        for (position, sequence) in self.sequences.iter().enumerate() {
+            let name = sequence.name;
+            if self.sequences[..position]
+                .iter()
+                .any(|earlier| earlier.name == name)
+            {
+                return Err(Failure::new(
+                    Code::Location(40431),
+                    format!("Duplicate document sequence: {name}"),
+                ));
+            }
+            if first(&self.fields, name).is_some() {
+                return Err(Failure::new(
+                    Code::Location(40433),
+                    format!("Duplicate field between body and document sequence {name}"),
+                ));
+            }
+            if fields.is_some_and(|fields| !fields.known.contains(&name)) {
+                return Err(unknown_field(command, name));
+            }
+        }
+        Ok(())
+    }
+
+    /// The value of one of the command's fields. Null and undefined count as missing: drivers and
+    /// mappers send them for options that nobody set.
+    pub(crate) fn field(&self, name: &str) -> Result<Option<RawBsonRef<'a>>, Failure> {
+        Ok(first(&self.fields, name).filter(|value| !values::is_absent(*value)))
+    }
+
+    /// The names of the command's fields, but for its own and for what any command may carry.
+    pub(crate) fn own_fields(&self) -> impl Iterator<Item = &'a str> {
+        let names = self.fields.iter().skip(1).map(|(name, _)| *name);
+        names.filter(|name| !ANY_COMMANDS.contains(name))
+    }
+
+    pub(crate) fn document(&self, name: &str) -> Result<Option<&'a RawDocument>, Failure> {
+        Ok(self
+            .field(name)?
+            .map(|value| values::document(name, value))
+            .transpose()?)
+    }
+
+    /// A document, copied; empty when missing.
+    pub(crate) fn document_or_empty(&self, name: &str) -> Result<RawDocumentBuf, Failure> {
+        Ok(self
+            .document(name)?
+            .map_or_else(RawDocumentBuf::new, ToOwned::to_owned))
+    }
+
+    pub(crate) fn string(&self, name: &str) -> Result<Option<&'a str>, Failure> {
+        Ok(self
+            .field(name)?
+            .map(|value| values::string(name, value))
+            .transpose()?)
+    }
+
+    pub(crate) fn count(&self, name: &str) -> Result<Option<u64>, Failure> {
+        Ok(self
+            .field(name)?
+            .map(|value| values::count(name, value))
+            .transpose()?)
+    }
+
+    /// False when missing.
+    pub(crate) fn boolean(&self, name: &str) -> Result<bool, Failure> {
+        Ok(self
+            .field(name)?
+            .map_or(Ok(false), |value| values::boolean(name, value))?)
+    }
+
+    /// How many statements a write has.
+    pub(crate) fn statements(&self) -> Result<usize, Failure> {
+        for field in STATEMENT_FIELDS {
+            if let Some(documents) = self.documents(field)? {
+                return Ok(documents.len());
+            }
+        }
+        Ok(1)
+    }
+
+    /// A list of documents, given as a document sequence or as an array in the body.
+    pub(crate) fn documents(&self, name: &str) -> Result<Option<Vec<&'a RawDocument>>, Failure> {
+        if let Some(sequence) = self.sequences.iter().find(|sequence| sequence.name == name) {
+            let documents = sequence
+                .documents()
+                .map(|bytes| Ok(RawDocument::from_bytes(bytes)?));
+            return documents.collect::<Result<_, Failure>>().map(Some);
+        }
+        Ok(self
+            .field(name)?
+            .map(|value| values::documents(name, value))
+            .transpose()?)
+    }
+
+    /// A list of documents the command cannot do without.
+    pub(crate) fn required_documents(&self, name: &str) -> Result<Vec<&'a RawDocument>, Failure> {
+        let mut documents = self.documents(name)?.ok_or_else(|| self.missing(name))?;
+        documents.truncate(self.statements_max);
+        Ok(documents)
+    }
+
+    /// The error for a field the command cannot do without.
+    pub(crate) fn missing(&self, field: &str) -> Failure {
+        values::missing_field(self.name, field).into()
+    }
+
+    /// What a command is about: its collection, or the database's commands.
+    pub(crate) fn write_namespace(&self, namespace: &mut String) {
+        let collection = match self.name {
+            "getMore" => self.string("collection").ok().flatten(),
+            // That of the explained command.
+            "explain" => {
+                let explained = self.target.as_document();
+                let first = explained.and_then(|explained| explained.iter().next()?.ok());
+                first.and_then(|(_, target)| target.as_str())
+            }
+            _ => self.target.as_str(),
+        };
+        let collection = collection.unwrap_or(match self.name {
+            "aggregate" => "$cmd.aggregate",
+            _ => "$cmd",
+        });
+        namespace.push_str(self.database);
+        namespace.push('.');
+        namespace.push_str(collection);
+    }
+
+    /// The collection that the command's own value names.
+    pub(crate) fn collection(&self) -> Result<&'a str, Failure> {
+        match self.target {
+            RawBsonRef::String("") => Err(Failure::new(
+                Code::InvalidNamespace,
+                format!("Invalid namespace specified '{}.'", self.database),
+            )),
+            RawBsonRef::String(name) if name.contains('\0') => Err(Failure::new(
+                Code::InvalidNamespace,
+                "namespaces cannot have embedded null characters",
+            )),
+            RawBsonRef::String(name) => Ok(name),
+            other => Err(Failure::new(
+                Code::InvalidNamespace,
+                format!(
+                    "collection name has invalid type {}",
+                    values::type_name(other)
+                ),
+            )),
+        }
+    }
+}
+
+/// The value of the first field of this name.
+fn first<'a>(fields: &[(&'a str, RawBsonRef<'a>)], name: &str) -> Option<RawBsonRef<'a>> {
+    let mut named = fields.iter().filter(|(known, _)| *known == name);
+    named.next().map(|(_, value)| *value)
+}
+
+/// Whether an option's value is the same as leaving it out.
+pub(crate) fn says_nothing(value: RawBsonRef<'_>) -> bool {
+    match value {
+        RawBsonRef::Null | RawBsonRef::Undefined | RawBsonRef::Boolean(false) => true,
+        RawBsonRef::Int32(0) | RawBsonRef::Int64(0) | RawBsonRef::String("") => true,
+        // `{enabled: false}` is how the options of change streams say it.
+        RawBsonRef::Document(document) => document
+            .iter()
+            .all(|member| matches!(member, Ok((_, RawBsonRef::Boolean(false))))),
+        RawBsonRef::Array(array) => array.is_empty(),
+        _ => false,
+    }
+}
+
+/// The feature that an option belongs to, where the option's own name does not say it.
+const FEATURES: &[(&str, &[&str])] = &[
+    ("capped collections", &["capped", "cappedSize", "cappedMax"]),
+    (
+        "time series collections",
+        &["timeseries", "timeseriesBucketsMayHaveMixedSchemaData"],
+    ),
+    ("collection-level expiry", &["expireAfterSeconds"]),
+    (
+        "change streams",
+        &["changeStreamPreAndPostImages", "recordPreImages"],
+    ),
+    (
+        "encrypted fields",
+        &["encryptedFields", "encryptionInformation"],
+    ),
+];
+
+fn refused_option(command: &str, option: &str) -> Failure {
+    let feature = FEATURES
+        .iter()
+        .find(|(_, options)| options.contains(&option));
+    Failure::not_supported(match feature {
+        Some((feature, _)) => format!("option '{option}' of '{command}' ({feature})"),
+        None => format!("option '{option}' of '{command}'"),
+    })
+}
+
+fn session_id(value: RawBsonRef<'_>) -> Result<Option<&[u8]>, Failure> {
+    match values::document("lsid", value)?.get("id")? {
+        Some(RawBsonRef::Binary(id)) if id.bytes.len() == 16 => Ok(Some(id.bytes)),
+        Some(_) => Err(Failure::type_mismatch(
+            "BSON field 'lsid.id' must be a UUID",
+        )),
+        None => Err(Failure::new(
+            Code::IDLFailedToParse,
+            "BSON field 'lsid.id' is missing but a required field",
+        )),
+    }
+}
+
+fn transaction_number(value: RawBsonRef<'_>) -> Result<i64, Failure> {
+    match values::integer("txnNumber", value)? {
+        number if number >= 0 => Ok(number),
+        _ => Err(Failure::new(
+            Code::InvalidOptions,
+            "Transaction number cannot be negative",
+        )),
+    }
+}
+
+fn max_time(value: RawBsonRef<'_>) -> Result<u64, Failure> {
+    let milliseconds = values::integer("maxTimeMS", value)?;
+    if (0..=i64::from(i32::MAX)).contains(&milliseconds) {
+        Ok(milliseconds as u64)
+    } else {
+        Err(Failure::bad_value(format!(
+            "{milliseconds} value for maxTimeMS is out of range [0, 2147483647]"
+        )))
+    }
+}
+
+fn read_level(level: &str) -> Result<Option<ReadLevel>, Failure> {
+    match level {
+        "local" => Ok(Some(ReadLevel::Local)),
+        "available" => Ok(Some(ReadLevel::Available)),
+        "majority" => Ok(Some(ReadLevel::Majority)),
+        "linearizable" => Ok(Some(ReadLevel::Linearizable)),
+        "snapshot" => Ok(Some(ReadLevel::Snapshot)),
+        other => Err(Failure::new(
+            Code::FailedToParse,
+            format!(
+                "Enumeration value '{other}' for field 'readConcern.level' is not a valid value."
+            ),
+        )),
+    }
+}
+
+/// Reads a write concern.
+pub(crate) fn write_concern(value: RawBsonRef<'_>) -> Result<WriteConcern, Failure> {
+    let mut concern = WriteConcern::default();
+    let given = values::document("writeConcern", value)?;
+    for element in values::given(given, &["w", "wtimeout", "wtimeoutMS"]) {
+        let (name, value) = element?;
+        match name {
+            "w" => concern.w = acknowledgement(value)?,
+            "wtimeout" | "wtimeoutMS" => {
+                concern.timeout_ms = u64::try_from(values::integer("wtimeout", value)?)
+                    .ok()
+                    .filter(|ms| *ms > 0);
+            }
+            // Every acknowledged write is on disk on a majority: both are always so.
+            "j" | "fsync" | "provenance" => {}
+            other => return Err(unknown_field("writeConcern", other)),
+        }
+    }
+    Ok(concern)
+}
+
+fn acknowledgement(value: RawBsonRef<'_>) -> Result<Acknowledgement, Failure> {
+    match value {
+        RawBsonRef::String("majority") => Ok(Acknowledgement::Majority),
+        RawBsonRef::String(name) => Ok(Acknowledgement::Tagged(name.to_owned())),
+        RawBsonRef::Document(_) => Err(Failure::not_supported("writeConcern 'w' with tags")),
+        number => match values::integer("w", number)? {
+            members @ 0..=50 => Ok(Acknowledgement::Members(members)),
+            _ => Err(Failure::new(
+                Code::FailedToParse,
+                "w has to be a non-negative number and not greater than 50",
+            )),
+        },
+    }
+}

@@ -1,0 +1,263 @@
+//! What can be done, by MongoDB's names, and sets of it.
+
+use crate::failure::{Code, Failure};
+
+/// Every action that a role can grant. Some are about what is not there; they can be granted as well,
+/// so that roles of other clusters can be made here.
+const NAMES: &[&str] = &[
+    "addShard",
+    "analyze",
+    "appendOplogNote",
+    "applicationMessage",
+    "applyOps",
+    "bypassDefaultMaxTimeMS",
+    "bypassDocumentValidation",
+    "bypassWriteBlockingMode",
+    "changeCustomData",
+    "changeOwnCustomData",
+    "changeOwnPassword",
+    "changePassword",
+    "changeStream",
+    "checkFreeMonitoringStatus",
+    "checkMetadataConsistency",
+    "cleanupOrphaned",
+    "closeAllDatabases",
+    "collMod",
+    "collStats",
+    "compact",
+    "connPoolStats",
+    "connPoolSync",
+    "convertToCapped",
+    "createCollection",
+    "createDatabase",
+    "createIndex",
+    "createRole",
+    "createSearchIndexes",
+    "createUser",
+    "dbHash",
+    "dbStats",
+    "dropCollection",
+    "dropConnections",
+    "dropDatabase",
+    "dropIndex",
+    "dropRole",
+    "dropSearchIndex",
+    "dropUser",
+    "enableProfiler",
+    "enableSharding",
+    "find",
+    "flushRouterConfig",
+    "forceUUID",
+    "fsync",
+    "getClusterParameter",
+    "getCmdLineOpts",
+    "getDefaultRWConcern",
+    "getLog",
+    "getParameter",
+    "getShardMap",
+    "getShardVersion",
+    "grantRole",
+    "hostInfo",
+    "impersonate",
+    "indexStats",
+    "inprog",
+    "insert",
+    "internal",
+    "invalidateUserCache",
+    "killAnyCursor",
+    "killAnySession",
+    "killCursors",
+    "killop",
+    "listCachedAndActiveUsers",
+    "listClusterCatalog",
+    "listCollections",
+    "listDatabases",
+    "listIndexes",
+    "listSearchIndexes",
+    "listSessions",
+    "listShards",
+    "logRotate",
+    "moveChunk",
+    "netstat",
+    "operationMetrics",
+    "planCacheIndexFilter",
+    "planCacheRead",
+    "planCacheWrite",
+    "queryStatsRead",
+    "queryStatsReadTransformed",
+    "reIndex",
+    "remove",
+    "removeShard",
+    "renameCollection",
+    "renameCollectionSameDB",
+    "replSetConfigure",
+    "replSetGetConfig",
+    "replSetGetStatus",
+    "replSetHeartbeat",
+    "replSetReconfig",
+    "replSetResizeOplog",
+    "replSetStateChange",
+    "resync",
+    "revokeRole",
+    "rotateCertificates",
+    "serverStatus",
+    "setAuthenticationRestriction",
+    "setDefaultRWConcern",
+    "setFeatureCompatibilityVersion",
+    "setFreeMonitoring",
+    "setParameter",
+    "setUserWriteBlockMode",
+    "shardingState",
+    "shutdown",
+    "splitChunk",
+    "splitVector",
+    "storageDetails",
+    "top",
+    "touch",
+    "trafficRecord",
+    "unlock",
+    "update",
+    "updateSearchIndex",
+    "useTenant",
+    "useUUID",
+    "validate",
+    "viewRole",
+    "viewUser",
+];
+
+const WORDS: usize = NAMES.len().div_ceil(64);
+
+/// A set of actions.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Actions([u64; WORDS]);
+
+/// The set of the named actions. An unknown name is a compile error.
+macro_rules! action_set {
+    ($($name:literal),+) => {
+        const { $crate::security::actions::Actions::of(&[$($name),+]) }
+    };
+}
+pub(crate) use action_set;
+
+const fn place_of(name: &str) -> Option<usize> {
+    let mut at = 0;
+    while at < NAMES.len() {
+        if is_same(NAMES[at].as_bytes(), name.as_bytes()) {
+            return Some(at);
+        }
+        at += 1;
+    }
+    None
+}
+
+const fn is_same(one: &[u8], other: &[u8]) -> bool {
+    if one.len() != other.len() {
+        return false;
+    }
+    let mut at = 0;
+    while at < one.len() {
+        if one[at] != other[at] {
+            return false;
+        }
+        at += 1;
+    }
+    true
+}
+
+impl Actions {
+    /// These; for tables: a name that is none does not compile.
+    pub(crate) const fn of(names: &[&str]) -> Actions {
+        let mut words = [0; WORDS];
+        let mut at = 0;
+        while at < names.len() {
+            let Some(place) = place_of(names[at]) else {
+                panic!("no action has this name");
+            };
+            words[place / 64] |= 1 << (place % 64);
+            at += 1;
+        }
+        Actions(words)
+    }
+
+    /// All there are.
+    pub(crate) const ALL: Actions = Actions::of(NAMES);
+
+    /// Those that a client names.
+    pub(crate) fn parse<'n>(names: impl Iterator<Item = &'n str>) -> Result<Actions, Failure> {
+        let mut actions = Actions::default();
+        for name in names {
+            if name == "anyAction" {
+                return Ok(Actions::ALL);
+            }
+            let place = place_of(name).ok_or_else(|| {
+                Failure::new(
+                    Code::FailedToParse,
+                    format!("Unrecognized action privilege string: {name}"),
+                )
+            })?;
+            actions.0[place / 64] |= 1 << (place % 64);
+        }
+        Ok(actions)
+    }
+
+    pub(crate) const fn and(self, other: Actions) -> Actions {
+        let mut words = self.0;
+        let mut at = 0;
+        while at < WORDS {
+            words[at] |= other.0[at];
+            at += 1;
+        }
+        Actions(words)
+    }
+
+    /// Adds `other` if `condition` holds.
+    pub(crate) fn and_if(self, condition: bool, other: Actions) -> Actions {
+        if condition { self.and(other) } else { self }
+    }
+
+    /// Adds the action that a write needs if it bypasses document validation.
+    pub(crate) fn bypassing(self, bypass_validation: bool) -> Actions {
+        self.and_if(bypass_validation, action_set!("bypassDocumentValidation"))
+    }
+
+    pub(crate) fn hold(&self, all: Actions) -> bool {
+        self.0.iter().zip(all.0).all(|(own, all)| own & all == all)
+    }
+
+    /// What is left of these.
+    pub(crate) fn without(self, others: Actions) -> Actions {
+        let mut words = self.0;
+        words
+            .iter_mut()
+            .zip(others.0)
+            .for_each(|(own, other)| *own &= !other);
+        Actions(words)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.iter().all(|word| *word == 0)
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
+        let held = |place: usize| self.0[place / 64] >> (place % 64) & 1 == 1;
+        (0..NAMES.len())
+            .filter(move |place| held(*place))
+            .map(|place| NAMES[place])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sets_hold_what_was_put_in() {
+        assert!(NAMES.is_sorted());
+        let some = Actions::of(&["find", "viewUser"]);
+        assert!(some.hold(Actions::of(&["find"])) && !some.hold(Actions::of(&["find", "insert"])));
+        assert_eq!(some.names().collect::<Vec<_>>(), ["find", "viewUser"]);
+        assert_eq!(Actions::parse(some.names()).ok(), Some(some));
+        assert!(Actions::parse(["fly"].into_iter()).is_err());
+        assert!(Actions::ALL.hold(some) && some.without(Actions::ALL).is_empty());
+    }
+}

@@ -1,0 +1,91 @@
+//! The audit log: one line of JSON for each login, refusal, and change of users, roles and members.
+//! Names, addresses and outcomes; never a password, nor what was asked for in full.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::sync::Arc;
+
+use bson::{Bson, Document, doc};
+use database::wall_ms;
+use node::{Notice, Notices, Part, Severity};
+
+use super::identity::Identity;
+
+/// Where lines go.
+pub(crate) struct AuditLog {
+    file: Option<Arc<File>>,
+    notices: Notices,
+}
+
+/// What is worth a line.
+pub(crate) struct Event {
+    kind: &'static str,
+    about: Document,
+    failure: Option<String>,
+}
+
+impl Event {
+    pub(crate) fn login(user: &str, failure: Option<&str>) -> Event {
+        Event {
+            kind: "login",
+            about: doc! { "user": user },
+            failure: failure.map(str::to_owned),
+        }
+    }
+
+    /// A command was refused for want of rights.
+    pub(crate) fn refusal(command: &str, namespace: &str) -> Event {
+        Event {
+            kind: "refusal",
+            about: doc! { "command": command, "ns": namespace },
+            failure: Some("not authorized".to_owned()),
+        }
+    }
+
+    /// Users, roles or members were changed, or somebody has tried.
+    pub(crate) fn change(command: &str, what: &str, failure: Option<String>) -> Event {
+        Event {
+            kind: "change",
+            about: doc! { "command": command, "what": what },
+            failure,
+        }
+    }
+}
+
+impl AuditLog {
+    /// `None` keeps no log.
+    pub(crate) fn new(file: Option<Arc<File>>, notices: Notices) -> AuditLog {
+        AuditLog { file, notices }
+    }
+
+    /// Writes a line; the member's log has it too while its level for access is `debug`.
+    pub(crate) fn note(&self, identity: &Identity, event: &Event) {
+        let outcome = event.failure.as_deref().unwrap_or("done");
+        let sentence = format!("{} by {}: {outcome}", event.kind, identity.peer);
+        let notice = Notice::new(Severity::Debug, Part::Access, sentence);
+        self.notices.tell(&notice);
+        let Some(file) = &self.file else {
+            return;
+        };
+        let login = identity.login();
+        let mut line = doc! {
+            "t": bson::DateTime::from_millis(wall_ms()),
+            "event": event.kind,
+            "remote": identity.peer.to_string(),
+            "as": login.map_or(Bson::Null, |login| login.name.to_string().into()),
+            "ok": event.failure.is_none(),
+        };
+        line.extend(event.about.clone());
+        if let Some(failure) = &event.failure {
+            line.insert("why", failure.as_str());
+        }
+        let line = format!("{}\n", Bson::Document(line).into_relaxed_extjson());
+        // One call, so that lines never mix.
+        if let Err(error) = (&**file).write_all(line.as_bytes()) {
+            self.notices.warn(
+                Part::Access,
+                format!("cannot write to the audit log: {error}"),
+            );
+        }
+    }
+}

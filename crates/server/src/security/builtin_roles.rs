@@ -1,0 +1,349 @@
+//! The built-in roles. `tests/authorization` compares what they allow with MongoDB 8.0.
+
+use super::actions;
+use super::actions::Actions;
+use super::privileges::{Grants, Privilege, Resource};
+use super::{CONFIGURATION, PROFILE, VERSION};
+use super::{ROLES, USERS};
+
+/// MongoDB stores JavaScript functions here; its tools read the collection.
+const SCRIPTS: &str = "system.js";
+
+const FIND: Actions = actions!("find");
+const READ: Actions = Actions::of(&[
+    "changeStream",
+    "collStats",
+    "dbHash",
+    "dbStats",
+    "find",
+    "killCursors",
+    "listCollections",
+    "listIndexes",
+    "listSearchIndexes",
+    "planCacheRead",
+]);
+const READ_WRITE: Actions = READ.and(Actions::of(&[
+    "convertToCapped",
+    "createCollection",
+    "createIndex",
+    "createSearchIndexes",
+    "dropCollection",
+    "dropIndex",
+    "dropSearchIndex",
+    "insert",
+    "remove",
+    "renameCollectionSameDB",
+    "update",
+    "updateSearchIndex",
+]));
+const DB_ADMIN: Actions = Actions::of(&[
+    "analyze",
+    "bypassDocumentValidation",
+    "collMod",
+    "collStats",
+    "compact",
+    "convertToCapped",
+    "createCollection",
+    "createIndex",
+    "createSearchIndexes",
+    "dbStats",
+    "dropCollection",
+    "dropDatabase",
+    "dropIndex",
+    "dropSearchIndex",
+    "enableProfiler",
+    "indexStats",
+    "listCollections",
+    "listIndexes",
+    "listSearchIndexes",
+    "planCacheIndexFilter",
+    "planCacheRead",
+    "planCacheWrite",
+    "reIndex",
+    "renameCollectionSameDB",
+    "storageDetails",
+    "updateSearchIndex",
+    "validate",
+]);
+const PROFILE_ADMIN: Actions = READ.and(actions!(
+    "convertToCapped",
+    "createCollection",
+    "dropCollection"
+));
+const USER_ADMIN: Actions = Actions::of(&[
+    "changeCustomData",
+    "changePassword",
+    "createRole",
+    "createUser",
+    "dropRole",
+    "dropUser",
+    "grantRole",
+    "revokeRole",
+    "setAuthenticationRestriction",
+    "viewRole",
+    "viewUser",
+]);
+const CLUSTER_MONITOR: Actions = Actions::of(&[
+    "checkFreeMonitoringStatus",
+    "connPoolStats",
+    "getClusterParameter",
+    "getCmdLineOpts",
+    "getDefaultRWConcern",
+    "getLog",
+    "getParameter",
+    "getShardMap",
+    "hostInfo",
+    "inprog",
+    "listDatabases",
+    "listSessions",
+    "listShards",
+    "netstat",
+    "operationMetrics",
+    "queryStatsRead",
+    "queryStatsReadTransformed",
+    "replSetGetConfig",
+    "replSetGetStatus",
+    "serverStatus",
+    "shardingState",
+    "top",
+]);
+const MONITOR_OF_DATABASES: Actions = Actions::of(&[
+    "collStats",
+    "dbStats",
+    "getShardVersion",
+    "indexStats",
+    "useUUID",
+]);
+const CLUSTER_MANAGER: Actions = Actions::of(&[
+    "addShard",
+    "appendOplogNote",
+    "applicationMessage",
+    "cleanupOrphaned",
+    "flushRouterConfig",
+    "getClusterParameter",
+    "getDefaultRWConcern",
+    "listSessions",
+    "listShards",
+    "removeShard",
+    "replSetConfigure",
+    "replSetGetConfig",
+    "replSetGetStatus",
+    "replSetStateChange",
+    "resync",
+    "setDefaultRWConcern",
+    "setFeatureCompatibilityVersion",
+    "setFreeMonitoring",
+]);
+const HOST_MANAGER: Actions = Actions::of(&[
+    "applicationMessage",
+    "closeAllDatabases",
+    "connPoolSync",
+    "dropConnections",
+    "flushRouterConfig",
+    "fsync",
+    "getClusterParameter",
+    "invalidateUserCache",
+    "killAnyCursor",
+    "killAnySession",
+    "killop",
+    "logRotate",
+    "resync",
+    "rotateCertificates",
+    "setParameter",
+    "shutdown",
+    "touch",
+    "unlock",
+]);
+const BACKUP: Actions = Actions::of(&[
+    "appendOplogNote",
+    "getParameter",
+    "listDatabases",
+    "serverStatus",
+    "setUserWriteBlockMode",
+]);
+const BACKUP_METADATA: Actions = actions!(
+    "collStats",
+    "listCollections",
+    "listIndexes",
+    "listSearchIndexes"
+);
+const RESTORE: Actions = Actions::of(&[
+    "bypassDocumentValidation",
+    "collMod",
+    "convertToCapped",
+    "createCollection",
+    "createIndex",
+    "createSearchIndexes",
+    "dropCollection",
+    "forceUUID",
+    "insert",
+    "updateSearchIndex",
+    "useUUID",
+]);
+
+/// Roles of every database.
+pub(super) const OF_DATABASES: [&str; 5] = ["dbAdmin", "dbOwner", "read", "readWrite", "userAdmin"];
+/// Roles of `admin` besides.
+pub(super) const OF_ADMIN: [&str; 12] = [
+    "__system",
+    "backup",
+    "clusterAdmin",
+    "clusterManager",
+    "clusterMonitor",
+    "dbAdminAnyDatabase",
+    "hostManager",
+    "readAnyDatabase",
+    "readWriteAnyDatabase",
+    "restore",
+    "root",
+    "userAdminAnyDatabase",
+];
+
+/// What a built-in role grants; `None` if there is none of this name in this database.
+pub(super) fn grants(role: &str, database: &str) -> Option<Grants> {
+    let mut privileges = of_database(role, database);
+    if privileges.is_none() && database == "admin" {
+        privileges = of_admin(role);
+    }
+    let mut grants = Grants::default();
+    for privilege in privileges? {
+        grants.add(privilege);
+    }
+    Some(grants)
+}
+
+/// An empty name is a wildcard; see [`Resource::Collections`].
+fn on(database: &str, collection: &str, actions: Actions) -> Privilege {
+    let resource = Resource::collection(database, collection);
+    Privilege { resource, actions }
+}
+
+fn on_cluster(actions: Actions) -> Privilege {
+    let resource = Resource::Cluster;
+    Privilege { resource, actions }
+}
+
+fn on_everything(actions: Actions) -> Privilege {
+    let resource = Resource::Any;
+    Privilege { resource, actions }
+}
+
+fn of_database(role: &str, database: &str) -> Option<Vec<Privilege>> {
+    let own = |collection, actions| on(database, collection, actions);
+    let of = |role| of_database(role, database);
+    Some(match role {
+        "read" => vec![own("", READ), own(SCRIPTS, READ)],
+        "readWrite" => vec![own("", READ_WRITE), own(SCRIPTS, READ_WRITE)],
+        "dbAdmin" => vec![own("", DB_ADMIN), own(PROFILE, PROFILE_ADMIN)],
+        "userAdmin" => vec![own("", USER_ADMIN)],
+        "dbOwner" => [of("readWrite")?, of("dbAdmin")?, of("userAdmin")?].concat(),
+        _ => return None,
+    })
+}
+
+fn of_admin(role: &str) -> Option<Vec<Privilege>> {
+    let list = actions!("listDatabases");
+    let write = actions!("insert", "remove", "update");
+    let everywhere =
+        |role, cluster| Some([of_database(role, "")?, vec![on_cluster(cluster)]].concat());
+    Some(match role {
+        "readAnyDatabase" => everywhere("read", list)?,
+        "readWriteAnyDatabase" => everywhere("readWrite", list)?,
+        "dbAdminAnyDatabase" => everywhere("dbAdmin", list.and(actions!("applyOps")))?,
+        "userAdminAnyDatabase" => vec![
+            on("", "", USER_ADMIN),
+            on_cluster(list),
+            on("config", "", USER_ADMIN),
+            on("local", "", USER_ADMIN),
+            on("", USERS, READ),
+            on("admin", ROLES, READ),
+            on("admin", VERSION, READ),
+        ],
+        "clusterMonitor" => vec![
+            on_cluster(CLUSTER_MONITOR),
+            on("", "", MONITOR_OF_DATABASES),
+            on("", PROFILE, FIND),
+            on("config", "", READ.and(MONITOR_OF_DATABASES)),
+            on("local", "", READ.and(MONITOR_OF_DATABASES)),
+            on("local", CONFIGURATION, FIND),
+        ],
+        "clusterManager" => vec![
+            on_cluster(CLUSTER_MANAGER),
+            on("config", "", READ.and(write)),
+            on("local", "", write),
+            on("local", CONFIGURATION, READ),
+        ],
+        "hostManager" => vec![
+            on_cluster(HOST_MANAGER),
+            on("", "", actions!("killCursors")),
+        ],
+        "clusterAdmin" => [
+            of_admin("clusterMonitor")?,
+            of_admin("clusterManager")?,
+            of_admin("hostManager")?,
+            vec![on("", "", actions!("dropDatabase"))],
+        ]
+        .concat(),
+        "backup" => backup(),
+        "restore" => restore(),
+        "root" => [
+            of_admin("readWriteAnyDatabase")?,
+            of_admin("dbAdminAnyDatabase")?,
+            of_admin("userAdminAnyDatabase")?,
+            of_admin("clusterAdmin")?,
+            backup(),
+            restore(),
+            vec![on_everything(actions!("validate"))],
+        ]
+        .concat(),
+        "__system" => vec![on_everything(Actions::ALL)],
+        _ => return None,
+    })
+}
+
+fn backup() -> Vec<Privilege> {
+    vec![
+        on_cluster(BACKUP),
+        on_everything(BACKUP_METADATA),
+        on("", "", actions!("changeStream", "find")),
+        on("config", "", FIND),
+        on("local", "", FIND),
+        on("", PROFILE, FIND),
+        on("", SCRIPTS, FIND),
+        on("", USERS, FIND),
+        on("admin", ROLES, FIND),
+        on("admin", VERSION, FIND),
+    ]
+}
+
+fn restore() -> Vec<Privilege> {
+    vec![
+        on_cluster(actions!("applyOps", "getParameter")),
+        on_everything(actions!("listCollections")),
+        on("", "", RESTORE.and(USER_ADMIN)),
+        on("config", "", RESTORE),
+        on("local", "", RESTORE),
+        on("", SCRIPTS, RESTORE),
+        on("", USERS, FIND),
+        on("admin", VERSION, RESTORE.and(FIND)),
+        // The staging collections of `mongorestore` and `cstore restore`.
+        on("admin", "temproles", FIND),
+        on("admin", "tempusers", FIND),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_that_are_named_are_there() {
+        assert!(
+            OF_DATABASES
+                .iter()
+                .all(|role| grants(role, "shop").is_some())
+        );
+        assert!(OF_ADMIN.iter().all(|role| grants(role, "admin").is_some()));
+        assert!(OF_ADMIN.iter().all(|role| grants(role, "shop").is_none()));
+    }
+}

@@ -1,0 +1,99 @@
+//! Who the client of one connection is, and how far its authentication has come.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use database::{ClientId, Principal};
+use parking_lot::Mutex;
+
+use super::privileges::Grants;
+use super::scram::Exchange;
+use super::users::UserName;
+
+/// The authentication state of one connection.
+#[derive(Debug)]
+pub(crate) struct Identity {
+    pub peer: SocketAddr,
+    login: Mutex<Option<Arc<Login>>>,
+    /// It is counted among the unauthenticated connections.
+    pub(super) is_stranger: AtomicBool,
+    pub(super) login_state: Mutex<LoginState>,
+    /// The user's privileges, with the log index of the last change of users and roles.
+    pub(super) grants: Mutex<Option<(u64, Arc<Grants>)>>,
+}
+
+/// Who has logged in on a connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Login {
+    pub name: UserName,
+    /// Of the user as he was then: another of his name has to log in himself.
+    pub id: [u8; 16],
+}
+
+/// How far a connection is with it.
+#[derive(Debug, Default)]
+pub(super) struct LoginState {
+    pub(super) exchange: Option<PendingExchange>,
+    pub(super) next_conversation: i32,
+}
+
+#[derive(Debug)]
+pub(super) struct PendingExchange {
+    pub stage: Stage,
+    pub database: String,
+    pub conversation: i32,
+    /// The client needs no empty message at the end.
+    pub skips_empty: bool,
+}
+
+#[derive(Debug)]
+pub(super) enum Stage {
+    /// The client's proof is to come.
+    Challenged(Exchange),
+    /// All is proved; an empty message is to come.
+    Proved(Arc<Login>),
+}
+
+impl Identity {
+    pub(crate) fn new(peer: SocketAddr, is_stranger: bool) -> Self {
+        Identity {
+            peer,
+            login: Mutex::default(),
+            is_stranger: AtomicBool::new(is_stranger),
+            login_state: Mutex::default(),
+            grants: Mutex::default(),
+        }
+    }
+
+    /// The authenticated user.
+    pub(crate) fn login(&self) -> Option<Arc<Login>> {
+        self.login.lock().clone()
+    }
+
+    /// The client that this connection's resources are charged to.
+    pub(crate) fn client_id(&self) -> ClientId {
+        ClientId {
+            address: self.peer.ip(),
+            user: self.login.lock().as_ref().map(|login| login.id),
+        }
+    }
+
+    pub(super) fn log_in(&self, login: Arc<Login>) {
+        *self.grants.lock() = None;
+        *self.login.lock() = Some(login);
+    }
+
+    pub(crate) fn log_out(&self) {
+        *self.login_state.lock() = LoginState::default();
+        *self.grants.lock() = None;
+        *self.login.lock() = None;
+    }
+}
+
+impl Login {
+    /// The user who began a transaction.
+    pub(crate) fn of(owner: Option<&Principal>) -> Option<&Login> {
+        owner?.downcast_ref()
+    }
+}

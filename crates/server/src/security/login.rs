@@ -1,0 +1,379 @@
+//! Logging in on a connection.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use database::{Database, read_point};
+use parking_lot::Mutex;
+use platform::{Entropy, OsEntropy};
+
+use super::Subject;
+use super::audit::Event;
+use super::identity::{Login, PendingExchange, Stage};
+use super::scram::{self, Exchange, Mechanism, ScramError};
+use super::users::{EXTERNAL, User, UserName};
+use crate::failure::{Code, Failure};
+
+/// Wrong passwords from one address that cost nothing.
+const FAILURES_FREE: u32 = 3;
+/// What the next one costs in time; each doubles it.
+const PENALTY: Duration = Duration::from_millis(100);
+const PENALTY_MAX: Duration = Duration::from_secs(5);
+/// After so long without one, an address is forgotten.
+const FORGIVEN_AFTER: Duration = Duration::from_secs(300);
+/// Addresses remembered at once.
+const ADDRESSES_MAX: usize = 10_000;
+
+/// One in so many of the connections that may be open is for those of one address that have not logged in, and
+/// half of all for all who have not: so that nobody who knows no password can shut others out. Drivers
+/// watch each member with two that never log in.
+const OF_ONE_STRANGER: usize = 10;
+const STRANGERS_MIN: usize = 64;
+
+/// What a step is answered.
+pub(crate) struct Step {
+    pub conversation: i32,
+    pub payload: Vec<u8>,
+    pub done: bool,
+}
+
+/// What this member keeps for logins.
+pub(crate) struct Logins {
+    /// Makes up salts for users that do not exist.
+    secret: [u8; 32],
+    /// Who holds it changes users and roles.
+    pub changing: tokio::sync::Mutex<()>,
+    failures: Mutex<HashMap<IpAddr, (u32, Instant)>>,
+    /// Connections that have not logged in.
+    strangers: Mutex<HashMap<IpAddr, usize>>,
+}
+
+impl Logins {
+    pub(crate) fn new() -> Self {
+        let mut secret = [0; 32];
+        OsEntropy.fill(&mut secret);
+        Logins {
+            secret,
+            changing: tokio::sync::Mutex::default(),
+            failures: Mutex::default(),
+            strangers: Mutex::default(),
+        }
+    }
+
+    /// Whether a new connection from there is served; if so, it counts until [`Logins::release`].
+    pub(crate) fn admit(&self, address: IpAddr, connections_max: usize) -> bool {
+        let mut strangers = self.strangers.lock();
+        let all: usize = strangers.values().sum();
+        let own = strangers.entry(address).or_default();
+        let is_admitted = *own < (connections_max / OF_ONE_STRANGER).max(STRANGERS_MIN)
+            && all < (connections_max / 2).max(STRANGERS_MIN);
+        match is_admitted {
+            true => *own += 1,
+            false if *own == 0 => drop(strangers.remove(&address)),
+            false => {}
+        }
+        is_admitted
+    }
+
+    /// One that was admitted has logged in, or is closed.
+    pub(crate) fn release(&self, address: IpAddr) {
+        let mut strangers = self.strangers.lock();
+        if let Some(own) = strangers.get_mut(&address) {
+            *own -= 1;
+            if *own == 0 {
+                strangers.remove(&address);
+            }
+        }
+    }
+
+    /// How long the answer to another wrong password from there waits.
+    fn penalty(&self, address: IpAddr) -> Duration {
+        let now = Instant::now();
+        let mut failures = self.failures.lock();
+        if failures.len() >= ADDRESSES_MAX {
+            failures.retain(|_, (_, last)| now - *last < FORGIVEN_AFTER);
+        }
+        let (count, last) = failures.entry(address).or_insert((0, now));
+        if now - *last >= FORGIVEN_AFTER {
+            *count = 0;
+        }
+        (*count, *last) = (count.saturating_add(1), now);
+        let doublings = count.saturating_sub(FAILURES_FREE + 1).min(16);
+        match *count > FAILURES_FREE {
+            true => (PENALTY * (1 << doublings)).min(PENALTY_MAX),
+            false => Duration::ZERO,
+        }
+    }
+
+    fn forgive(&self, address: IpAddr) {
+        self.failures.lock().remove(&address);
+    }
+}
+
+/// How long a login waits for the latest users: drivers give a connection 10 s, and a long log may
+/// have to be applied.
+const LATEST_USERS_PATIENCE: Duration = Duration::from_secs(8);
+/// The same while nobody leads.
+const LEADERLESS_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Before a login: returns once this member knows the users that the leader knows. It may have just
+/// started, or just have been elected, and refuse somebody whom all others let in; and a password that
+/// was changed counts everywhere at once. Waits for everybody alike, so that it tells nothing of anybody.
+pub(crate) async fn know_latest_users(database: &Database) {
+    let patience = match database.topology.view().primary {
+        Some(_) => LATEST_USERS_PATIENCE,
+        None => LEADERLESS_PATIENCE,
+    };
+    let give_up = tokio::time::Instant::now() + patience;
+    let confirmed = read_point::confirm(database, true, Some(give_up.into()));
+    // Without a leader those count who are known here: somebody has to be able to look what is wrong.
+    let _ = tokio::time::timeout_at(give_up, confirmed).await;
+}
+
+/// Code 18, with the same words whatever was wrong.
+fn refused() -> Failure {
+    Failure::new(Code::AuthenticationFailed, "Authentication failed.")
+}
+
+/// Whether the user that a first message names is there, but has no credentials for this mechanism. A
+/// handshake tells him of others, and must not begin this one: drivers would go on with it.
+pub(crate) fn needs_another_mechanism(
+    subject: Subject<'_>,
+    database: &str,
+    mechanism: &str,
+    payload: &[u8],
+) -> Result<bool, Failure> {
+    let Ok(user) = scram::user_of(payload) else {
+        return Ok(false);
+    };
+    let user =
+        UserName::new(&user, database).find(&subject.security.database.node.reader().snapshot())?;
+    let has = |user: &User| {
+        let mut kept = user.credentials.iter();
+        kept.any(|kept| kept.mechanism.name() == mechanism)
+    };
+    Ok(user.is_some_and(|user| !has(&user)))
+}
+
+pub(crate) fn not_enabled(mechanism: &str) -> Failure {
+    Failure::new(
+        Code::MechanismUnavailable,
+        format!("Received authentication for mechanism {mechanism} which is not enabled"),
+    )
+}
+
+/// Whoever has shown a certificate that the CA file vouches for is the user of `$external` by its
+/// subject's name. Returns that name; `claimed` is what the client thinks it is.
+pub(crate) async fn by_certificate(
+    subject: Subject<'_>,
+    certificate: Option<&tls::Subject>,
+    claimed: Option<&str>,
+) -> Result<String, Failure> {
+    let Some(certificate) = certificate else {
+        return Err(Failure::new(
+            Code::AuthenticationFailed,
+            "No verified subject name available from client: connect with tls=true and a certificate (tlsCertificateKeyFile)",
+        ));
+    };
+    let name = UserName::new(certificate.as_str(), EXTERNAL);
+    let spellings = certificate.user_names();
+    if claimed.is_some_and(|claimed| !spellings.contains(&claimed)) {
+        fail(
+            subject,
+            &name,
+            "certificate subject does not match the user",
+        )
+        .await;
+        return Err(Failure::new(
+            Code::AuthenticationFailed,
+            "There is no x.509 client certificate matching the user.",
+        ));
+    }
+    for spelling in claimed.into_iter().chain(spellings) {
+        let name = UserName::new(spelling, EXTERNAL);
+        if let Some(user) = name.find(&subject.security.database.node.reader().snapshot())? {
+            succeed(subject, Arc::new(Login { name, id: user.id }));
+            return Ok(spelling.to_owned());
+        }
+    }
+    fail(subject, &name, "no such user").await;
+    Err(refused())
+}
+
+/// `saslStart`.
+pub(crate) fn start(
+    subject: Subject<'_>,
+    database: &str,
+    mechanism: &str,
+    payload: &[u8],
+    skips_empty: bool,
+) -> Result<Step, Failure> {
+    let Some(mechanism) = Mechanism::of_name(mechanism) else {
+        return Err(not_enabled(mechanism));
+    };
+    let malformed = |_| {
+        Failure::new(
+            Code::AuthenticationFailed,
+            "Authentication failed: the first message of the exchange is malformed",
+        )
+    };
+    let user = scram::user_of(payload).map_err(malformed)?;
+    let name = UserName::new(&user, database);
+    let known = name.find(&subject.security.database.node.reader().snapshot())?;
+    let kept = known.and_then(|user| {
+        let mut kept = user.credentials.into_iter();
+        kept.find(|kept| kept.mechanism == mechanism)
+    });
+    let random = |bytes: &mut [u8]| OsEntropy.fill(bytes);
+    let secret = &subject.security.logins.secret;
+    let (exchange, answer) =
+        Exchange::begin(mechanism, payload, kept, secret, &random).map_err(malformed)?;
+    let mut state = subject.identity.login_state.lock();
+    state.next_conversation += 1;
+    let conversation = state.next_conversation;
+    state.exchange = Some(PendingExchange {
+        stage: Stage::Challenged(exchange),
+        database: database.to_owned(),
+        conversation,
+        skips_empty,
+    });
+    Ok(Step {
+        conversation,
+        payload: answer.into_bytes(),
+        done: false,
+    })
+}
+
+/// `saslContinue`.
+pub(crate) async fn go_on(
+    subject: Subject<'_>,
+    conversation: i32,
+    payload: &[u8],
+) -> Result<Step, Failure> {
+    let pending = subject.identity.login_state.lock().exchange.take();
+    let Some(pending) = pending.filter(|pending| pending.conversation == conversation) else {
+        return Err(Failure::new(
+            Code::ProtocolError,
+            "No SASL session state found",
+        ));
+    };
+    let exchange = match pending.stage {
+        Stage::Challenged(exchange) => exchange,
+        Stage::Proved(login) => {
+            succeed(subject, login);
+            return Ok(Step {
+                conversation,
+                payload: Vec::new(),
+                done: true,
+            });
+        }
+    };
+    let name = UserName::new(&exchange.user, &pending.database);
+    // Again, for he may be gone since.
+    let user = name.find(&subject.security.database.node.reader().snapshot())?;
+    let (answer, user) = match (exchange.finish(payload), user) {
+        (Ok(answer), Some(user)) => (answer, user),
+        (outcome, _) => {
+            let why = match outcome {
+                Err(ScramError::Malformed) => "malformed message",
+                _ => "wrong password, or no such user",
+            };
+            fail(subject, &name, why).await;
+            return Err(match subject.security.database.node.status().caught_up {
+                true => refused(),
+                false => Failure::new(
+                    Code::NotPrimaryOrSecondary,
+                    "node is recovering: its user data may be out of date",
+                ),
+            });
+        }
+    };
+    let login = Arc::new(Login { name, id: user.id });
+    match pending.skips_empty {
+        true => succeed(subject, login),
+        false => {
+            subject.identity.login_state.lock().exchange = Some(PendingExchange {
+                stage: Stage::Proved(login),
+                database: pending.database,
+                conversation,
+                skips_empty: false,
+            });
+        }
+    }
+    Ok(Step {
+        conversation,
+        payload: answer.into_bytes(),
+        done: pending.skips_empty,
+    })
+}
+
+/// The connection is no stranger's any more, or closed.
+pub(crate) fn release(subject: Subject<'_>) {
+    if subject.identity.is_stranger.swap(false, Ordering::Relaxed) {
+        subject.security.logins.release(subject.identity.peer.ip());
+    }
+}
+
+/// Somebody has proved who he is.
+pub(crate) fn succeed(subject: Subject<'_>, login: Arc<Login>) {
+    subject.security.logins.forgive(subject.identity.peer.ip());
+    let name = login.name.to_string();
+    subject.identity.log_in(login);
+    release(subject);
+    subject
+        .security
+        .audit
+        .note(subject.identity, &Event::login(&name, None));
+}
+
+/// Somebody has not; the next try from there waits.
+pub(crate) async fn fail(subject: Subject<'_>, name: &UserName, why: &str) {
+    subject.security.audit.note(
+        subject.identity,
+        &Event::login(&name.to_string(), Some(why)),
+    );
+    let penalty = subject.security.logins.penalty(subject.identity.peer.ip());
+    if !penalty.is_zero() {
+        tokio::time::sleep(penalty).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    #[test]
+    fn strangers_of_one_address_leave_others_a_way_in() {
+        let logins = Logins::new();
+        let address = |last| IpAddr::from(Ipv4Addr::new(10, 0, 0, last));
+        let served = |last| {
+            (0..2_000)
+                .filter(|_| logins.admit(address(last), 10_000))
+                .count()
+        };
+        assert_eq!((served(1), served(1)), (1_000, 0));
+        assert_eq!(
+            (2..7).map(served).collect::<Vec<_>>(),
+            [1_000, 1_000, 1_000, 1_000, 0]
+        );
+        logins.release(address(1));
+        assert_eq!(served(7), 1);
+    }
+
+    #[test]
+    fn wrong_passwords_cost_more_and_more_time() {
+        let logins = Logins::new();
+        let address = IpAddr::from(Ipv4Addr::LOCALHOST);
+        let penalties: Vec<Duration> = (0..12).map(|_| logins.penalty(address)).collect();
+        assert!(penalties[..3].iter().all(Duration::is_zero));
+        assert!(penalties[3..].is_sorted() && penalties[3] >= PENALTY);
+        assert_eq!(penalties.last(), Some(&PENALTY_MAX));
+        logins.forgive(address);
+        assert!(logins.penalty(address).is_zero());
+    }
+}

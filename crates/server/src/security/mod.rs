@@ -1,0 +1,78 @@
+//! Authentication and authorization. Users and roles are replicated documents in MongoDB's format,
+//! in `admin.system.users` and `admin.system.roles`.
+//!
+//! This module never interprets a command's arguments. A command whose privileges depend on them
+//! returns a [`Need`] from the same parse that it then executes (`commands::Prepared`). Any other
+//! command states its [`Needs`] in its registry entry. Every command and cursor batch is checked against
+//! the user's current roles, so revocation is immediate. Without `--auth` nothing is checked.
+//!
+//! Cursors record their owner. Session ids are scoped to the user instead ([`session_of`]), which
+//! also isolates transactions and retryable writes.
+
+pub(crate) mod actions;
+pub(crate) mod audit;
+mod authorization;
+mod builtin_roles;
+mod identity;
+pub(crate) mod login;
+pub(crate) mod needs;
+pub(crate) mod privileges;
+pub(crate) mod roles;
+mod scram;
+pub(crate) mod store;
+pub(crate) mod users;
+
+use std::sync::Arc;
+
+use database::Database;
+
+use crate::settings::Settings;
+
+pub(crate) use actions::action_set as actions;
+pub(crate) use authorization::{Clearance, Ownership, Visible, session_of, unauthorized};
+pub(crate) use identity::{Identity, Login};
+pub(crate) use needs::Needs;
+pub(crate) use privileges::Need;
+
+/// The authentication and authorization state of one member.
+pub(crate) struct Security {
+    database: Arc<Database>,
+    /// Whether the server runs with `--auth`.
+    is_enforced: bool,
+    pub logins: login::Logins,
+    audit: audit::AuditLog,
+}
+
+impl Security {
+    pub(crate) fn new(database: Arc<Database>, settings: &Settings) -> Self {
+        Security {
+            is_enforced: settings.auth,
+            logins: login::Logins::new(),
+            audit: audit::AuditLog::new(settings.audit_log.clone(), database.notices.clone()),
+            database,
+        }
+    }
+
+    pub(crate) fn subject<'a>(&'a self, identity: &'a Identity) -> Subject<'a> {
+        Subject {
+            security: self,
+            identity,
+        }
+    }
+}
+
+/// The client of one connection, whose requests are checked.
+#[derive(Clone, Copy)]
+pub(crate) struct Subject<'a> {
+    security: &'a Security,
+    identity: &'a Identity,
+}
+
+/// Where users and roles stand.
+pub(crate) const DATABASE: &str = "admin";
+pub(crate) const USERS: &str = "system.users";
+pub(crate) const ROLES: &str = "system.roles";
+/// Other system collections that built-in roles name.
+pub(crate) const PROFILE: &str = "system.profile";
+pub(crate) const CONFIGURATION: &str = "system.replset";
+pub(crate) const VERSION: &str = "system.version";

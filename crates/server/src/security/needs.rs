@@ -1,0 +1,50 @@
+//! The privileges that a command declares in its registry entry. An entry cannot be built without.
+
+use state_machine::Namespace;
+
+use super::actions;
+use super::actions::Actions;
+use super::{DATABASE, Need, USERS};
+use crate::request::Request;
+
+/// What a command requires of its client.
+pub(crate) enum Needs {
+    /// Not even authentication.
+    Nothing,
+    /// Authentication. The command itself checks ownership of the objects that it finds.
+    Login,
+    /// Actions on the collection that the command names.
+    Collection(Actions),
+    /// Actions on the command's database.
+    Database(Actions),
+    Cluster(Actions),
+    /// Actions on several resources.
+    Several(fn() -> Need),
+    /// Authentication, then what the command derives from its parsed arguments.
+    Parsed,
+    /// Like `Parsed`, but a local client may create the cluster's first user unauthenticated.
+    ParsedOrFirstUser,
+}
+
+impl Needs {
+    pub(crate) fn is_parsed(&self) -> bool {
+        matches!(self, Needs::Parsed | Needs::ParsedOrFirstUser)
+    }
+}
+
+/// Actions on the collection that a request names, or on its database if it names none.
+pub(crate) fn on_collection(request: &Request<'_>, actions: Actions) -> Need {
+    match request.collection() {
+        Ok(name) => Need::collection(&Namespace::new(request.database, name), actions),
+        Err(_) => Need::database(request.database, actions),
+    }
+}
+
+/// A backup contains every database, and the credentials.
+pub(crate) fn backup() -> Need {
+    Need::all([
+        Need::cluster(actions!("appendOplogNote")),
+        Need::any_database(actions!("find")),
+        Need::read(&Namespace::new(DATABASE, USERS)),
+    ])
+}

@@ -1,0 +1,206 @@
+//! Roles: the built-in ones, and those that stand in `admin.system.roles`.
+
+use std::collections::VecDeque;
+
+use bson::RawDocumentBuf;
+use bson::raw::{RawBsonRef, RawDocument};
+use database::values;
+use document::raw::DocumentWriter;
+use state_machine::{Namespace, Snapshot};
+
+use super::builtin_roles::{self, OF_ADMIN, OF_DATABASES};
+use super::privileges::{Grants, Privilege};
+use super::{DATABASE, ROLES};
+use crate::failure::{Code, Failure};
+
+/// A role by its name.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RoleName {
+    pub role: String,
+    pub database: String,
+}
+
+/// A role that somebody has made.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct RoleRecord {
+    pub privileges: Vec<Privilege>,
+    pub roles: Vec<RoleName>,
+}
+
+impl std::fmt::Display for RoleName {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{}@{}", self.role, self.database)
+    }
+}
+
+impl RoleName {
+    pub(crate) fn new(role: &str, database: &str) -> RoleName {
+        RoleName {
+            role: role.to_owned(),
+            database: database.to_owned(),
+        }
+    }
+
+    /// The `_id` of its document.
+    pub(crate) fn id(&self) -> String {
+        format!("{}.{}", self.database, self.role)
+    }
+
+    /// A name in the database at hand, or `{role, db}`.
+    pub(crate) fn parse(value: RawBsonRef<'_>, database: &str) -> Result<RoleName, Failure> {
+        if let RawBsonRef::String(role) = value {
+            return Ok(RoleName::new(role, database));
+        }
+        let given = values::document("roles", value)?;
+        match (given.get("role")?, given.get("db")?) {
+            (Some(RawBsonRef::String(role)), Some(RawBsonRef::String(database))) => {
+                Ok(RoleName::new(role, database))
+            }
+            _ => Err(Failure::bad_value(
+                "a role is a name, or a document with the strings 'role' and 'db'",
+            )),
+        }
+    }
+
+    pub(crate) fn parse_all(
+        value: RawBsonRef<'_>,
+        database: &str,
+    ) -> Result<Vec<RoleName>, Failure> {
+        let listed = values::array("roles", value)?.into_iter();
+        listed
+            .map(|role| RoleName::parse(role?, database))
+            .collect()
+    }
+
+    pub(crate) fn push(&self, fields: &mut DocumentWriter) {
+        fields.push_open_document();
+        fields.string("role", &self.role);
+        fields.string("db", &self.database);
+        fields.close();
+    }
+
+    pub(crate) fn is_built_in(&self) -> bool {
+        builtin_roles::grants(&self.role, &self.database).is_some()
+    }
+
+    /// Whether there is such a role.
+    pub(crate) fn check(&self, snapshot: &Snapshot) -> Result<(), Failure> {
+        // An empty database name is a wildcard, which would turn `read` into `readAnyDatabase`.
+        if self.database.is_empty() {
+            return Err(self.not_found());
+        }
+        match self.is_built_in() || record(snapshot, self)?.is_some() {
+            true => Ok(()),
+            false => Err(self.not_found()),
+        }
+    }
+
+    pub(crate) fn not_found(&self) -> Failure {
+        Failure::new(
+            Code::RoleNotFound,
+            format!("Could not find role: {}@{}", self.role, self.database),
+        )
+    }
+}
+
+/// Writes a list of roles.
+pub(crate) fn write_names(fields: &mut DocumentWriter, name: &str, roles: &[RoleName]) {
+    fields.open_array(name);
+    roles.iter().for_each(|role| role.push(fields));
+    fields.close();
+}
+
+/// The document with this `_id` in one of the collections of users and roles.
+pub(super) fn stored(
+    snapshot: &Snapshot,
+    collection: &str,
+    id: &str,
+) -> Result<Option<RawDocumentBuf>, Failure> {
+    let namespace = Namespace::new(DATABASE, collection);
+    let Some(collection) = snapshot.collection(&namespace) else {
+        return Ok(None);
+    };
+    let found = snapshot.get(collection.id, RawBsonRef::String(id))?;
+    let document = found.map(|bytes| RawDocumentBuf::from_bytes(bytes.to_vec()));
+    Ok(document.transpose()?)
+}
+
+/// All documents of one of these collections.
+pub(crate) fn all_stored(
+    snapshot: &Snapshot,
+    collection: &str,
+) -> Result<Vec<RawDocumentBuf>, Failure> {
+    let namespace = Namespace::new(DATABASE, collection);
+    let Some(collection) = snapshot.collection(&namespace) else {
+        return Ok(Vec::new());
+    };
+    let mut all = Vec::new();
+    for entry in snapshot.scan(collection.id) {
+        all.push(RawDocumentBuf::from_bytes(entry?.1.to_vec())?);
+    }
+    Ok(all)
+}
+
+/// A role that somebody has made.
+pub(crate) fn record(snapshot: &Snapshot, name: &RoleName) -> Result<Option<RoleRecord>, Failure> {
+    stored(snapshot, ROLES, &name.id())?
+        .map(|document| RoleRecord::parse(&document, &name.database))
+        .transpose()
+}
+
+impl RoleRecord {
+    pub(crate) fn parse(document: &RawDocument, database: &str) -> Result<RoleRecord, Failure> {
+        let mut record = RoleRecord::default();
+        if let Some(privileges) = document.get("privileges")? {
+            record.privileges = Privilege::parse_all(privileges)?;
+        }
+        if let Some(roles) = document.get("roles")? {
+            record.roles = RoleName::parse_all(roles, database)?;
+        }
+        Ok(record)
+    }
+}
+
+/// The roles that somebody has made in a database, or in all.
+pub(crate) fn made_in(
+    snapshot: &Snapshot,
+    database: Option<&str>,
+) -> Result<Vec<RoleName>, Failure> {
+    let mut names = Vec::new();
+    for document in all_stored(snapshot, ROLES)? {
+        let name = RoleName::new(document.get_str("role")?, document.get_str("db")?);
+        if database.is_none_or(|database| database == name.database) {
+            names.push(name);
+        }
+    }
+    Ok(names)
+}
+
+/// The built-in roles of a database.
+pub(crate) fn built_in(database: &str) -> Vec<RoleName> {
+    let of_admin = OF_ADMIN.iter().filter(|_| database == DATABASE);
+    let names = OF_DATABASES.iter().chain(of_admin);
+    names.map(|role| RoleName::new(role, database)).collect()
+}
+
+/// What roles grant, with all that they inherit; and those that they inherit from, each once.
+pub(crate) fn resolve(
+    snapshot: &Snapshot,
+    roles: &[RoleName],
+) -> Result<(Grants, Vec<RoleName>), Failure> {
+    let (mut grants, mut seen) = (Grants::default(), Vec::new());
+    let mut waiting: VecDeque<RoleName> = roles.iter().cloned().collect();
+    while let Some(name) = waiting.pop_front() {
+        if seen.contains(&name) {
+            continue;
+        }
+        if let Some(built_in) = builtin_roles::grants(&name.role, &name.database) {
+            built_in.0.into_iter().for_each(|it| grants.add(it));
+        } else if let Some(record) = record(snapshot, &name)? {
+            record.privileges.into_iter().for_each(|it| grants.add(it));
+            waiting.extend(record.roles);
+        }
+        seen.push(name);
+    }
+    Ok((grants, seen))
+}

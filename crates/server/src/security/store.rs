@@ -1,0 +1,60 @@
+//! Changes of users and roles: read, changed and written by one at a time on the primary, as one
+//! document each.
+
+use bson::{RawDocumentBuf, rawdoc};
+use database::{OperationContext, read_point, write_path};
+use state_machine::{Image, Namespace, Operation, Snapshot};
+use tokio::sync::MutexGuard;
+
+use super::{DATABASE, Security};
+use crate::failure::Failure;
+
+/// The right to change them, and how they are: nobody else changes anything until it is dropped.
+pub(crate) struct Change<'a> {
+    context: &'a OperationContext<'a>,
+    pub snapshot: Snapshot,
+    _turn: MutexGuard<'a, ()>,
+}
+
+impl<'a> Change<'a> {
+    pub(crate) async fn begin(
+        security: &'a Security,
+        context: &'a OperationContext<'a>,
+    ) -> Result<Change<'a>, Failure> {
+        let turn = security.logins.changing.lock().await;
+        Ok(Change {
+            context,
+            snapshot: read_point::leader_snapshot(context.database).await?,
+            _turn: turn,
+        })
+    }
+
+    /// Puts a document in place of the one with this `_id`, if there is one.
+    pub(crate) async fn put(
+        &self,
+        collection: &str,
+        id: &str,
+        document: RawDocumentBuf,
+    ) -> Result<(), Failure> {
+        self.write(collection, write_path::replacement(id, document))
+            .await
+    }
+
+    pub(crate) async fn remove(&self, collection: &str, id: &str) -> Result<(), Failure> {
+        self.write(
+            collection,
+            Operation::Delete {
+                filter: rawdoc! { "_id": id },
+                candidates: Vec::new(),
+                multi: false,
+                image: Image::None,
+            },
+        )
+        .await
+    }
+
+    async fn write(&self, collection: &str, operation: Operation) -> Result<(), Failure> {
+        let namespace = Namespace::new(DATABASE, collection);
+        Ok(write_path::write_one(self.context, namespace, operation).await?)
+    }
+}

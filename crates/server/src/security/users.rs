@@ -1,0 +1,194 @@
+//! Users: documents of `admin.system.users`, as MongoDB has them.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bson::RawDocumentBuf;
+use bson::raw::{CString, RawDocument};
+use document::raw::DocumentWriter;
+use platform::{Entropy, OsEntropy};
+use state_machine::{Namespace, Snapshot};
+
+use super::roles::{self, RoleName, all_stored, stored};
+use super::{DATABASE, USERS};
+use crate::failure::{Code, Failure};
+
+pub(crate) use super::scram::{Credentials, Mechanism};
+
+/// Where those are who are known by something else than a password.
+pub(crate) const EXTERNAL: &str = "$external";
+
+/// A user by his name.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct UserName {
+    pub user: String,
+    pub database: String,
+}
+
+/// What is known of a user.
+#[derive(Debug, Clone)]
+pub(crate) struct User {
+    pub name: UserName,
+    /// Drawn when he was made: another of the same name is another.
+    pub id: [u8; 16],
+    pub credentials: Vec<Credentials>,
+    pub roles: Vec<RoleName>,
+    pub custom_data: Option<RawDocumentBuf>,
+}
+
+impl std::fmt::Display for UserName {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{}@{}", self.user, self.database)
+    }
+}
+
+impl UserName {
+    pub(crate) fn new(user: &str, database: &str) -> UserName {
+        UserName {
+            user: user.to_owned(),
+            database: database.to_owned(),
+        }
+    }
+
+    /// The `_id` of his document.
+    pub(crate) fn id(&self) -> String {
+        format!("{}.{}", self.database, self.user)
+    }
+
+    pub(crate) fn find(&self, snapshot: &Snapshot) -> Result<Option<User>, Failure> {
+        let found = stored(snapshot, USERS, &self.id())?;
+        found.map(|document| User::parse(&document)).transpose()
+    }
+
+    pub(crate) fn not_found(&self) -> Failure {
+        Failure::new(
+            Code::UserNotFound,
+            format!(
+                "Could not find user \"{}\" for db \"{}\"",
+                self.user, self.database
+            ),
+        )
+    }
+}
+
+/// All users, in the order of their databases and names.
+pub(crate) fn all(snapshot: &Snapshot) -> Result<Vec<User>, Failure> {
+    let documents = all_stored(snapshot, USERS)?;
+    documents
+        .iter()
+        .map(|document| User::parse(document))
+        .collect()
+}
+
+/// Whether the cluster has ever had a user. The first user creates the collection, which cannot be
+/// dropped, so the answer survives `dropUser`, restarts and failovers.
+pub(crate) fn ever_existed(snapshot: &Snapshot) -> bool {
+    snapshot
+        .collection(&Namespace::new(DATABASE, USERS))
+        .is_some()
+}
+
+/// An id for a new user.
+pub(crate) fn new_id() -> [u8; 16] {
+    let mut id = [0; 16];
+    OsEntropy.fill(&mut id);
+    // A random UUID says so (RFC 9562, 5.4).
+    id[6] = id[6] & 0x0f | 0x40;
+    id[8] = id[8] & 0x3f | 0x80;
+    id
+}
+
+impl User {
+    pub(crate) fn parse(document: &RawDocument) -> Result<User, Failure> {
+        let database = document.get_str("db")?;
+        let mut credentials = Vec::new();
+        if let Ok(given) = document.get_document("credentials") {
+            for mechanism in Mechanism::ALL {
+                if let Ok(kept) = given.get_document(mechanism.name()) {
+                    credentials.push(parse_credentials(mechanism, kept)?);
+                }
+            }
+        }
+        let id = document.get_binary("userId").ok();
+        Ok(User {
+            name: UserName::new(document.get_str("user")?, database),
+            id: id
+                .and_then(|id| id.bytes.try_into().ok())
+                .unwrap_or_default(),
+            credentials,
+            roles: match document.get("roles")? {
+                Some(roles) => RoleName::parse_all(roles, database)?,
+                None => Vec::new(),
+            },
+            custom_data: document
+                .get_document("customData")
+                .ok()
+                .map(ToOwned::to_owned),
+        })
+    }
+
+    /// The document that is kept.
+    pub(crate) fn document(&self) -> Result<RawDocumentBuf, Failure> {
+        let mut fields = DocumentWriter::new();
+        fields.string("_id", &self.name.id());
+        fields.uuid("userId", &self.id);
+        fields.string("user", &self.name.user);
+        fields.string("db", &self.name.database);
+        fields.open_document("credentials");
+        for kept in &self.credentials {
+            fields.open_document(kept.mechanism.name());
+            fields.i32(
+                "iterationCount",
+                i32::try_from(kept.iterations).unwrap_or(i32::MAX),
+            );
+            fields.string("salt", &BASE64.encode(&kept.salt));
+            fields.string("storedKey", &BASE64.encode(&kept.stored_key));
+            fields.string("serverKey", &BASE64.encode(&kept.server_key));
+            fields.close();
+        }
+        if self.name.database == EXTERNAL {
+            fields.bool("external", true);
+        }
+        fields.close();
+        if let Some(data) = &self.custom_data {
+            fields.document("customData", data);
+        }
+        roles::write_names(&mut fields, "roles", &self.roles);
+        Ok(fields.finish())
+    }
+
+    /// As `usersInfo` shows him: never with what is kept of his password, unless that is asked for.
+    pub(crate) fn shown(&self, with_credentials: bool) -> Result<RawDocumentBuf, Failure> {
+        let mut shown = RawDocumentBuf::new();
+        for field in &self.document()? {
+            let (name, value) = field?;
+            if name != "credentials" || with_credentials {
+                shown.append(CString::from(name), value);
+            }
+        }
+        let mechanisms = self.credentials.iter().map(|kept| kept.mechanism.name());
+        let mechanisms: bson::RawArrayBuf = match self.name.database == EXTERNAL {
+            true => [EXTERNAL].into_iter().collect(),
+            false => mechanisms.collect(),
+        };
+        shown.append(bson::raw::cstr!("mechanisms"), mechanisms);
+        Ok(shown)
+    }
+}
+
+fn parse_credentials(mechanism: Mechanism, kept: &RawDocument) -> Result<Credentials, Failure> {
+    let bytes = |name: &str| {
+        let text = kept.get_str(name)?;
+        let damaged = |_| {
+            let text = format!("'{name}' of a user's credentials is not base64");
+            Failure::new(Code::UnsupportedFormat, text)
+        };
+        BASE64.decode(text).map_err(damaged)
+    };
+    Ok(Credentials {
+        mechanism,
+        iterations: u32::try_from(kept.get_i32("iterationCount")?).unwrap_or(u32::MAX),
+        salt: bytes("salt")?,
+        stored_key: bytes("storedKey")?,
+        server_key: bytes("serverKey")?,
+    })
+}

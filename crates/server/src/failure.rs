@@ -176,6 +176,47 @@ impl Failure {
     }
 }
 
+/// The `writeConcernError` of a reply.
+#[derive(Debug, Clone)]
+pub(crate) struct WriteConcernError {
+    pub code: Code,
+    pub message: String,
+    /// `errInfo`: the concern that is not met.
+    pub info: Option<RawDocumentBuf>,
+    /// From a fail point: the reply's labels in place of the computed ones.
+    pub labels: Option<Vec<String>>,
+    /// From a fail point: what to show, as it was given.
+    pub injected: Option<RawDocumentBuf>,
+}
+
+impl WriteConcernError {
+    pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
+        WriteConcernError {
+            code,
+            message: message.into(),
+            info: None,
+            labels: None,
+            injected: None,
+        }
+    }
+
+    /// Appends the field.
+    pub(crate) fn write_to(&self, fields: &mut DocumentWriter) {
+        if let Some(injected) = &self.injected {
+            fields.document("writeConcernError", injected);
+            return;
+        }
+        fields.open_document("writeConcernError");
+        fields.i32("code", self.code.number());
+        fields.string("codeName", &self.code.name());
+        fields.string("errmsg", &self.message);
+        if let Some(info) = &self.info {
+            fields.document("errInfo", info);
+        }
+        fields.close();
+    }
+}
+
 impl From<DocumentError> for Failure {
     fn from(error: DocumentError) -> Self {
         Failure::new(Code::from_number(error.kind.code()), error.message)

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::storage_metrics;
+use super::{metric, storage_metrics};
 use crate::diagnostics::{Counters, Diagnostics, space_report, transaction_totals};
 
 /// All metrics of this process. Lists its directory: not to be called where nothing may wait.
@@ -291,14 +291,6 @@ fn peers(text: &mut String, diagnostics: &Diagnostics) {
             let found = lag.iter().find(|(peer, _)| peer == id);
             found.map(|(_, entries)| *entries as f64)
         },
-    );
-}
-
-pub(super) fn metric(text: &mut String, name: &str, help: &str, kind: &str, value: u64) {
-    // Writing to a string does not fail.
-    let _ = write!(
-        text,
-        "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n"
     );
 }
 

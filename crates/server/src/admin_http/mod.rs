@@ -11,6 +11,7 @@ mod readiness;
 mod storage_metrics;
 
 use std::borrow::Cow;
+use std::fmt::Write as _;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -203,4 +204,12 @@ async fn write(
     }
     stream.write_all(text.as_bytes()).await?;
     stream.shutdown().await
+}
+
+fn metric(text: &mut String, name: &str, help: &str, kind: &str, value: u64) {
+    // Writing to a string does not fail.
+    let _ = write!(
+        text,
+        "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n"
+    );
 }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use node::{BATCH_ENTRIES_BOUNDS, REPLICATION_MICROS_BOUNDS};
 
-use super::metrics::metric;
+use super::metric;
 use crate::diagnostics::{Diagnostics, memory_use};
 
 /// Appends them to `text`.

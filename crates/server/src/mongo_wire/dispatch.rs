@@ -21,15 +21,14 @@ use super::fail_point::{FailPointEffect, WriteCut};
 use super::invocation::{Answer, Invocation, Watch};
 use super::server::Server;
 use super::session::Session;
-use super::write_concern::{self, WriteConcernError};
-use super::{member_collections, transactions};
+use super::{member_collections, transactions, write_concern};
 use crate::command_entry::{Access, Class, InTransaction};
 use crate::diagnostics::Counters;
 use crate::diagnostics::ended_command::EndedCommand;
 use crate::diagnostics::operation::Operation;
 use crate::failure::{
     Code, Failure, NO_WRITES_PERFORMED, NON_RESUMABLE_CHANGE_STREAM, RESUMABLE_CHANGE_STREAM,
-    RETRYABLE_WRITE, TRANSIENT_TRANSACTION,
+    RETRYABLE_WRITE, TRANSIENT_TRANSACTION, WriteConcernError,
 };
 use crate::request::{COMMAND_NESTING_MAX, Request};
 use crate::security::Clearance;

@@ -15,51 +15,10 @@ use tokio::time::{Instant, sleep_until};
 use super::invocation::Invocation;
 use super::server::Server;
 use crate::diagnostics::cluster_status;
-use crate::failure::Code;
+use crate::failure::{Code, WriteConcernError};
 
 /// How often the members' progress is looked at while waiting for more than a majority.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(20);
-
-/// The `writeConcernError` of a reply.
-#[derive(Debug, Clone)]
-pub(crate) struct WriteConcernError {
-    pub code: Code,
-    pub message: String,
-    /// `errInfo`: the concern that is not met.
-    pub info: Option<RawDocumentBuf>,
-    /// From a fail point: the reply's labels in place of the computed ones.
-    pub labels: Option<Vec<String>>,
-    /// From a fail point: what to show, as it was given.
-    pub injected: Option<RawDocumentBuf>,
-}
-
-impl WriteConcernError {
-    fn new(code: Code, message: impl Into<String>) -> Self {
-        WriteConcernError {
-            code,
-            message: message.into(),
-            info: None,
-            labels: None,
-            injected: None,
-        }
-    }
-
-    /// Appends the field.
-    pub(crate) fn write_to(&self, fields: &mut DocumentWriter) {
-        if let Some(injected) = &self.injected {
-            fields.document("writeConcernError", injected);
-            return;
-        }
-        fields.open_document("writeConcernError");
-        fields.i32("code", self.code.number());
-        fields.string("codeName", &self.code.name());
-        fields.string("errmsg", &self.message);
-        if let Some(info) = &self.info {
-            fields.document("errInfo", info);
-        }
-        fields.close();
-    }
-}
 
 /// What the client asked for, as MongoDB repeats it.
 fn info(concern: &WriteConcern, code: Code) -> Option<RawDocumentBuf> {

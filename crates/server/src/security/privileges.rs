@@ -324,6 +324,13 @@ impl Grants {
     }
 }
 
+/// Writes a list of privileges.
+pub(crate) fn write_privileges(fields: &mut DocumentWriter, name: &str, all: &[Privilege]) {
+    fields.open_array(name);
+    all.iter().for_each(|privilege| privilege.push(fields));
+    fields.close();
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

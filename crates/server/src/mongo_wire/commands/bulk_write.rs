@@ -25,7 +25,6 @@ use crate::mongo_wire::batches;
 use crate::mongo_wire::invocation::{Answer, Invocation};
 use crate::request::{Fields, Request, unknown_field};
 use crate::security::Need;
-use crate::security::actions;
 use crate::security::actions::Actions;
 
 pub(super) static COMMAND: Command = Command {
@@ -120,23 +119,11 @@ fn need(runs: &[Run], bypass_validation: bool) -> Need {
     for run in runs {
         let statements = run.statements.iter().map(|(_, statement)| statement);
         let actions = needed.entry(&run.namespace).or_default();
-        *actions = actions.and(actions_of(statements));
+        *actions = actions.and(insert::actions_of(statements));
     }
     Need::all(needed.into_iter().map(|(namespace, actions)| {
         Need::collection(namespace, actions.bypassing(bypass_validation))
     }))
-}
-
-/// The actions that statements perform on their collection.
-pub(super) fn actions_of<'s>(statements: impl IntoIterator<Item = &'s BulkStatement>) -> Actions {
-    let each = statements.into_iter().map(|statement| match statement {
-        BulkStatement::Insert(_) => actions!("insert"),
-        BulkStatement::Update(update, _) => {
-            actions!("update").and_if(update.upsert, actions!("insert"))
-        }
-        BulkStatement::Delete(_) => actions!("remove"),
-    });
-    each.fold(Actions::default(), Actions::and)
 }
 
 /// The statement ids of a part of the operations.

@@ -2,13 +2,14 @@
 //! indexes are estimates, the same as `cstore status` shows.
 
 use bson::RawDocumentBuf;
-use bson::raw::{RawBsonRef, RawDocument};
+use bson::raw::RawDocument;
 use database::{values, wall_ms};
 use document::raw::DocumentWriter;
 use state_machine::{CommandError, Namespace, Snapshot};
 
 use super::count::write_count;
-use super::{Command, CommandFuture, member_collection_stats};
+use super::member_collection_stats::{self, scale};
+use super::{Command, CommandFuture};
 use crate::command_entry::Access;
 use crate::failure::Failure;
 use crate::mongo_wire::batches::long;
@@ -50,14 +51,6 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             write_storage(&snapshot, &namespace, scale, &mut fields)
         })?;
         Ok(fields.into())
-    })
-}
-
-/// By how much sizes are divided.
-pub(super) fn scale(value: Option<RawBsonRef<'_>>) -> Result<u64, Failure> {
-    Ok(match value {
-        Some(scale) if !values::is_absent(scale) => values::positive("scale", scale)?,
-        _ => 1,
     })
 }
 

@@ -2,11 +2,11 @@
 
 use document::raw::DocumentWriter;
 
-use super::roles::write_privileges;
 use super::{Command, CommandFuture};
 use crate::mongo_wire::invocation::Invocation;
 use crate::request::Fields;
 use crate::security::Needs;
+use crate::security::privileges::write_privileges;
 use crate::security::roles::{resolve, write_names};
 
 pub(super) static COMMAND: Command = Command {

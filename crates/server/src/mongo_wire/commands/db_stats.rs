@@ -4,7 +4,7 @@ use document::raw::DocumentWriter;
 use state_machine::Snapshot;
 
 use super::count::write_count;
-use super::{Command, CommandFuture, collection_stats};
+use super::{Command, CommandFuture, member_collection_stats};
 use crate::command_entry::Access;
 use crate::failure::Failure;
 use crate::mongo_wire::batches::long;
@@ -31,7 +31,7 @@ pub(super) static COMMAND: Command = Command {
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
-        let scale = collection_stats::scale(request.field("scale")?)?;
+        let scale = member_collection_stats::scale(request.field("scale")?)?;
         let snapshot = read_point::snapshot(invocation).await?;
         let mut fields = DocumentWriter::new();
         long(true, || {

@@ -1,34 +1,28 @@
 //! `explain`: the plan of a read, or of the read by which a write finds its documents. Nothing is
 //! written.
 
-use std::time::{Duration, Instant};
-
 use bson::oid::ObjectId;
 use bson::raw::RawDocument;
-use bson::{Bson, Document, RawDocumentBuf, Timestamp};
+use bson::{RawDocumentBuf, Timestamp};
 use database::{values, wall_ms};
 use document::Collation;
-use document::raw::DocumentWriter;
 use query::write::{
     BulkStatement, Environment, FindAndModifyOperation, StatementOutcome, Step, WriteOptions,
     WritePlanner,
 };
 use query::{
-    ExplainRequest, ExplainedCommand, ExplainedWrite, FindRequest, ReturnedDocument, Verbosity,
-    WriteEffect,
+    ExplainedCommand, ExplainedWrite, FindRequest, ReturnedDocument, Verbosity, WriteEffect,
 };
-use state_machine::{Namespace, ReadableState};
+use state_machine::Namespace;
 
 use super::{
-    Command, Prepared, aggregate, bulk_write, count, delete, distinct, find, find_and_modify,
-    update,
+    Command, Prepared, aggregate, bulk_write, count, delete, distinct, explain_reply, find,
+    find_and_modify, insert, update,
 };
 use crate::command_entry::{Access, Threads};
 use crate::failure::{Code, Failure};
-use crate::mongo_wire::batches::long;
-use crate::mongo_wire::invocation::{Answer, Invocation};
+use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
-use crate::mongo_wire::{member_collections, read_point};
 use crate::request::{Fields, Request};
 use crate::security::Need;
 
@@ -61,86 +55,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let inner = Request::parse(command, &[], Some(request.database), false)?;
     let (explained, need) = explained(invocation.server, inner)?;
     Ok(Prepared::new(need, async move {
-        answer(invocation, command, explained, verbosity).await
+        explain_reply::answer(invocation, command, explained, verbosity).await
     }))
-}
-
-/// `aggregate` with `explain: true`.
-pub(super) fn of_aggregate<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
-    let (explained, need) = aggregate::explained(invocation.server, &invocation.request)?;
-    let command = invocation.request.body;
-    let work = answer(invocation, command, explained, Verbosity::QueryPlanner);
-    Ok(Prepared::new(need, work))
-}
-
-async fn answer(
-    invocation: &Invocation<'_>,
-    command: &RawDocument,
-    explained: ExplainedCommand,
-    verbosity: Verbosity,
-) -> Result<Answer, Failure> {
-    let snapshot = read_point::snapshot(invocation).await?;
-    let Namespace {
-        database,
-        collection,
-    } = namespace_of(&explained);
-    let is_find_and_modify =
-        matches!(&explained, ExplainedCommand::Write(write) if write.returned_document.is_some());
-    if is_find_and_modify && !snapshot.catalog().databases().contains(&database.as_str()) {
-        return Err(Failure::new(
-            Code::NamespaceNotFound,
-            format!("database {database} does not exist."),
-        ));
-    }
-    let extended = member_collections::extend(invocation.server, database, collection, &snapshot)?;
-    let state: &dyn ReadableState = match &extended {
-        Some(extended) => extended,
-        None => &snapshot,
-    };
-    let request = ExplainRequest {
-        explained,
-        verbosity,
-    };
-    let started = Instant::now();
-    let mut plan = long(true, || query::explain(state, request))?;
-    add_time(&mut plan, started.elapsed());
-    let mut fields = DocumentWriter::new();
-    for (key, value) in &plan {
-        values::write_bson(&mut fields, key, value)?;
-    }
-    fields.document("command", command);
-    fields.open_document("serverInfo");
-    fields.string("host", &invocation.server.settings.advertise);
-    fields.string("version", "8.0.0");
-    fields.string("gitVersion", env!("CARGO_PKG_VERSION"));
-    fields.close();
-    Ok(fields.into())
-}
-
-fn namespace_of(explained: &ExplainedCommand) -> &Namespace {
-    match explained {
-        ExplainedCommand::Find(find) => &find.namespace,
-        ExplainedCommand::Aggregate(aggregate, _) => &aggregate.namespace,
-        ExplainedCommand::Count(count) => &count.namespace,
-        ExplainedCommand::Distinct(distinct) => &distinct.namespace,
-        ExplainedCommand::Write(write) => &write.find.namespace,
-    }
-}
-
-/// How long it took, where the statistics of a run have their place for it.
-fn add_time(plan: &mut Document, elapsed: Duration) {
-    let millis = i32::try_from(elapsed.as_millis()).unwrap_or(i32::MAX);
-    if let Ok(statistics) = plan.get_document_mut("executionStats") {
-        statistics.insert("executionTimeMillis", millis);
-        return;
-    }
-    let Ok(stages) = plan.get_array_mut("stages") else {
-        return;
-    };
-    let first = stages.first_mut().and_then(Bson::as_document_mut);
-    if let Some(cursor) = first.and_then(|stage| stage.get_document_mut("$cursor").ok()) {
-        add_time(cursor, elapsed);
-    }
 }
 
 /// Parses the inner command. Explaining it needs the same privileges as running it.
@@ -156,7 +72,7 @@ fn explained(
     })?;
     request.check_fields(command.name, command.fields.as_ref())?;
     let read = |explained| {
-        let need = Need::read(namespace_of(&explained));
+        let need = Need::read(explain_reply::namespace_of(&explained));
         Ok((explained, need))
     };
     match command.name {
@@ -233,7 +149,7 @@ fn of_statement(
     let bypass = request.boolean("bypassDocumentValidation")?;
     let need = Need::collection(
         &namespace,
-        bulk_write::actions_of([&statement]).bypassing(bypass),
+        insert::actions_of([&statement]).bypassing(bypass),
     );
     let has_variables = request.document("let")?.is_some();
     if !has_variables {

@@ -2,7 +2,7 @@
 
 use database::{values, write_path};
 use document::raw::DocumentWriter;
-use query::write::{InsertRequest, WriteOptions, WriteOutcome, WritePlanner};
+use query::write::{BulkStatement, InsertRequest, WriteOptions, WriteOutcome, WritePlanner};
 use state_machine::Namespace;
 
 use super::count::write_count;
@@ -58,6 +58,18 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         write_errors(&outcome, &mut fields);
         Ok(fields.into())
     }))
+}
+
+/// The actions that statements perform on their collection.
+pub(super) fn actions_of<'s>(statements: impl IntoIterator<Item = &'s BulkStatement>) -> Actions {
+    let each = statements.into_iter().map(|statement| match statement {
+        BulkStatement::Insert(_) => actions!("insert"),
+        BulkStatement::Update(update, _) => {
+            actions!("update").and_if(update.upsert, actions!("insert"))
+        }
+        BulkStatement::Delete(_) => actions!("remove"),
+    });
+    each.fold(Actions::default(), Actions::and)
 }
 
 /// The privileges that a write with these options needs.

@@ -1,15 +1,22 @@
 //! `collStats` and `$collStats` of what a member has for itself.
 
 use bson::RawDocumentBuf;
-use bson::raw::RawDocument;
+use bson::raw::{RawBsonRef, RawDocument};
 use database::{values, wall_ms};
 use document::raw::DocumentWriter;
 
-use super::collection_stats::scale;
 use super::count::write_count;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::member_collections::{self, MemberCollectionSize};
+
+/// By how much sizes are divided.
+pub(super) fn scale(value: Option<RawBsonRef<'_>>) -> Result<u64, Failure> {
+    Ok(match value {
+        Some(scale) if !values::is_absent(scale) => values::positive("scale", scale)?,
+        _ => 1,
+    })
+}
 
 /// The fields of `collStats`; `None` if the collection is none of them.
 pub(super) fn of_command(invocation: &Invocation<'_>) -> Result<Option<DocumentWriter>, Failure> {

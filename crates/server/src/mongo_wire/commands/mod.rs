@@ -35,6 +35,7 @@ mod drop_database;
 mod drop_indexes;
 mod dry_run;
 mod explain;
+mod explain_reply;
 mod find;
 mod find_and_modify;
 mod foreign_collation;

@@ -15,7 +15,7 @@ use crate::mongo_wire::read_point;
 use crate::request::{Fields, Request};
 use crate::security::actions;
 use crate::security::actions::Actions;
-use crate::security::privileges::{Grants, Privilege, Resource, Target};
+use crate::security::privileges::{Grants, Privilege, Resource, Target, write_privileges};
 use crate::security::roles::{
     RoleName, RoleRecord, built_in, made_in, record, resolve, write_names,
 };
@@ -203,13 +203,6 @@ pub(super) fn document(name: &RoleName, record: &RoleRecord) -> Result<RawDocume
     write_privileges(&mut fields, "privileges", &record.privileges);
     write_names(&mut fields, "roles", &record.roles);
     Ok(fields.finish())
-}
-
-/// Writes a list of privileges.
-pub(super) fn write_privileges(fields: &mut DocumentWriter, name: &str, all: &[Privilege]) {
-    fields.open_array(name);
-    all.iter().for_each(|privilege| privilege.push(fields));
-    fields.close();
 }
 
 fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {

@@ -8,7 +8,7 @@ use query::Hint;
 use query::write::{BulkStatement, UpdateStatement, WritePlanner};
 
 use super::count::write_count;
-use super::{Command, Prepared, bulk_write, insert};
+use super::{Command, Prepared, insert};
 use crate::command_entry::{Access, Class, InTransaction};
 use crate::diagnostics::Counters;
 use crate::failure::{Code, Failure};
@@ -39,7 +39,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let updates = invocation.request.required_documents("updates")?;
     let options = insert::options(invocation, updates.len())?;
     let statements: Vec<_> = updates.into_iter().map(parse).collect::<Result<_, _>>()?;
-    let need = insert::need(&options, bulk_write::actions_of(&statements));
+    let need = insert::need(&options, insert::actions_of(&statements));
     Ok(Prepared::new(need, async move {
         let outcome =
             write_path::run(&invocation.context, WritePlanner::bulk(options, statements)).await?;

@@ -5,7 +5,6 @@ use database::values;
 use document::raw::DocumentWriter;
 use platform::{Entropy, OsEntropy};
 
-use super::roles::write_privileges;
 use super::{Command, CommandFuture, Prepared};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
@@ -14,6 +13,7 @@ use crate::mongo_wire::read_point;
 use crate::request::{Fields, Request};
 use crate::security::actions;
 use crate::security::actions::Actions;
+use crate::security::privileges::write_privileges;
 use crate::security::roles::{RoleName, resolve, write_names};
 use crate::security::store::Change;
 use crate::security::users::{self, Credentials, EXTERNAL, Mechanism, User, UserName};

@@ -13,8 +13,7 @@ use parking_lot::Mutex;
 
 use self::transactional_write::TransactionalWrite;
 use super::session::Session;
-use super::write_concern::WriteConcernError;
-use crate::failure::{Code, Failure};
+use crate::failure::{Code, Failure, WriteConcernError};
 use crate::request::Request;
 
 pub(crate) use self::transactional_write::WriteCut;

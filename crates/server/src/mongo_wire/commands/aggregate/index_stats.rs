@@ -36,7 +36,7 @@ pub(super) async fn rows(
     let snapshot = read_point::snapshot(invocation).await?;
     if snapshot.catalog().is_view(&namespace) {
         // The stages of a view come before those of the question.
-        return Err(super::sources::not_first("$indexStats"));
+        return Err(super::not_first("$indexStats"));
     }
     let Some(collection) = snapshot.collection(&namespace) else {
         return Ok(Vec::new());

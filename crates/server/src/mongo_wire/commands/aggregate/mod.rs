@@ -11,13 +11,13 @@ use database::cursors::Rows;
 use database::pipeline_output::{self, Output};
 use database::values;
 use document::raw::DocumentWriter;
-use query::{AggregateRequest, ExplainedCommand, Interrupt};
+use query::{AggregateRequest, ExplainedCommand, Interrupt, Verbosity};
 use query_language::Context;
 use query_language::aggregation::{foreign_reads, reads_only_input};
 use state_machine::{Namespace, Snapshot};
 
 use self::sources::SourcePipeline;
-use super::{Command, Prepared};
+use super::{Command, Prepared, explain_reply};
 use crate::command_entry::{Access, Class, InTransaction, Threads};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::{self, Shape};
@@ -61,7 +61,10 @@ const NO_COLLECTION: &str = "$cmd.aggregate";
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let request = &invocation.request;
     if request.boolean("explain")? {
-        return super::explain::of_aggregate(invocation);
+        let (explained, need) = explained(invocation.server, request)?;
+        let work =
+            explain_reply::answer(invocation, request.body, explained, Verbosity::QueryPlanner);
+        return Ok(Prepared::new(need, work));
     }
     let pipeline = pipeline(request)?;
     if let Some(options) = change_streams::options(&pipeline)? {
@@ -261,6 +264,14 @@ pub(super) fn explained(
     let write_need = output.as_ref().map_or(Need::LOGIN, output_need);
     let need = read_need(server, &aggregate)?.and(write_need);
     Ok((ExplainedCommand::Aggregate(aggregate, shown), need))
+}
+
+/// Code 40602.
+fn not_first(stage: &str) -> Failure {
+    Failure::new(
+        Code::Location(40602),
+        format!("{stage} is only valid as the first stage in a pipeline"),
+    )
 }
 
 fn shape(request: &Request<'_>) -> Result<Shape, Failure> {

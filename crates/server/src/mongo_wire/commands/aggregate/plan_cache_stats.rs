@@ -27,7 +27,7 @@ pub(super) async fn rows(
     let snapshot = read_point::snapshot(invocation).await?;
     if snapshot.catalog().is_view(&namespace) {
         // The stages of a view come before those of the question.
-        return Err(super::sources::not_first("$planCacheStats"));
+        return Err(super::not_first("$planCacheStats"));
     }
     let Some(plans) = query::cached_plans(&snapshot, &namespace)? else {
         return Err(Failure::new(

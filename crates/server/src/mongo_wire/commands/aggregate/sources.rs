@@ -130,18 +130,10 @@ fn check_places(pipeline: &[&RawDocument]) -> Result<(), Failure> {
         if let Some(Ok((name, _))) = stage.iter().next()
             && FIRST_ONLY.contains(&name.as_str())
         {
-            return Err(not_first(name.as_str()));
+            return Err(super::not_first(name.as_str()));
         }
     }
     Ok(())
-}
-
-/// Code 40602.
-pub(super) fn not_first(stage: &str) -> Failure {
-    Failure::new(
-        Code::Location(40602),
-        format!("{stage} is only valid as the first stage in a pipeline"),
-    )
 }
 
 /// A stage about the server itself is asked of the database, not of a collection.

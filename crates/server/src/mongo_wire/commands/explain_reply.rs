@@ -1,0 +1,85 @@
+//! The reply of `explain`, and of `aggregate` with `explain: true`.
+
+use std::time::{Duration, Instant};
+
+use bson::raw::RawDocument;
+use bson::{Bson, Document};
+use database::values;
+use document::raw::DocumentWriter;
+use query::{ExplainRequest, ExplainedCommand, Verbosity};
+use state_machine::{Namespace, ReadableState};
+
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::batches::long;
+use crate::mongo_wire::invocation::{Answer, Invocation};
+use crate::mongo_wire::{member_collections, read_point};
+
+pub(super) async fn answer(
+    invocation: &Invocation<'_>,
+    command: &RawDocument,
+    explained: ExplainedCommand,
+    verbosity: Verbosity,
+) -> Result<Answer, Failure> {
+    let snapshot = read_point::snapshot(invocation).await?;
+    let Namespace {
+        database,
+        collection,
+    } = namespace_of(&explained);
+    let is_find_and_modify =
+        matches!(&explained, ExplainedCommand::Write(write) if write.returned_document.is_some());
+    if is_find_and_modify && !snapshot.catalog().databases().contains(&database.as_str()) {
+        return Err(Failure::new(
+            Code::NamespaceNotFound,
+            format!("database {database} does not exist."),
+        ));
+    }
+    let extended = member_collections::extend(invocation.server, database, collection, &snapshot)?;
+    let state: &dyn ReadableState = match &extended {
+        Some(extended) => extended,
+        None => &snapshot,
+    };
+    let request = ExplainRequest {
+        explained,
+        verbosity,
+    };
+    let started = Instant::now();
+    let mut plan = long(true, || query::explain(state, request))?;
+    add_time(&mut plan, started.elapsed());
+    let mut fields = DocumentWriter::new();
+    for (key, value) in &plan {
+        values::write_bson(&mut fields, key, value)?;
+    }
+    fields.document("command", command);
+    fields.open_document("serverInfo");
+    fields.string("host", &invocation.server.settings.advertise);
+    fields.string("version", "8.0.0");
+    fields.string("gitVersion", env!("CARGO_PKG_VERSION"));
+    fields.close();
+    Ok(fields.into())
+}
+
+pub(super) fn namespace_of(explained: &ExplainedCommand) -> &Namespace {
+    match explained {
+        ExplainedCommand::Find(find) => &find.namespace,
+        ExplainedCommand::Aggregate(aggregate, _) => &aggregate.namespace,
+        ExplainedCommand::Count(count) => &count.namespace,
+        ExplainedCommand::Distinct(distinct) => &distinct.namespace,
+        ExplainedCommand::Write(write) => &write.find.namespace,
+    }
+}
+
+/// How long it took, where the statistics of a run have their place for it.
+fn add_time(plan: &mut Document, elapsed: Duration) {
+    let millis = i32::try_from(elapsed.as_millis()).unwrap_or(i32::MAX);
+    if let Ok(statistics) = plan.get_document_mut("executionStats") {
+        statistics.insert("executionTimeMillis", millis);
+        return;
+    }
+    let Ok(stages) = plan.get_array_mut("stages") else {
+        return;
+    };
+    let first = stages.first_mut().and_then(Bson::as_document_mut);
+    if let Some(cursor) = first.and_then(|stage| stage.get_document_mut("$cursor").ok()) {
+        add_time(cursor, elapsed);
+    }
+}

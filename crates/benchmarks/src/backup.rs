@@ -133,7 +133,7 @@ fn measure(
     uri: &str,
     backup: &Path,
 ) -> Result<Phases, BackupError> {
-    eprintln!("undisturbed for {} s", args.seconds);
+    eprintln!("measuring the baseline for {} s", args.seconds);
     thread::sleep(LOAD_STEP);
     let before = paced::quiet(args.seconds);
     eprintln!("backup");
@@ -147,7 +147,7 @@ fn measure(
     let said = cluster::run_cstore(program, &arguments)?;
     let span = (from, Instant::now());
     eprint!("{said}");
-    eprintln!("undisturbed for {} s", args.seconds);
+    eprintln!("measuring the baseline for {} s", args.seconds);
     thread::sleep(LOAD_STEP);
     Ok(Phases {
         before,
@@ -179,12 +179,10 @@ fn restore(program: &Path, backup: &Path, into: &Path) -> Result<(), BackupError
 fn report(phases: &Phases, timed: &[Timed]) -> bool {
     paced::print_heads();
     let line = |name: &str, span: Span| paced::print_line(name, span, timed);
-    let before = line("undisturbed, before", phases.before);
-    let during = line("while a backup is taken", phases.backup);
-    let after = line("undisturbed, after", phases.after);
+    let before = line("baseline, before", phases.before);
+    let during = line("during the backup", phases.backup);
+    let after = line("baseline, after", phases.after);
     let factor = during / before.max(after);
-    println!(
-        "p99 while a backup is taken is {factor:.2} times the undisturbed one, at most {FACTOR_MAX} asked for"
-    );
+    println!("p99 during the backup is {factor:.2} times the baseline (limit {FACTOR_MAX})");
     factor <= FACTOR_MAX
 }

@@ -69,7 +69,7 @@ pub(crate) enum CatchUpError {
     },
     #[error("the member has not caught up after {0} s; it lacks {1:?} entries")]
     NotCaughtUp(u64, Option<u64>),
-    #[error("the member caught up, but from the log: no snapshot was sent; give more --writes")]
+    #[error("the member caught up from the WAL, without a snapshot transfer; raise --writes")]
     NoSnapshot,
 }
 
@@ -131,7 +131,10 @@ fn measure(
     let generation = || std::fs::read_to_string(&current).unwrap_or_default();
     let first = generation();
     cluster.kill(away);
-    eprintln!("one member is away; {} writes without it", args.writes);
+    eprintln!(
+        "stopped one member; running {} writes without it",
+        args.writes
+    );
     let mut missed = 0;
     while missed < args.writes {
         let shape = Shape {
@@ -142,19 +145,25 @@ fn measure(
         };
         missed += load::run(connections, shape, || {})?.handled;
     }
-    eprintln!("{missed} written; undisturbed for {} s", args.seconds);
+    eprintln!(
+        "{missed} written; measuring the baseline for {} s",
+        args.seconds
+    );
     // Flushes and compactions of the load end first.
     thread::sleep(LOAD_STEP);
     let before = paced::quiet(args.seconds);
     cluster.start_again(away)?;
-    eprintln!("the member is back");
+    eprintln!("restarting the member");
     let started = Instant::now();
     let reached = wait_for_lag(args, cluster, leader, away, u64::MAX)?;
     let caught_up = wait_for_lag(args, cluster, leader, away, LAG_MAX)?;
     if generation() == first {
         return Err(CatchUpError::NoSnapshot);
     }
-    eprintln!("it has caught up; undisturbed for {} s", args.seconds);
+    eprintln!(
+        "it has caught up; measuring the baseline for {} s",
+        args.seconds
+    );
     thread::sleep(LOAD_STEP);
     Ok(Phases {
         before,
@@ -191,13 +200,13 @@ fn wait_for_lag(
 fn report(phases: &Phases, timed: &[Timed]) -> bool {
     paced::print_heads();
     let line = |name: &str, span: Span| paced::print_line(name, span, timed);
-    let before = line("undisturbed, before", phases.before);
-    line("the member's start", phases.starting);
-    let during = line("catching up by snapshot", phases.catching_up);
-    let after = line("undisturbed, after", phases.after);
+    let before = line("baseline, before", phases.before);
+    line("member startup", phases.starting);
+    let during = line("snapshot transfer", phases.catching_up);
+    let after = line("baseline, after", phases.after);
     let factor = during / before.max(after);
     println!(
-        "{} writes missed; p99 while catching up is {factor:.2} times the undisturbed one, at most {FACTOR_MAX} asked for",
+        "{} writes missed; p99 while catching up is {factor:.2} times the baseline (limit {FACTOR_MAX})",
         phases.missed
     );
     factor <= FACTOR_MAX

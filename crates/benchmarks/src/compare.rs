@@ -76,7 +76,7 @@ pub(crate) struct CompareArgs {
 fn seconds(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(seconds) if (0.05..=3600.0).contains(&seconds) => Ok(seconds),
-        _ => Err("give seconds between 0.05 and 3600".to_owned()),
+        _ => Err("expected 0.05 to 3600 seconds".to_owned()),
     }
 }
 

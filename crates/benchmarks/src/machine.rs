@@ -44,7 +44,7 @@ impl Machine {
             cores: cores(),
             processor: after(&read("/proc/cpuinfo"), "model name")
                 .map(|name| name.trim_start_matches(':').trim().to_owned())
-                .unwrap_or_else(|| "unknown processor".to_owned()),
+                .unwrap_or_else(|| "unknown CPU".to_owned()),
             kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
             memory_gib: kib.unwrap_or(0.0) / f64::from(1 << 20),
             sync_ms: sync_ms(directory)?,

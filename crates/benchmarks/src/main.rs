@@ -39,7 +39,7 @@ use soak::SoakArgs;
 #[derive(Debug, Parser)]
 #[command(
     name = "compare",
-    about = "Collection Store beside etcd: writes, linearizable reads, bulk inserts",
+    about = "Compare Collection Store with etcd: writes, linearizable reads, bulk inserts",
     args_conflicts_with_subcommands = true
 )]
 struct Cli {

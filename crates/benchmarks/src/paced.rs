@@ -87,7 +87,7 @@ async fn repeat(
 pub(crate) fn print_heads() {
     println!(
         "{:<24} {:>9} {:>8} {:>9} {:>9} {:>9} {:>9} {:>9}",
-        "phase", "seconds", "writes", "p50 ms", "p99 ms", "p99.9 ms", "worst ms", "due at s"
+        "phase", "seconds", "writes", "p50 ms", "p99 ms", "p99.9 ms", "worst ms", "worst at"
     );
 }
 

@@ -78,7 +78,7 @@ impl Report {
         )?;
         writeln!(
             text,
-            "durable   both acknowledge a write when a majority has synced it to disk; neither was told otherwise"
+            "durable   both acknowledge a write when a majority has synced it to disk (the default in both)"
         )?;
         writeln!(
             text,
@@ -94,7 +94,7 @@ impl Report {
         )?;
         writeln!(
             text,
-            "apart     while one system is measured the others' processes are stopped (SIGSTOP)"
+            "isolation while one system is measured the others' processes are stopped (SIGSTOP)"
         )?;
         for repeat in &self.repeats {
             writeln!(text, "repeated  {repeat}")?;
@@ -144,9 +144,9 @@ impl Report {
         }
         writeln!(
             text,
-            "Medians over rounds. insertMany: {BATCH} documents per call, counted in documents, latency per call. \"us\" is \
-             processor time per key or\ndocument, of all members together. \"flushes/s\" are the disk's, whoever asked. \"others\" is the share of the \
-             machine used by neither side."
+            "Medians over rounds. insertMany: {BATCH} documents per call, counted in documents, latency per call. \"us\" is CPU \
+             time per key or\ndocument, summed over all members. \"flushes/s\" counts disk flushes by all processes. \"others\" is \
+             the share of the machine used by neither side."
         )?;
         if self.disturbed() {
             writeln!(
@@ -161,8 +161,8 @@ impl Report {
     fn write_findings(&self, text: &mut String) -> std::fmt::Result {
         writeln!(
             text,
-            "\n{:<52} {:>9}   {:<18} final goal",
-            "ratio", "", "goal of this stage"
+            "\n{:<52} {:>9}   {:<18} goal",
+            "ratio", "", "--check limit"
         )?;
         for finding in self.findings() {
             writeln!(
@@ -183,8 +183,8 @@ impl Report {
         }
         writeln!(
             text,
-            "(*) The design means shares of what a driver reaches with a stub. This generator costs a fraction of a driver, so \
-             its stub reaches\nfar more; read the share as the capacity left on this machine."
+            "(*) These goals assume a driver as the client. This load generator uses far less CPU, so its rate against the stub \
+             is\nmuch higher; read the ratio as the capacity left on this machine."
         )
     }
 

@@ -64,7 +64,7 @@ pub(crate) enum RestartError {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("the node does not serve after {0:?}: {1}")]
+    #[error("the node is not ready after {0:?}: {1}")]
     NotServing(Duration, LoadError),
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn run(args: &RestartArgs) -> Result<bool, RestartError> {
         500.0
     };
     println!(
-        "first write after kill -9: median {:.0} ms, worst {worst:.0} ms, at most {goal:.0} ms asked for",
+        "first write after kill -9: median {:.0} ms, worst {worst:.0} ms (limit {goal:.0} ms)",
         median(&mut writes).unwrap_or(f64::NAN)
     );
     Ok(worst <= goal || !args.check)

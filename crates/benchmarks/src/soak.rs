@@ -228,7 +228,7 @@ pub(crate) fn run(args: &SoakArgs) -> Result<bool, SoakError> {
 
 fn wait_merged(directory: &Path) {
     if !settle::wait_merged(directory) {
-        eprintln!("merging goes on: the figures may come out too low or too high");
+        eprintln!("compaction is still running, which may distort the results");
     }
 }
 

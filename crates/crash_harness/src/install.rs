@@ -134,7 +134,7 @@ impl Installs {
                 self.tally.comparisons += 1;
                 Ok(())
             }
-            Ok(false) => Err(self.finding("nobody ended it, and yet it is gone".to_owned())),
+            Ok(false) => Err(self.finding("the server exited unexpectedly".to_owned())),
             Err(what) => Err(self.finding(what)),
         }
     }
@@ -200,7 +200,7 @@ impl Installs {
             .iter()
             .map(|member| member.setup.said())
             .collect();
-        Err(format!("nobody leads; the others say: {said:?}"))
+        Err(format!("no leader; the other members report: {said:?}"))
     }
 
     /// Writes while the member is away. A write that found no leader is tried again: it replaces what it wrote.

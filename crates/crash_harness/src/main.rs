@@ -189,7 +189,7 @@ impl Run {
         let tally = self.tally.lock();
         let seconds = self.began.elapsed().as_secs_f64();
         format!(
-            "{:.0} s: {} rounds ({:.1}/s), {} comparisons, {} losses felt, {} operations acknowledged, {} undecided",
+            "{:.0} s: {} rounds ({:.1}/s), {} comparisons, {} power losses that dropped data, {} operations acknowledged, {} with an unknown outcome",
             seconds,
             tally.rounds,
             tally.rounds as f64 / seconds,
@@ -212,7 +212,7 @@ impl Run {
                 let to = findings.join(format!("{seed}-{}", finding.round));
                 let kept = std::fs::create_dir_all(findings).and_then(|()| runner.save(&to));
                 match kept {
-                    Ok(()) => format!("{finding}\nfiles as they were: {}", to.display()),
+                    Ok(()) => format!("{finding}\nfiles saved in {}", to.display()),
                     Err(error) => format!("{finding}\ncannot keep the files: {error}"),
                 }
             })

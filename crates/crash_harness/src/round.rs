@@ -67,7 +67,7 @@ impl Storage {
 
 /// What is wrong, and what was going on.
 #[derive(Debug, thiserror::Error)]
-#[error("seed {seed}, round {round} ({plan}): {what}\n--- the server said:\n{said}")]
+#[error("seed {seed}, round {round} ({plan}): {what}\n--- server log:\n{said}")]
 pub struct Finding {
     /// The seed of the run.
     pub seed: u64,
@@ -258,7 +258,7 @@ impl Rounds {
         let mut child = self.start(None)?;
         let compared = match self.compare(&mut child) {
             Ok(true) => Ok(()),
-            Ok(false) => Err("nobody ended it, and yet it is gone".to_owned()),
+            Ok(false) => Err("the server exited unexpectedly".to_owned()),
             Err(what) => Err(what),
         };
         self.finish(child);

@@ -18,7 +18,7 @@ pub enum ServerError {
     #[error("the server was killed during its start")]
     Killed,
     /// It ended by itself.
-    #[error("the server does not start again: it ended with {status}, and said:\n{said}")]
+    #[error("the server failed to restart ({status}); its log:\n{said}")]
     Ended {
         /// How it ended.
         status: String,
@@ -26,7 +26,7 @@ pub enum ServerError {
         said: String,
     },
     /// It runs and does not serve.
-    #[error("the server does not take writes after {START_TIMEOUT:?}; it said:\n{said}")]
+    #[error("the server accepts no writes after {START_TIMEOUT:?}; its log:\n{said}")]
     Stuck {
         /// What it printed.
         said: String,

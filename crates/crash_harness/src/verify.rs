@@ -75,12 +75,12 @@ fn by_id(documents: Vec<Document>, how: &str) -> Result<Documents, Verdict> {
     for document in documents {
         match number(&document, "_id") {
             Some(id) => found.insert(id, document),
-            None => return wrong(format!("a document that nobody wrote: {document}")),
+            None => return wrong(format!("a document that no client wrote: {document}")),
         };
     }
     match found.len() == count {
         true => Ok(found),
-        false => wrong(format!("a document shows twice in {how}")),
+        false => wrong(format!("a document appears twice in {how}")),
     }
 }
 
@@ -158,7 +158,7 @@ fn explain(
     counted: i64,
 ) -> String {
     let mut text = format!(
-        "client {}: what is there is not what was acknowledged",
+        "client {}: the stored data differs from the acknowledged writes",
         client.id
     );
     for (happened, documents, count) in possible {

@@ -262,8 +262,8 @@ fn half_applied(position: LogPosition, command: &[u8], panic: &panics::Panic) ->
         _ => format!("a command of {} bytes", command.len()),
     };
     panic!(
-        "log entry {} of term {} ({summary}) could not be applied: {panic}. This member ends, and will again when it comes to \
-         this entry: keep its data directory, and look for a newer version of the program or report this message",
+        "log entry {} of term {} ({summary}) could not be applied: {panic}. The server exits and will fail on this entry again \
+         after a restart. This is a bug: keep the data directory, and upgrade cstore or report this message",
         position.index.0, position.term.0
     );
 }

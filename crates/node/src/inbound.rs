@@ -82,7 +82,7 @@ impl<D: Disk> Handler for Inbound<D> {
         }
         if from != meta.leader {
             return Err(format!(
-                "member {from} sends a snapshot of leader {}",
+                "the snapshot from member {from} names a different leader, {}",
                 meta.leader
             ));
         }

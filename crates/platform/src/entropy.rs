@@ -29,7 +29,7 @@ impl Entropy for OsEntropy {
                 Ok(count) => filled += count,
                 Err(rustix::io::Errno::INTR) => {}
                 // Only a kernel without the call (before 3.17) can answer otherwise.
-                Err(error) => panic!("the kernel gives no random bytes: {error}"),
+                Err(error) => panic!("cannot read random bytes from the kernel: {error}"),
             }
         }
     }

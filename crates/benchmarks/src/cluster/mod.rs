@@ -34,13 +34,13 @@ pub(crate) const MEMBERS: usize = 3;
 pub(crate) enum ClusterError {
     #[error("cannot start {program}: {source}; is it installed, or built?")]
     Start { program: String, source: io::Error },
-    #[error("{name} ended; the end of its log {}:\n{tail}", log.display())]
+    #[error("{name} exited; last lines of {}:\n{tail}", log.display())]
     Ended {
         name: String,
         log: PathBuf,
         tail: String,
     },
-    #[error("{system} does not serve after {READY_TIMEOUT:?}: {reason}")]
+    #[error("{system} is not ready after {READY_TIMEOUT:?}: {reason}")]
     NotReady {
         system: &'static str,
         reason: String,
@@ -157,7 +157,7 @@ impl Cluster {
     }
 
     fn leader(&self) -> Result<SocketAddr, String> {
-        let mut reason = "no member says that it leads".to_owned();
+        let mut reason = "no leader has been elected".to_owned();
         for client in &self.clients {
             match (self.leads)(*client) {
                 Ok(true) => return Ok(*client),
@@ -184,7 +184,7 @@ fn wait_until(
         members.iter_mut().try_for_each(Process::check_alive)?;
         let reason = match done() {
             Ok(true) => return Ok(()),
-            Ok(false) => "its members are not all there".to_owned(),
+            Ok(false) => "not all members have joined".to_owned(),
             Err(error) => error.to_string(),
         };
         if Instant::now() >= deadline {

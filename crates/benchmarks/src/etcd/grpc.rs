@@ -66,7 +66,7 @@ pub(super) fn unframe(mut body: Bytes) -> Result<Bytes, LoadError> {
         return Err(protocol("a body without a message"));
     }
     if body.get_u8() != 0 {
-        return Err(protocol("a compressed message nobody asked for"));
+        return Err(protocol("an unexpected compressed message"));
     }
     if body.get_u32() as usize != body.len() {
         return Err(protocol("a body that is not one message"));

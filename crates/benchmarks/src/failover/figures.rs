@@ -50,7 +50,7 @@ impl Figures {
         };
         if slow(outcome.wire) || slow(outcome.driver) {
             println!(
-                "  outlier: {:?} {number}: wire {:?}, driver {:?}, {} terms; longest sync of the disk meanwhile {:?}",
+                "  outlier: {:?} {number}: connection {:?}, driver {:?}, {} terms; longest concurrent fsync {:?}",
                 self.fault, outcome.wire, outcome.driver, outcome.terms, outcome.sync
             );
         }
@@ -71,8 +71,8 @@ impl Figures {
     pub(crate) fn print(self) -> bool {
         let (what, goal) = match self.fault {
             Fault::Kill => ("kill -9 of the leader", (Some(50.0), Some(300.0))),
-            Fault::Freeze => ("the leader frozen (SIGSTOP)", (None, Some(600.0))),
-            Fault::Cut => ("the leader cut off (its cable out)", (None, Some(600.0))),
+            Fault::Freeze => ("SIGSTOP of the leader", (None, Some(600.0))),
+            Fault::Cut => ("network partition of the leader", (None, Some(600.0))),
             Fault::Stop => ("clean stop of the leader", (None, None)),
         };
         let goal = Goal {
@@ -81,13 +81,13 @@ impl Figures {
         };
         println!("\n{what}, {} times", self.wire_ms.len());
         let mut reached = self.never == 0;
-        reached &= distribution("fault → write at the wire", self.wire_ms, goal);
-        reached &= distribution("fault → write by the driver", self.driver_ms, goal);
+        reached &= distribution("fault → write (connection)", self.wire_ms, goal);
+        reached &= distribution("fault → write (driver)", self.driver_ms, goal);
         let election = Goal {
             p50: None,
             p99: Some(ELECTION_P99_MS_MAX),
         };
-        reached &= distribution("election by itself", self.election_ms, election);
+        reached &= distribution("election", self.election_ms, election);
         let [mut before, mut around] = [self.before_ms.clone(), self.around_ms.clone()];
         let added = quantile(&mut around, 0.99) - quantile(&mut before, 0.99);
         distribution("background before", self.before_ms, Goal::default());
@@ -99,7 +99,7 @@ impl Figures {
             reached &= kept;
         }
         distribution(
-            "background, longest of each",
+            "background, maximum per fault",
             self.longest_ms,
             Goal::default(),
         );

@@ -155,8 +155,8 @@ pub(crate) async fn steady(client: &Client, seconds: u64) -> bool {
             failed += usize::from(error.is_some());
         }
     }
-    println!("\na thousand writes a second for {seconds} s, no fault ({failed} failed)");
-    distribution("begun → acknowledged", latencies, Goal::default());
+    println!("\n1,000 writes/s for {seconds} s, no fault ({failed} failed)");
+    distribution("driver latency", latencies, Goal::default());
     let after = CommitLatency::ask(client).await;
     before.print_until(&after) && failed == 0
 }
@@ -208,7 +208,7 @@ impl CommitLatency {
         let p99 = quantile(0.99);
         let met = p99 <= STEADY_P99_MS_MAX;
         println!(
-            "  leader's log → majority's    n {all:<6} p50 at most {} p90 at most {} p99 at most {p99} ms  [p99 ≤ {STEADY_P99_MS_MAX:.0}: {}]",
+            "  commit latency                 n {all:<6} p50 at most {} p90 at most {} p99 at most {p99} ms  [p99 ≤ {STEADY_P99_MS_MAX:.0}: {}]",
             quantile(0.5),
             quantile(0.9),
             if met { "yes" } else { "NO" }

@@ -33,7 +33,7 @@ const MEMBERS: usize = 3;
 #[derive(Debug, Parser)]
 #[command(
     name = "failover",
-    about = "How long writes wait when the leader dies, freezes, is cut off or leaves"
+    about = "Measure failover time when the leader crashes, hangs, is partitioned or shuts down"
 )]
 struct Cli {
     /// Times the leader is killed with SIGKILL
@@ -75,7 +75,7 @@ fn measure(cli: &Cli) -> std::io::Result<bool> {
     let disk = DiskWatch::start(program.parent().unwrap_or(&program))?;
     let on_loopback = runtime()?.block_on(run(cli, &disk));
     let cut = run_cuts(cli, &disk)?;
-    println!("\nthe disk meanwhile, asked beside the cluster");
+    println!("\ndisk latency during the run");
     figures::distribution(
         "write of 4 KiB + fdatasync",
         disk.all().iter().map(|(_, took)| load::ms(*took)).collect(),
@@ -124,7 +124,7 @@ fn run_cuts(cli: &Cli, disk: &DiskWatch) -> std::io::Result<bool> {
     let network = match Network::make(MEMBERS + 1) {
         Ok(network) => network,
         Err(reason) => {
-            println!("\nskipped: the leader cut off: {reason}");
+            println!("\nskipped the network partition: {reason}");
             return Ok(true);
         }
     };
@@ -191,6 +191,6 @@ fn describe_machine() {
                 .unwrap_or_default()
                 .trim()
         ),
-        Err(error) => println!("the machine cannot be described: {error}"),
+        Err(error) => println!("cannot read the machine's specifications: {error}"),
     }
 }

@@ -31,9 +31,9 @@ pub(crate) enum LoadError {
     Io(#[from] std::io::Error),
     #[error("HTTP/2 failed: {0}")]
     Http2(#[from] h2::Error),
-    #[error("the server refused: {0}")]
+    #[error("the server returned an error: {0}")]
     Refused(String),
-    #[error("the server's answer is not understood: {0}")]
+    #[error("malformed server reply: {0}")]
     Protocol(String),
     #[error("operations still hung {0:?} after the measurement's end")]
     Hung(Duration),

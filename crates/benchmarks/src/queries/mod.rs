@@ -64,7 +64,7 @@ pub(crate) enum QueriesError {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("{what}: asked for {expected}, answered with {answer}")]
+    #[error("{what}: expected {expected}, got {answer}")]
     Wrong {
         what: &'static str,
         expected: String,

@@ -89,7 +89,7 @@ fn print_groups(documents: f64, groups: &[Pass]) -> bool {
     }
     let rate = median(&mut rates).unwrap_or(f64::NAN);
     goal(
-        "$group, documents per second of a core",
+        "$group, documents per CPU second",
         rate >= GROUPED_MIN,
         &format!("{rate:.0}"),
         &format!("at least {GROUPED_MIN:.0}"),
@@ -98,7 +98,7 @@ fn print_groups(documents: f64, groups: &[Pass]) -> bool {
 
 fn costs(pass: &Pass) -> String {
     format!(
-        "{:.2} s, {:.2} processor seconds",
+        "{:.2} s, {:.2} CPU seconds",
         pass.took.as_secs_f64(),
         pass.processor
     )
@@ -119,6 +119,6 @@ fn quantiles(name: &str, times: &mut [Duration]) -> f64 {
 
 fn goal(name: &str, reached: bool, seen: &str, asked: &str) -> bool {
     let verdict = if reached { "reached" } else { "MISSED" };
-    println!("{name}: {seen}; {asked} asked for: {verdict}");
+    println!("{name}: {seen} (target: {asked}): {verdict}");
     reached
 }

@@ -77,7 +77,7 @@ pub(super) fn print(args: &SoakArgs, outcome: &Outcome) -> bool {
     let mib = |bytes: f64| bytes / f64::from(1 << 20);
     let most = |of: fn(&Sample) -> f64| outcome.samples.iter().map(of).fold(0.0, f64::max);
     reached &= goal(
-        "most memory of a member",
+        "peak member memory",
         mib(most(|it| it.resident_bytes as f64)),
         args.memory as f64,
         "MiB",
@@ -90,13 +90,13 @@ pub(super) fn print(args: &SoakArgs, outcome: &Outcome) -> bool {
         "MiB",
     );
     reached &= goal(
-        "tables against live data",
+        "space amplification",
         most(|it| it.engine_bytes as f64 / it.live_bytes.max(1) as f64),
         DISK_FACTOR_MAX,
         "times",
     );
     reached &= goal(
-        "log",
+        "WAL size",
         mib(most(|it| it.log_bytes as f64)),
         mib(((args.log_retained_mib << 20) + LOG_BEYOND_BYTES) as f64),
         "MiB",
@@ -111,10 +111,10 @@ pub(super) fn print_idle(args: &SoakArgs, slow: &SlowSpells, disk_slow: &SlowSpe
 }
 
 fn print_spells(slow: &SlowSpells, disk_slow: &SlowSpells, time: Duration) {
-    for (what, spells) in [("processors were", slow), ("disk was", disk_slow)] {
+    for (what, spells) in [("CPUs were", slow), ("disk was", disk_slow)] {
         let (count, together, longest) = spells.summary();
         println!(
-            "the {what} slow {count} times, {:.1} s together, {:.0} ms at the longest",
+            "the {what} slow {count} times, {:.1} s in total, at most {:.0} ms",
             together.as_secs_f64(),
             longest.as_secs_f64() * 1e3
         );
@@ -135,7 +135,7 @@ fn print_use(args: &SoakArgs, outcome: &Outcome) {
     let time = (args.seconds as f64).max(1.0);
     let share = |seconds: f64| seconds / time / machine::cores() as f64 * 100.0;
     println!(
-        "the processors were idle {:.1}% of the time, and {:.1}% of it the host gave to others; {:.0} reads from the disk a second",
+        "CPU idle {:.1}%, steal {:.1}%; {:.0} disk reads/s",
         share(last.idle_seconds - first.idle_seconds),
         share(last.stolen_seconds - first.stolen_seconds),
         (last.disk_reads - first.disk_reads) / time,
@@ -179,7 +179,7 @@ fn quarters(samples: &[Sample]) -> (f64, f64) {
 fn goal(what: &str, number: f64, most: f64, unit: &str) -> bool {
     let reached = number <= most;
     let verdict = if reached { "reached" } else { "MISSED" };
-    println!("{what}: {number:.2} {unit}, at most {most:.2} asked for: {verdict}");
+    println!("{what}: {number:.2} {unit} (limit {most:.2}): {verdict}");
     reached
 }
 

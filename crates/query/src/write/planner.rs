@@ -306,7 +306,7 @@ impl WritePlanner {
         let reply = match reply {
             Reply::Write(reply) => reply,
             Reply::Failed(error) => return Err(error),
-            other => panic!("a write was answered by {other:?}"),
+            other => panic!("unexpected reply to a write: {other:?}"),
         };
         match in_flight {
             InFlight::Nothing => panic!("no command was proposed"),

@@ -99,7 +99,10 @@ pub(crate) async fn run(server: Arc<Server>) {
 /// A lost lead is no news.
 fn tell(server: &Server, failure: &Failure) {
     if server.topology.view().is_primary() {
-        let sentence = format!("expired documents cannot be deleted: {}", failure.message);
+        let sentence = format!(
+            "TTL monitor cannot delete expired documents: {}",
+            failure.message
+        );
         server.notices.warn(Part::Storage, sentence);
     }
 }

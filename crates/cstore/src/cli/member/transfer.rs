@@ -44,10 +44,10 @@ pub(super) fn run(args: &TransferArgs) -> Result<ExitCode, CliError> {
     let after = conversation.cluster()?;
     let leads = after
         .leader
-        .map_or_else(|| "nobody".to_owned(), |id| after.name(id));
+        .map_or_else(|| "an unknown member".to_owned(), |id| after.name(id));
     let led = before
         .leader
-        .map_or_else(|| "nobody".to_owned(), |id| before.name(id));
+        .map_or_else(|| "an unknown member".to_owned(), |id| before.name(id));
     conversation.say(&format!(
         "{leads} is now the leader; the previous leader was {led}"
     ))?;

@@ -243,6 +243,6 @@ fn work_charges_of_the_third_edition() {
             parsed.apply(&document, &UPDATING).unwrap();
         })
     });
-    assert_eq!(filters, [968, 280, 280, 330, 558]);
+    assert_eq!(filters, [1744, 280, 280, 330, 558]);
     assert_eq!(updates, [901, 801, 217, 5833, 404, 260]);
 }

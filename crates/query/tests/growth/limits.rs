@@ -338,6 +338,67 @@ fn a_quadratic_partial_filter_exceeds_the_work_limit() {
     assert_fails(case, "work limit");
 }
 
+/// Each document alone is far below the work limit.
+#[test]
+fn a_large_partial_filter_on_many_documents_is_split_over_entries() {
+    const COUNT: u64 = 48;
+    let clauses = vec![doc! { "v": { "$type": "string" } }; 400];
+    let options = doc! { "partialFilterExpression": { "$or": clauses } };
+    let mut database = prepare(&Case {
+        index: Some((doc! { "k": 1 }, options)),
+        upsert: true,
+        ..update(doc! {}, doc! {})
+    });
+    let documents = (0..COUNT).map(|_| doc! { "k": 1, "v": blob(16 << 10) });
+    insert_all(&mut database, documents);
+    let inserts = database.commands.len();
+    assert_deletes(&mut database, &doc! {}, COUNT);
+    let deletes = database.commands.len() - inserts;
+    assert!(inserts > 1 && deletes > 1, "{inserts}, {deletes}");
+}
+
+#[test]
+fn explanations_with_a_costly_pattern_are_complete_and_split_over_entries() {
+    let mut database = prepare(&Case {
+        options: doc! { "validator": { "s": { "$regex": r"^\p{L}{60}$" } } },
+        upsert: true,
+        ..update(doc! {}, doc! {})
+    });
+    let mut options = WriteOptions::new(namespace());
+    options.ordered = false;
+    let documents = vec![raw(&doc! { "s": "short" }); 10];
+    let outcome = database.write(WritePlanner::insert(options, InsertRequest { documents }));
+    for statement in outcome.expect("a reply").statements {
+        let StatementOutcome::Failed(CommandError::DocumentValidation { info }) = statement else {
+            panic!("{statement:?}");
+        };
+        let details = info.get_document("details").expect("details");
+        assert_eq!(details.get_str("operatorName").ok(), Some("$regex"));
+    }
+    assert!(database.commands.len() > 1);
+}
+
+/// Each of these patterns compiles to about 10 MB.
+#[test]
+fn short_patterns_with_large_programs_exceed_the_work_limit() {
+    let patterns = (0..60).map(|number| format!(r"\p{{L}}{{100}}{number}"));
+    let clauses: Vec<_> = patterns
+        .clone()
+        .map(|pattern| doc! { "s": { "$regex": pattern } })
+        .collect();
+    let constant = Case {
+        filter: doc! { "_id": 1, "$nor": clauses },
+        ..update(doc! { "_id": 1 }, doc! { "$set": { "k": 1 } })
+    };
+    assert_fails(constant, "work limit");
+    let search = doc! { "$regexMatch": { "input": "x", "regex": "$$this" } };
+    let computed = pipeline(
+        doc! { "a": patterns.collect::<Vec<_>>() },
+        doc! { "x": { "$map": { "input": "$a", "in": search } } },
+    );
+    assert_fails(computed, "work limit");
+}
+
 /// The system's math library and the pinned one differ in the last bit of some results.
 #[test]
 fn the_planner_and_apply_match_the_same_documents_in_every_edition() {

@@ -17,6 +17,8 @@ const DEPTH_MAX: usize = 100;
 const INPUT_MULTIPLE: usize = 16;
 /// Added to their size, so that small inputs are always explained.
 const INPUT_BYTES_MIN: usize = 1 << 10;
+/// How often an explanation may parse the query, whose regular expressions can be costly.
+const PARSES_MAX: u64 = 8;
 /// Keeps an explanation well below the size limit of a reply.
 const QUOTED_BYTES_MAX: usize = 8 << 20;
 /// The BSON overhead of one quoted array member, rounded up.
@@ -25,15 +27,20 @@ const MEMBER_BYTES: usize = 16;
 /// The reason why `document` does not match `query`, which parses.
 ///
 /// Each failed condition quotes the value that it saw. An explanation whose size or cost is out of
-/// proportion to the query and the document is replaced by a note.
+/// proportion to the query and the document is replaced by a note. The steps are charged to
+/// the enclosing [`work`] scope.
 pub fn why_not(query: &RawDocument, document: &RawDocument, context: &Context) -> RawDocumentBuf {
     let seen = Explainer { document, context };
     let input_bytes = query.as_bytes().len() + document.as_bytes().len() + INPUT_BYTES_MIN;
+    let parse = || Filter::parse_in(query, context);
+    let parse_steps = work::metered(work::Limits::for_input(0), parse).1;
     let limits = work::Limits {
-        steps: (INPUT_MULTIPLE * input_bytes) as u64,
+        steps: (INPUT_MULTIPLE * input_bytes) as u64 + PARSES_MAX * parse_steps,
         bytes: (INPUT_MULTIPLE * input_bytes).min(QUOTED_BYTES_MAX),
     };
-    match work::metered(limits, || seen.query(query, 0)).0 {
+    let (details, steps) = work::metered(limits, || seen.query(query, 0));
+    work::charge_steps((parse_steps + steps) as usize).ok();
+    match details {
         Ok(details) => details.unwrap_or_default(),
         Err(_) => single("note", "the details are too large to report"),
     }

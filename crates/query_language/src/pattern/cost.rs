@@ -1,60 +1,101 @@
 //! What a pattern is charged on the [`document::work`] meter beyond a plain scan of the text.
 //!
-//! At worst, a search takes the length of the text times the size of the pattern with its counted
-//! repetitions expanded. That size is derived from the pattern's text, so that the charge does not
-//! depend on the version of the regex library.
+//! Compiling takes time and memory in proportion to the pattern with its counted repetitions
+//! expanded, and at worst a search takes that size times the length of the text. The charges are
+//! derived from the pattern's text, so that they do not depend on the version of the regex library.
 
-/// The weight of a dot or a character class. A literal weighs 1, because few states of a run of
-/// literals are active at once.
+/// The weight of a dot or a character class in a search. A literal weighs 1, because few states of
+/// a run of literals are active at once.
 const CLASS: u32 = 8;
 /// Covered by the charge for scanning the text.
 const FREE: u32 = 8 * CLASS;
 /// The weight that costs one step for each byte of text.
 const WEIGHT_PER_STEP: u64 = 256;
 
-/// The expanded size of a pattern, less [`FREE`].
+/// Steps for compiling any pattern. A step of compiling allocates up to about 10 bytes.
+const PATTERN_STEPS: u32 = 1 << 10;
+/// Steps for compiling a literal or a class of ASCII characters.
+const NARROW_STEPS: u32 = 8;
+/// The same if case is ignored.
+const CASELESS_STEPS: u32 = 64;
+/// Steps for compiling a dot or a class with characters of several bytes.
+const WIDE_STEPS: u32 = 256;
+/// Steps for compiling a Unicode property, which has up to 700 ranges.
+const PROPERTY_STEPS: u32 = 1 << 14;
+/// Steps for folding the case of a class that may span all of Unicode.
+const FOLDING_STEPS: u32 = 1 << 18;
+/// Repetitions are not charged beyond this, because compiling stops at the program's size limit.
+const REPEATED_STEPS_MAX: u32 = 1 << 21;
+
+/// The charges of one pattern.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Cost(u32);
+pub(super) struct Cost {
+    /// The expanded size, less [`FREE`].
+    weight: u32,
+    compile_steps: u32,
+    may_rescan: bool,
+}
 
 impl Cost {
     /// The cost of what [`super::rewrite`] returned.
-    pub(super) fn of(rewritten: &str) -> Cost {
-        Cost(weight(rewritten).saturating_sub(FREE))
+    pub(super) fn of(rewritten: &str, ignores_case: bool) -> Cost {
+        Cost {
+            weight: weight(rewritten).saturating_sub(FREE),
+            compile_steps: compile_steps(rewritten, ignores_case),
+            may_rescan: may_rescan(rewritten),
+        }
     }
 
     pub(super) fn compile_steps(self) -> usize {
-        self.0 as usize
+        self.compile_steps as usize
     }
 
-    pub(super) fn search_steps(self, text: &str) -> usize {
-        let steps = u64::from(self.0) * text.len() as u64 / WEIGHT_PER_STEP;
+    pub(super) fn search_steps(self, text_bytes: usize) -> usize {
+        let steps = u64::from(self.weight) * text_bytes as u64 / WEIGHT_PER_STEP;
         u32::try_from(steps).unwrap_or(u32::MAX) as usize
+    }
+
+    /// Whether finding a short match can take a scan to the end of the text.
+    pub(super) fn may_rescan(self) -> bool {
+        self.may_rescan
     }
 }
 
-fn weight(rewritten: &str) -> u32 {
-    // In the innermost open group: the last item, which a repetition multiplies, and all before it.
-    let (mut before, mut last) = (0_u32, 0_u32);
-    let mut enclosing = Vec::new();
+#[derive(Clone, Copy)]
+enum Token<'p> {
+    Open,
+    Close,
+    /// `most` is the largest count in braces, and otherwise 1.
+    Repeat {
+        most: u32,
+        is_unbounded: bool,
+    },
+    Literal(char),
+    /// A dot, a property or brackets, as written.
+    Class(&'p str),
+}
+
+fn tokens(rewritten: &str) -> impl Iterator<Item = Token<'_>> {
     let mut characters = rewritten.chars();
-    while let Some(character) = characters.next() {
-        let total = before.saturating_add(last);
-        (before, last) = match character {
-            '(' => {
-                enclosing.push(total);
-                (0, 0)
-            }
-            ')' => (enclosing.pop().unwrap_or(0), total),
+    std::iter::from_fn(move || {
+        let start = characters.as_str();
+        let taken = |rest: &std::str::Chars<'_>| &start[..start.len() - rest.as_str().len()];
+        Some(match characters.next()? {
+            '(' => Token::Open,
+            ')' => Token::Close,
             '{' => {
-                let counts: String = characters.by_ref().take_while(|it| *it != '}').collect();
-                let most = counts
-                    .split(',')
-                    .filter_map(|it| it.parse::<u32>().ok())
-                    .max();
-                (before, last.saturating_mul(most.unwrap_or(1).max(1)))
+                characters.find(|it| *it == '}');
+                let counts = taken(&characters).split(['{', ',', '}']);
+                Token::Repeat {
+                    most: counts.flat_map(str::parse).fold(1, u32::max),
+                    is_unbounded: taken(&characters).ends_with(",}"),
+                }
             }
-            '?' | '*' | '+' => (before, last),
-            '.' => (total, CLASS),
+            quantifier @ ('?' | '*' | '+') => Token::Repeat {
+                most: 1,
+                is_unbounded: quantifier != '?',
+            },
+            '.' => Token::Class("."),
             '[' => {
                 // Literal brackets are written by number, so these are balanced.
                 let mut depth = 1;
@@ -62,23 +103,112 @@ fn weight(rewritten: &str) -> u32 {
                     depth += i32::from(*it == '[') - i32::from(*it == ']');
                     depth == 0
                 });
-                (total, CLASS)
+                Token::Class(taken(&characters))
             }
             '\\' => match characters.next() {
                 Some('p' | 'P') => {
                     characters.find(|it| *it == '}');
-                    (total, CLASS)
+                    Token::Class(taken(&characters))
                 }
                 Some('x') => {
                     characters.nth(1);
-                    (total, 1)
+                    Token::Literal('\\')
                 }
-                _ => (total, 1),
+                _ => Token::Literal('\\'),
             },
-            _ => (total, 1),
+            character => Token::Literal(character),
+        })
+    })
+}
+
+/// The sum of `size` over the literals and classes, with counted repetitions expanded.
+fn expanded(rewritten: &str, size: impl Fn(Token<'_>) -> u32) -> u32 {
+    // In the innermost open group: the last item, which a repetition multiplies, and all before it.
+    let (mut before, mut last) = (0_u32, 0_u32);
+    let mut enclosing = Vec::new();
+    for token in tokens(rewritten) {
+        let total = before.saturating_add(last);
+        (before, last) = match token {
+            Token::Open => {
+                enclosing.push(total);
+                (0, 0)
+            }
+            Token::Close => (enclosing.pop().unwrap_or(0), total),
+            Token::Repeat { most, .. } => (before, last.saturating_mul(most)),
+            Token::Literal(_) | Token::Class(_) => (total, size(token)),
         };
     }
     before.saturating_add(last)
+}
+
+fn weight(rewritten: &str) -> u32 {
+    expanded(rewritten, |token| match token {
+        Token::Class(_) => CLASS,
+        _ => 1,
+    })
+}
+
+fn compile_steps(rewritten: &str, ignores_case: bool) -> u32 {
+    let sets_caseless = |group: &str| {
+        let mut flags = group.chars().take_while(char::is_ascii_alphabetic);
+        flags.any(|flag| flag == 'i')
+    };
+    let ignores_case = ignores_case || rewritten.split("(?").skip(1).any(sets_caseless);
+    let narrow = if ignores_case {
+        CASELESS_STEPS
+    } else {
+        NARROW_STEPS
+    };
+    let size = |token: Token<'_>| match token {
+        Token::Class(class) if has_property(class) => PROPERTY_STEPS,
+        Token::Class(class) if class == "." || class.contains('^') || !class.is_ascii() => {
+            WIDE_STEPS
+        }
+        _ => narrow,
+    };
+    // Each class is built and folded once, before the size limit applies.
+    let once = tokens(rewritten).map(|token| match token {
+        Token::Class(class) if ignores_case => size(token).saturating_add(folding_steps(class)),
+        _ => size(token),
+    });
+    let repeated = expanded(rewritten, size).min(REPEATED_STEPS_MAX);
+    once.fold(0, u32::saturating_add)
+        .max(repeated)
+        .saturating_add(PATTERN_STEPS)
+}
+
+fn has_property(class: &str) -> bool {
+    class.contains(r"\p") || class.contains(r"\P")
+}
+
+/// Folding visits every character of a class, before the class itself is negated.
+fn folding_steps(class: &str) -> u32 {
+    if has_property(class) || class.rfind('^').is_some_and(|position| position > 1) {
+        return FOLDING_STEPS;
+    }
+    let neighbours = class.chars().zip(class.chars().skip(1));
+    let range_ends = neighbours.filter_map(|(dash, end)| (dash == '-').then_some(end));
+    range_ends.map(|end| u32::from(end) / 4).max().unwrap_or(0)
+}
+
+/// A search can pass the end of its match only for a preferred alternative, or an optional group,
+/// that fails in the end. It gets far only with an unbounded repetition.
+fn may_rescan(rewritten: &str) -> bool {
+    // Unbounded repetitions so far, and their number at the start of each open group.
+    let (mut unbounded, mut enclosing) = (0, Vec::new());
+    let (mut has_alternatives, mut follows_unbounded_group) = (false, false);
+    for token in tokens(rewritten) {
+        let is_after_group = std::mem::take(&mut follows_unbounded_group);
+        match token {
+            Token::Open => enclosing.push(unbounded),
+            Token::Close => follows_unbounded_group = enclosing.pop() != Some(unbounded),
+            Token::Repeat { .. } if is_after_group => return true,
+            Token::Repeat { is_unbounded, .. } => unbounded += usize::from(is_unbounded),
+            Token::Literal(character) => has_alternatives |= character == '|',
+            Token::Class(_) => {}
+        }
+    }
+    has_alternatives && unbounded > 0
 }
 
 #[cfg(test)]
@@ -101,6 +231,46 @@ mod tests {
             ("((.{65535}){65535}){65535}", u32::MAX),
         ] {
             assert_eq!(weight(rewritten), expected, "{rewritten}");
+        }
+    }
+
+    /// These charges decide which log entries fail: a change needs a new edition.
+    #[test]
+    fn compiling_is_charged_by_the_size_of_the_program() {
+        for (rewritten, expected) in [
+            ("abc", 24),
+            ("(?i)k{100}", 6_464),
+            ("[a-z]{100}", 800),
+            ("[^a]{100}", 25_600),
+            (r"\p{L}{100}", 1_638_400),
+            (r"(?i)[0-9[^0-9]]", 262_656),
+            ("(?i)[а-я]", 787),
+            ("(.{65535}){65535}", REPEATED_STEPS_MAX),
+            (&r"\p{L}".repeat(256), 1 << 22),
+        ] {
+            let steps = compile_steps(rewritten, false) - PATTERN_STEPS;
+            assert_eq!(steps, expected, "{rewritten}");
+        }
+    }
+
+    #[test]
+    fn only_a_pattern_that_may_rescan_is_charged_for_each_match() {
+        let count = |pattern: &str, bytes: usize| {
+            let pattern = Pattern::compile_capturing(pattern, "").expect("a valid pattern");
+            let text = "A".repeat(bytes);
+            // Small, so that the quadratic cases end soon.
+            let limits = Limits {
+                steps: 100_000,
+                ..Limits::for_input(0)
+            };
+            metered(limits, || pattern.captures(&text).count()).0.ok()
+        };
+        for pattern in [".*[^A-Z]|[A-Z]", "A(.*B)?", "A(?:A{2,}B)*"] {
+            assert_eq!(count(pattern, 500), Some(500), "{pattern}");
+            assert_eq!(count(pattern, 50_000), None, "{pattern}");
+        }
+        for pattern in ["A|B", r"A\d*", r"(A)(\s*)", r"A(BC)?\d*"] {
+            assert_eq!(count(pattern, 50_000), Some(50_000), "{pattern}");
         }
     }
 

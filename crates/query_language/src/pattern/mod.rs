@@ -25,8 +25,6 @@ const BYTES_PER_STEP: usize = 64;
 /// Bytes that a compiled pattern may take. A search takes up to a step for each character and each
 /// state of the program.
 const PROGRAM_BYTES_MAX: usize = 10 << 20;
-/// The charge to the [`work`] meter for compiling a pattern, in addition to its length.
-const COMPILE_STEPS: usize = 256;
 /// Groups that capture without a further limit.
 const GROUPS_FREE: usize = 64;
 /// The same bytes times the groups that capture: a search may keep the place of every group for
@@ -66,7 +64,7 @@ impl Pattern {
     }
 
     fn compile_as(pattern: &str, options: &str, captures: bool) -> Result<Pattern, DocumentError> {
-        work::charge_steps(COMPILE_STEPS + pattern.len())?;
+        work::charge_steps(pattern.len())?;
         let with_nul = |part: &str| {
             DocumentError::location(
                 51109,
@@ -100,9 +98,9 @@ impl Pattern {
                 .build()
                 .map_err(|error| invalid(explained(error)))
         };
-        let compiled = build(PROGRAM_BYTES_MAX)?;
-        let cost = Cost::of(&rewritten);
+        let cost = Cost::of(&rewritten, options.contains('i'));
         work::charge_steps(cost.compile_steps())?;
+        let compiled = build(PROGRAM_BYTES_MAX)?;
         let groups = compiled.captures_len();
         if groups > GROUPS_FREE && interruption::is_for_client() {
             build(PROGRAM_AND_GROUPS_MAX / groups)?;
@@ -126,7 +124,7 @@ impl Pattern {
             RawBsonRef::String(text) | RawBsonRef::Symbol(text) => {
                 interruption::note(text.len() / BYTES_PER_STEP);
                 work::charge(text.len()).is_ok()
-                    && self.charge_search(text)
+                    && self.charge_search(text.len())
                     && self.compiled.is_match(text.as_bytes())
             }
             RawBsonRef::RegularExpression(regex) => {
@@ -144,13 +142,26 @@ impl Pattern {
 
     /// The places in `text` where the pattern is found, one behind the other.
     pub fn captures<'t>(&self, text: &'t str) -> impl Iterator<Item = regex::bytes::Captures<'t>> {
-        let search = || self.compiled.captures_iter(text.as_bytes());
-        self.charge_search(text).then(search).into_iter().flatten()
+        let mut matches = self.compiled.captures_iter(text.as_bytes());
+        let mut previous_end = None;
+        std::iter::from_fn(move || {
+            let may_search = match previous_end {
+                None => self.charge_search(text.len()),
+                Some(end) if self.cost.may_rescan() => {
+                    let rest = text.len() - end;
+                    work::charge(rest).is_ok() && self.charge_search(rest)
+                }
+                Some(_) => true,
+            };
+            let found = may_search.then(|| matches.next())??;
+            previous_end = Some(found.get(0)?.end());
+            Some(found)
+        })
     }
 
     /// False if the search would exceed the work limit; the metered scope then fails.
-    fn charge_search(&self, text: &str) -> bool {
-        work::charge_steps(self.cost.search_steps(text)).is_ok()
+    fn charge_search(&self, text_bytes: usize) -> bool {
+        work::charge_steps(self.cost.search_steps(text_bytes)).is_ok()
     }
 
     /// The strings with the pattern's literal prefix, or all; and the pattern as a value.

@@ -23,6 +23,8 @@ use crate::limits::{
 
 /// Up to this product of its bytes and the document's, a partial filter is far below the work limit.
 const UNMETERED_PRODUCT_MAX: u64 = 16 * work::BASE_STEPS;
+/// A partial filter counts as one more reading of the document for each part of this size.
+const PARTIAL_FILTER_PART_BYTES: usize = 128;
 
 /// Sorted keys, and whether they make the index multikey.
 type Keys = (Vec<Vec<u8>>, bool);
@@ -128,6 +130,7 @@ impl<'d> NewKeys<'d> {
         let document = self.document;
         let bytes = document.as_bytes().len();
         let partial = index.partial.as_ref();
+        charge_partial_filter(overlay, index, document);
         // Small filters and documents are not worth a second evaluation.
         if let Some(partial) = partial
             && partial.document().as_bytes().len() as u64 * bytes as u64 > UNMETERED_PRODUCT_MAX
@@ -201,6 +204,7 @@ pub(super) fn stored(
     document: &RawDocument,
     id: &[u8],
 ) -> Result<Vec<Vec<u8>>, Stop> {
+    charge_partial_filter(overlay, index, document);
     if overlay.edition >= Edition::Third && !index.is_ready() {
         let bytes_max = INDEX_BYTES_PER_DOCUMENT_MAX;
         let (mut keys, _) = index
@@ -217,6 +221,16 @@ pub(super) fn stored(
         }
     }
     Ok(index.keys(document).unwrap_or_default().0)
+}
+
+/// Ends the entry sooner if `index` has a large partial filter. Never fails the document.
+fn charge_partial_filter(overlay: &Overlay<'_>, index: &IndexEntry, document: &RawDocument) {
+    if let Some(partial) = &index.partial {
+        let parts = partial.document().as_bytes().len() / PARTIAL_FILTER_PART_BYTES;
+        overlay
+            .budget
+            .charge_input(parts.saturating_mul(document.as_bytes().len()));
+    }
 }
 
 fn entry_bytes(keys: &[Vec<u8>], id_bytes: usize) -> usize {

@@ -279,10 +279,14 @@ fn check(
     if accepted? {
         return Ok(());
     }
-    overlay
-        .budget
-        .charge_input(validator.filter.as_bytes().len());
-    let details = why_not(&validator.filter, document, &context);
+    let mut details = RawDocumentBuf::new();
+    let explain = || {
+        details = why_not(&validator.filter, document, &context);
+        Ok(())
+    };
+    // A costly explanation ends the entry sooner, but does not change the error.
+    let validator_bytes = validator.filter.as_bytes().len();
+    overlay.budget.evaluate(validator_bytes, explain).ok();
     Err(refusal(document, details).into())
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawBson, RawDocumentBuf};
+use document::work;
 use query_language::Context;
 use query_language::filter::Filter;
 use state_machine::catalog::View;
@@ -42,7 +43,9 @@ pub(super) fn read(
                 ),
             ));
         }
-        let filter = Filter::parse_in(validator, &Context::checking().without_random())?;
+        // Apply parses the validator for each entry that writes to the collection.
+        let parse = || Filter::parse_in(validator, &Context::checking().without_random());
+        let filter = work::metered(work::Limits::for_input(0), parse).0??;
         filter.check_no_text()?;
         options.append(cstr!("validator"), validator);
     }

@@ -102,7 +102,7 @@ pub async fn run(database: Arc<Database>) {
 /// A lost lead is no news.
 fn tell(database: &Database, failure: &Error) {
     if database.topology.view().is_primary() {
-        let sentence = format!("expired documents cannot be deleted: {failure}");
+        let sentence = format!("TTL monitor cannot delete expired documents: {failure}");
         database.notices.warn(Part::Storage, sentence);
     }
 }

@@ -252,7 +252,8 @@ pub(crate) async fn next(
 /// `maxTimeMS` of a `getMore` that waits says how long.
 fn await_time(invocation: &Invocation<'_>) -> Duration {
     let given = invocation.request.options.await_ms;
-    given.map_or(AWAIT_DEFAULT, Duration::from_millis)
+    let requested = given.map_or(AWAIT_DEFAULT, Duration::from_millis);
+    invocation.session.await_time(requested)
 }
 
 /// Returns once there is a row, or the time is up. Fails when the cursor or the command is killed.

@@ -8,7 +8,8 @@
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use node::{Notice, Part, Severity};
 use platform::panics;
@@ -22,7 +23,7 @@ use super::containment;
 use super::dispatch::{self, NextStep, Reply};
 use super::encryption::{self, TlsClient};
 use super::frame::{self, FrameError, OP_MSG, OP_QUERY};
-use super::limits::{REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
+use super::limits::{LARGE_MESSAGE_AWAIT_MAX, REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 use super::message_io::{Ending, Incoming, MessageIo};
 use super::operation::Operation;
 use super::security::{self, CachedGrants, Login, LoginState};
@@ -40,6 +41,8 @@ pub(crate) struct Session {
     pub hello_ok: AtomicBool,
     /// The client gives up when its first look at the members finds no primary.
     pub looks_once: AtomicBool,
+    /// The current message is counted against the shared budget.
+    has_large_message: AtomicBool,
     /// What it is doing, and for whom.
     pub operation: Arc<Operation>,
     /// It is counted among those that have not logged in.
@@ -61,6 +64,15 @@ impl Session {
         ClientId {
             address: self.peer.ip(),
             user: self.login().map(|login| login.id),
+        }
+    }
+
+    /// How long the current command may wait for a change, if its client asks for `requested`.
+    pub(crate) fn await_time(&self, requested: Duration) -> Duration {
+        if self.has_large_message.load(Ordering::Relaxed) {
+            requested.min(LARGE_MESSAGE_AWAIT_MAX)
+        } else {
+            requested
         }
     }
 
@@ -91,7 +103,7 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
     // Without it a reply would wait for the client's acknowledgement; a socket that refuses is just
     // slower.
     let _ = stream.set_nodelay(true);
-    let keep_alive = socket2::TcpKeepalive::new().with_time(std::time::Duration::from_secs(120));
+    let keep_alive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(120));
     let _ = socket2::SockRef::from(stream).set_tcp_keepalive(&keep_alive);
     let client = server.clients.get(ClientId {
         address: peer.ip(),
@@ -106,6 +118,7 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
             app_name: parking_lot::Mutex::new(None),
             hello_ok: AtomicBool::new(false),
             looks_once: AtomicBool::new(false),
+            has_large_message: AtomicBool::new(false),
             operation: server.operations.open(id, peer),
             is_stranger: AtomicBool::new(server.settings.auth),
             login_state: parking_lot::Mutex::default(),
@@ -217,10 +230,13 @@ impl Connection<'_> {
     /// Runs one message's command and queues its reply.
     async fn handle(&mut self, message: &Incoming) -> Result<NextStep, Ending> {
         let header = message.header;
+        let is_large = header.length > UNCOUNTED_BYTES_MAX;
+        let has_large_message = &self.session.has_large_message;
+        has_large_message.store(is_large, Ordering::Relaxed);
         match header.opcode {
             OP_MSG => {
                 let mut parsed = frame::parse_message(&message.bytes)?;
-                if header.length > UNCOUNTED_BYTES_MAX {
+                if is_large {
                     // Streaming would hold the request's memory while the client reads.
                     parsed.flags &= !frame::EXHAUST_ALLOWED;
                 }

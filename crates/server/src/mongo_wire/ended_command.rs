@@ -74,7 +74,7 @@ impl EndedCommand<'_> {
             return None;
         }
         let named = self.invocation.request.documents("nsInfo").ok().flatten()?;
-        named.first()?.get_str("ns").ok()
+        named.first()?.get_str("ns").ok().map(excerpt::bounded_name)
     }
 
     /// The beginning of the command.

@@ -3,6 +3,7 @@
 
 use bson::Document;
 use bson::raw::RawDocument;
+use state_machine::limits::NAMESPACE_BYTES_MAX;
 
 use super::document_writer::DocumentWriter;
 use super::request::Request;
@@ -52,7 +53,7 @@ impl Excerpt {
         let Some(sequence) = request.sequences.first() else {
             return;
         };
-        self.sequence.push_str(sequence.name);
+        self.sequence.push_str(bounded_name(sequence.name));
         for document in sequence.documents() {
             if !self.append(document) {
                 break;
@@ -88,6 +89,12 @@ impl Excerpt {
         }
         document
     }
+}
+
+/// The start of a name that a client sent, for diagnostics. They outlive the message and are outside
+/// the memory budget. The names of existing collections are not cut.
+pub(crate) fn bounded_name(name: &str) -> &str {
+    &name[..name.floor_char_boundary(NAMESPACE_BYTES_MAX)]
 }
 
 /// A command that is not very long as it came, the statements that came apart from it included, but

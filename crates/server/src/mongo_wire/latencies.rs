@@ -14,6 +14,7 @@ use parking_lot::RwLock;
 
 use super::commands::{Access, Command};
 use super::document_writer::DocumentWriter;
+use super::excerpt::bounded_name;
 use super::request::Request;
 use super::security::needs::{self, Needs};
 
@@ -153,7 +154,7 @@ impl Latencies {
                 _ => None,
             },
         };
-        match named {
+        match named.map(bounded_name) {
             // What comes after these is another collection.
             Some(collection) if command.name == "drop" => self.forget(request.database, collection),
             Some(collection) => {

@@ -47,6 +47,9 @@ pub(crate) const CLIENT_SPOOL_UNITS_MAX: usize = 1024;
 /// Threads that one client's queries occupy at once, and as many for its other commands: together
 /// half of tokio's blocking pool.
 pub(crate) const CLIENT_THREADS_MAX: usize = 128;
+/// The longest that a `hello` or `getMore` waits for a change if its message is counted against the
+/// shared budget, which it holds meanwhile.
+pub(crate) const LARGE_MESSAGE_AWAIT_MAX: Duration = Duration::from_secs(1);
 /// Interval between checks for reads whose client has disconnected. Shorter reads are not checked.
 pub(crate) const DISCONNECT_CHECK_PERIOD: Duration = Duration::from_millis(250);
 
@@ -58,6 +61,10 @@ pub(crate) const CURSOR_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
 /// Transactions open at once.
 pub(crate) const OPEN_TRANSACTIONS_MAX: usize = 10_000;
+/// The last of them, which are reserved for clients with few open transactions.
+pub(crate) const RESERVED_TRANSACTIONS: usize = OPEN_TRANSACTIONS_MAX / 16;
+/// A client with fewer open transactions than this may use the reserve.
+pub(crate) const FEW_TRANSACTIONS: usize = RESERVED_TRANSACTIONS / 4;
 /// What one transaction may hold in memory.
 pub(crate) const TRANSACTION_MEMORY_BYTES_MAX: usize = 2 * TRANSACTION_BYTES_MAX;
 /// For so long this member itself remembers how a transaction ended. The log does for longer.

@@ -15,7 +15,7 @@ use query_language::interruption::Requester;
 
 use super::commands::{self, Access};
 use super::control::Control;
-use super::excerpt::Excerpt;
+use super::excerpt::{Excerpt, bounded_name};
 use super::request::Request;
 use super::security::Login;
 
@@ -410,5 +410,5 @@ pub(crate) fn write_namespace(request: &Request<'_>, namespace: &mut String) {
     });
     namespace.push_str(request.database);
     namespace.push('.');
-    namespace.push_str(collection);
+    namespace.push_str(bounded_name(collection));
 }

@@ -7,6 +7,7 @@
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
 use state_machine::SessionStamp;
+use state_machine::limits::DATABASE_NAME_BYTES_MAX;
 
 use super::failure::{Code, Failure};
 use super::frame::Sequence;
@@ -279,6 +280,7 @@ impl<'a> Request<'a> {
                 ));
             }
         };
+        check_database(database)?;
         Ok(Request {
             name,
             target,
@@ -474,6 +476,19 @@ impl<'a> Request<'a> {
             )),
         }
     }
+}
+
+/// Rejects a name that is too long to keep, or that would make `database.name` ambiguous. Apply
+/// checks the other rules when it creates a database.
+pub(crate) fn check_database(name: &str) -> Result<(), Failure> {
+    let reason = if name.len() > DATABASE_NAME_BYTES_MAX {
+        format!("database names are at most {DATABASE_NAME_BYTES_MAX} bytes long")
+    } else if name.contains('.') {
+        format!("database names cannot contain '.': '{name}'")
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(Code::InvalidNamespace, reason))
 }
 
 /// The value of the first field of this name.

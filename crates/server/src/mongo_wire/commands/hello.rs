@@ -19,6 +19,7 @@ use crate::mongo_wire::compression;
 use crate::mongo_wire::connection::Session;
 use crate::mongo_wire::dispatch::{self, Answer, Invocation, Reply};
 use crate::mongo_wire::document_writer::DocumentWriter;
+use crate::mongo_wire::excerpt::bounded_name;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::limits;
 use crate::mongo_wire::read_point;
@@ -74,7 +75,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 ));
             }
         };
-        let await_time = Duration::from_millis(await_ms);
+        let requested = Duration::from_millis(await_ms);
+        let await_time = invocation.session.await_time(requested);
         if let Some((process, counter)) = known
             && process == server.topology.process_id()
         {
@@ -165,7 +167,7 @@ pub(crate) fn remember_client(request: &Request<'_>, session: &Session) {
         session.looks_once.fetch_or(looks_once, Ordering::Relaxed);
     }
     if let Some(name) = name("application") {
-        *session.app_name.lock() = Some(name.to_owned());
+        *session.app_name.lock() = Some(bounded_name(name).to_owned());
     }
 }
 

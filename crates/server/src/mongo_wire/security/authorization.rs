@@ -15,6 +15,7 @@ use super::{DATABASE, Login};
 use crate::mongo_wire::commands::Command;
 use crate::mongo_wire::connection::Session;
 use crate::mongo_wire::dispatch::Invocation;
+use crate::mongo_wire::excerpt::bounded_name;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::operation::write_namespace;
 use crate::mongo_wire::request::Request;
@@ -341,7 +342,7 @@ pub(crate) fn audit_outcome(
         return;
     }
     let what = match request.target.as_str() {
-        Some(name) => format!("{name}@{}", request.database),
+        Some(name) => format!("{}@{}", bounded_name(name), request.database),
         None => request.database.to_owned(),
     };
     let why = failure.map(|failure| failure.code.name().into_owned());

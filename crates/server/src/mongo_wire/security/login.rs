@@ -15,6 +15,7 @@ use super::users::{EXTERNAL, User, UserName};
 use crate::mongo_wire::connection::Session;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::read_point;
+use crate::mongo_wire::request::check_database;
 use crate::mongo_wire::server::Server;
 
 /// Wrong passwords from one address that cost nothing.
@@ -248,6 +249,8 @@ pub(crate) fn start(
     let Some(mechanism) = Mechanism::of_name(mechanism) else {
         return Err(not_enabled(mechanism));
     };
+    // A handshake names the database in a field of its own.
+    check_database(database)?;
     let malformed = |_| {
         Failure::new(
             Code::AuthenticationFailed,

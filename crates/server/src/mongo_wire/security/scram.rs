@@ -17,6 +17,9 @@ use subtle::ConstantTimeEq;
 const SHA_1_ITERATIONS: u32 = 10_000;
 const SHA_256_ITERATIONS: u32 = 15_000;
 const NONCE_BYTES: usize = 24;
+/// An exchange keeps several copies of the first message, before authentication and outside the
+/// memory budget. A user name has at most 2 KiB.
+const FIRST_MESSAGE_BYTES_MAX: usize = 4 << 10;
 
 /// One of the two that are offered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -176,6 +179,9 @@ pub(super) struct Exchange {
 
 /// The user that a first message names, so that his credentials can be looked up.
 pub(super) fn user_of(first: &[u8]) -> Result<String, ScramError> {
+    if first.len() > FIRST_MESSAGE_BYTES_MAX {
+        return Err(ScramError::Malformed);
+    }
     let text = std::str::from_utf8(first).map_err(|_| ScramError::Malformed)?;
     let bare = without_head(text)?;
     let user = field(bare, "n").ok_or(ScramError::Malformed)?;

@@ -276,3 +276,25 @@ async fn one_address_cannot_take_every_connection() {
     );
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_message_does_not_hold_its_memory_through_a_long_wait() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    let hello = client.command(&doc! {"hello": 1, "$db": "admin"}).await;
+    let watch =
+        doc! {"aggregate": "c", "pipeline": [{"$changeStream": {}}], "cursor": {}, "$db": "test"};
+    let opened = client.command(&watch).await;
+    let cursor = opened.get_document("cursor").expect("a cursor").get("id");
+    for mut command in [
+        doc! {"hello": 1, "topologyVersion": hello.get("topologyVersion"), "maxAwaitTimeMS": 600_000},
+        doc! {"getMore": cursor, "collection": "c", "maxTimeMS": 600_000},
+    ] {
+        command.extend(doc! {"comment": "x".repeat(MIB), "$db": "test"});
+        let reply = timeout(PATIENCE, client.command(&command)).await;
+        let reply = reply.expect("the wait ends early");
+        assert_eq!(reply.get_f64("ok").ok(), Some(1.0), "{reply}");
+        until(|| server.server.budget.taken() == 0).await;
+    }
+    server.stop().await;
+}

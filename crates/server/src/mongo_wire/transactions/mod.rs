@@ -24,10 +24,14 @@ use std::time::{Duration, Instant};
 use node::TransactionId;
 use parking_lot::Mutex;
 
+use super::clients::ClientId;
 use super::commands::Command;
 use super::dispatch::Invocation;
 use super::failure::{Code, Failure, RETRYABLE, TRANSIENT_TRANSACTION};
-use super::limits::{ENDED_TRANSACTION_KEPT, OPEN_TRANSACTIONS_MAX, TRANSACTION_LIFETIME};
+use super::limits::{
+    ENDED_TRANSACTION_KEPT, FEW_TRANSACTIONS, OPEN_TRANSACTIONS_MAX, RESERVED_TRANSACTIONS,
+    TRANSACTION_LIFETIME,
+};
 use super::request::{ReadLevel, Request};
 use super::server::{Counters, Server};
 
@@ -54,6 +58,19 @@ struct Table {
     by_session: HashMap<Vec<u8>, Arc<SessionTransaction>>,
     /// Those that are open.
     by_id: HashMap<TransactionId, Arc<SessionTransaction>>,
+}
+
+impl Table {
+    fn open_of(&self, client: ClientId) -> impl Iterator<Item = &Arc<SessionTransaction>> {
+        self.by_id.values().filter(move |it| it.client == client)
+    }
+
+    fn admits(&self, client: ClientId) -> bool {
+        let open = self.by_id.len();
+        open < OPEN_TRANSACTIONS_MAX - RESERVED_TRANSACTIONS
+            || (open < OPEN_TRANSACTIONS_MAX
+                && self.open_of(client).nth(FEW_TRANSACTIONS - 1).is_none())
+    }
 }
 
 impl Transactions {
@@ -91,13 +108,21 @@ impl Transactions {
         self.table.lock().by_session.get(session).cloned()
     }
 
+    /// Bytes written by the other open transactions of the same client.
+    fn bytes_beside(&self, transaction: &SessionTransaction) -> usize {
+        let table = self.table.lock();
+        let own = table.open_of(transaction.client);
+        let others = own.filter(|it| it.id != transaction.id);
+        others.map(|it| it.progress.bytes() as usize).sum()
+    }
+
     fn next_id(&self) -> TransactionId {
         TransactionId(self.issued.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     fn add(&self, transaction: &Arc<SessionTransaction>) -> Result<(), Failure> {
         let mut table = self.table.lock();
-        if table.by_id.len() >= OPEN_TRANSACTIONS_MAX {
+        if !table.admits(transaction.client) {
             return Err(Failure {
                 message: format!(
                     "too many open transactions (limit {OPEN_TRANSACTIONS_MAX}): commit or abort \
@@ -313,8 +338,8 @@ pub(crate) async fn enter(invocation: &Invocation<'_>) -> Result<Arc<SessionTran
             check_new(number, latest.number)?;
             abort_quietly(server, latest);
         }
-        let owner = invocation.session.login();
-        return session_transaction::begin(server, request, session, number, owner).await;
+        let connection = invocation.session;
+        return session_transaction::begin(server, request, session, number, connection).await;
     }
     match latest {
         Some(latest) if latest.number == number => match latest.stage() {

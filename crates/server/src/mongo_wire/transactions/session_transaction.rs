@@ -11,6 +11,8 @@ use tokio::sync::{Mutex, oneshot, watch};
 
 use super::report::Progress;
 use super::{check_new, no_such};
+use crate::mongo_wire::clients::ClientId;
+use crate::mongo_wire::connection::Session;
 use crate::mongo_wire::failure::{Code, Failure};
 use crate::mongo_wire::limits::TRANSACTION_MEMORY_BYTES_MAX;
 use crate::mongo_wire::request::{ReadLevel, Request};
@@ -40,6 +42,8 @@ pub(crate) struct SessionTransaction {
     pub progress: Progress,
     /// The user who began it.
     pub owner: Option<Arc<Login>>,
+    /// The client whose limits it counts against.
+    pub client: ClientId,
     /// No statement has a result yet, so the first may still restart on a newer snapshot.
     may_restart: AtomicBool,
     stage: watch::Sender<(Stage, Option<Instant>)>,
@@ -181,7 +185,7 @@ pub(super) async fn begin(
     request: &Request<'_>,
     session: &[u8],
     number: i64,
-    owner: Option<Arc<Login>>,
+    connection: &Session,
 ) -> Result<Arc<SessionTransaction>, Failure> {
     let id = server.transactions.next_id();
     // Ended again if the client does not wait for it.
@@ -209,7 +213,8 @@ pub(super) async fn begin(
         began: Instant::now(),
         began_ms: wall_ms(),
         progress: Progress::default(),
-        owner,
+        owner: connection.login(),
+        client: connection.client_id(),
         may_restart: AtomicBool::new(request.options.at_cluster_time.is_none()),
         stage: watch::channel((Stage::Open, None)).0,
         work: Mutex::new(Some(work)),

@@ -39,7 +39,7 @@ const FIRST_TRIES_MAX: u32 = 100;
 /// Documents up to which a write is evaluated at once.
 const SHORT_DOCUMENTS_MAX: usize = 16;
 /// Memory up to which transactions are not counted.
-const UNCOUNTED_BYTES: usize = 64 << 10;
+const UNCOUNTED_BYTES: usize = 4 << 10;
 
 /// What a read sees that is a part of the transaction.
 pub(crate) async fn view(transaction: &SessionTransaction) -> Result<TransactionView, Failure> {
@@ -116,7 +116,7 @@ async fn write(
             }
             let reply = executed.reply.clone();
             work.transaction.keep(executed);
-            check_size(work)?;
+            check_size(server, transaction, work)?;
             Ok(Written::Kept(reply))
         }
         (HoldOutcome::Ended, _) => Err(no_such(transaction.number)),
@@ -251,7 +251,11 @@ fn check_indexes(
     }
 }
 
-fn check_size(work: &mut Work) -> Result<(), Failure> {
+fn check_size(
+    server: &Server,
+    transaction: &SessionTransaction,
+    work: &mut Work,
+) -> Result<(), Failure> {
     let too_large = |what: String| Err(Failure::new(Code::TransactionTooLarge, what));
     let (bytes, documents) = (work.transaction.bytes(), work.transaction.documents());
     if bytes > TRANSACTION_BYTES_MAX {
@@ -270,7 +274,9 @@ fn check_size(work: &mut Work) -> Result<(), Failure> {
             "the pre-images of this transaction exceed {TRANSACTION_PRE_IMAGE_BYTES_MAX} bytes; change fewer documents per transaction"
         ));
     }
-    if bytes > UNCOUNTED_BYTES && !work.memory.hold(bytes) {
+    if bytes > UNCOUNTED_BYTES
+        && !(fits_client_quota(server, transaction, bytes) && work.memory.hold(bytes))
+    {
         return Err(Failure {
             message:
                 "open transactions have exhausted this node's transaction memory: try again later"
@@ -279,4 +285,13 @@ fn check_size(work: &mut Work) -> Result<(), Failure> {
         });
     }
     Ok(())
+}
+
+/// One client's transactions may fill three quarters of the query memory. The pool does not bound
+/// them by itself, because it always grants a small share.
+fn fits_client_quota(server: &Server, transaction: &SessionTransaction, bytes: usize) -> bool {
+    let quota = (server.settings.memory.query_bytes() / 4 * 3).max(TRANSACTION_BYTES_MAX);
+    // The pool's total includes the client's, so the scan is rarely needed.
+    server.query_memory.held_bytes() + bytes <= quota
+        || server.transactions.bytes_beside(transaction) + bytes <= quota
 }

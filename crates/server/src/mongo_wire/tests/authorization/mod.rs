@@ -1,7 +1,10 @@
-//! Authorization: MongoDB's recorded decisions (`matrix`), and multi-step cases (`scenarios`).
+//! Authorization: MongoDB's recorded decisions (`matrix`), multi-step cases (`scenarios`), and the
+//! resources that a client with few privileges can hold.
 
+mod long_names;
 mod matrix;
 mod scenarios;
+mod transaction_limits;
 
 use bson::{Document, doc};
 

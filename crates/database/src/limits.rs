@@ -22,6 +22,10 @@ pub const CURSOR_TIMEOUT: Duration = Duration::from_secs(600);
 pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
 /// Transactions open at once.
 pub const OPEN_TRANSACTIONS_MAX: usize = 10_000;
+/// The last of them, which are reserved for clients with few open transactions.
+pub const RESERVED_TRANSACTIONS: usize = OPEN_TRANSACTIONS_MAX / 16;
+/// A client with fewer open transactions than this may use the reserve.
+pub const FEW_TRANSACTIONS: usize = RESERVED_TRANSACTIONS / 4;
 /// What one transaction may hold in memory.
 pub const TRANSACTION_MEMORY_BYTES_MAX: usize = 2 * TRANSACTION_BYTES_MAX;
 /// For so long this member itself remembers how a transaction ended. The log does for longer.

@@ -41,6 +41,9 @@ pub(crate) const REPLY_BATCH_BYTES_MAX: usize = UNCOUNTED_BYTES_MAX;
 pub(crate) const SPOOL_UNIT_BYTES: usize = 4 << 20;
 /// Spool units of one client: half of the spool's quota.
 pub(crate) const CLIENT_SPOOL_UNITS_MAX: usize = 1024;
+/// The longest that a `hello` or `getMore` waits for a change if its message is counted against the
+/// shared budget, which it holds meanwhile.
+pub(crate) const LARGE_MESSAGE_AWAIT_MAX: Duration = Duration::from_secs(1);
 /// Interval between checks for reads whose client has disconnected. Shorter reads are not checked.
 pub(crate) const DISCONNECT_CHECK_PERIOD: Duration = Duration::from_millis(250);
 

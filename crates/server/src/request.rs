@@ -8,6 +8,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
 use database::{Acknowledgement, ReadLevel, WriteConcern, values};
 use state_machine::SessionStamp;
+use state_machine::limits::{DATABASE_NAME_BYTES_MAX, NAMESPACE_BYTES_MAX};
 use wire_protocol::frame::Sequence;
 
 use crate::failure::{Code, Failure};
@@ -238,6 +239,7 @@ impl<'a> Request<'a> {
                 ));
             }
         };
+        check_database(database)?;
         Ok(Request {
             name,
             target,
@@ -429,7 +431,7 @@ impl<'a> Request<'a> {
         });
         namespace.push_str(self.database);
         namespace.push('.');
-        namespace.push_str(collection);
+        namespace.push_str(bounded_name(collection));
     }
 
     /// The collection that the command's own value names.
@@ -453,6 +455,25 @@ impl<'a> Request<'a> {
             )),
         }
     }
+}
+
+/// Rejects a name that is too long to keep, or that would make `database.name` ambiguous. Apply
+/// checks the other rules when it creates a database.
+pub(crate) fn check_database(name: &str) -> Result<(), Failure> {
+    let reason = if name.len() > DATABASE_NAME_BYTES_MAX {
+        format!("database names are at most {DATABASE_NAME_BYTES_MAX} bytes long")
+    } else if name.contains('.') {
+        format!("database names cannot contain '.': '{name}'")
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(Code::InvalidNamespace, reason))
+}
+
+/// The start of a name that a client sent, for diagnostics. They outlive the message and are outside
+/// the memory budget. The names of existing collections are not cut.
+pub(crate) fn bounded_name(name: &str) -> &str {
+    &name[..name.floor_char_boundary(NAMESPACE_BYTES_MAX)]
 }
 
 /// The value of the first field of this name.

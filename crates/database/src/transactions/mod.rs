@@ -24,8 +24,11 @@ use std::time::Duration;
 use node::TransactionId;
 use parking_lot::Mutex;
 
-use crate::limits::{ENDED_TRANSACTION_KEPT, OPEN_TRANSACTIONS_MAX, TRANSACTION_LIFETIME};
-use crate::{Database, Error, ErrorKind, OperationContext, Principal, Resource, Runtime};
+use crate::limits::{
+    ENDED_TRANSACTION_KEPT, FEW_TRANSACTIONS, OPEN_TRANSACTIONS_MAX, RESERVED_TRANSACTIONS,
+    TRANSACTION_LIFETIME,
+};
+use crate::{ClientId, Database, Error, ErrorKind, OperationContext, Principal, Resource, Runtime};
 
 pub use ending::{abort, commit};
 pub use report::{Client, Outcome, Progress, Times};
@@ -59,6 +62,19 @@ struct Table {
     by_session: HashMap<Vec<u8>, Arc<SessionTransaction>>,
     /// Those that are open.
     by_id: BTreeMap<TransactionId, Arc<SessionTransaction>>,
+}
+
+impl Table {
+    fn open_of(&self, client: ClientId) -> impl Iterator<Item = &Arc<SessionTransaction>> {
+        self.by_id.values().filter(move |it| it.client == client)
+    }
+
+    fn admits(&self, client: ClientId) -> bool {
+        let open = self.by_id.len();
+        open < OPEN_TRANSACTIONS_MAX - RESERVED_TRANSACTIONS
+            || (open < OPEN_TRANSACTIONS_MAX
+                && self.open_of(client).nth(FEW_TRANSACTIONS - 1).is_none())
+    }
 }
 
 impl Transactions {
@@ -115,13 +131,21 @@ impl Transactions {
         self.table.lock().by_session.get(session).cloned()
     }
 
+    /// Bytes written by the other open transactions of the same client.
+    fn bytes_beside(&self, transaction: &SessionTransaction) -> usize {
+        let table = self.table.lock();
+        let own = table.open_of(transaction.client);
+        let others = own.filter(|it| it.id != transaction.id);
+        others.map(|it| it.progress.bytes() as usize).sum()
+    }
+
     fn next_id(&self) -> TransactionId {
         TransactionId(self.issued.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     fn add(&self, transaction: &Arc<SessionTransaction>) -> Result<(), Error> {
         let mut table = self.table.lock();
-        if table.by_id.len() >= OPEN_TRANSACTIONS_MAX {
+        if !table.admits(transaction.client) {
             return Err(Resource::Transactions.into());
         }
         let session = transaction.session.clone();

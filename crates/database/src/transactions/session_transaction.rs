@@ -14,7 +14,8 @@ use crate::limits::TRANSACTION_MEMORY_BYTES_MAX;
 use crate::read_point::snapshot_at;
 use crate::runtime::ask;
 use crate::{
-    Database, Error, ErrorKind, OperationContext, Principal, ReadConcern, ReadLevel, Resource,
+    ClientId, Database, Error, ErrorKind, OperationContext, Principal, ReadConcern, ReadLevel,
+    Resource,
 };
 
 /// How far a transaction is. It only goes on from one to a later one.
@@ -46,6 +47,8 @@ pub struct SessionTransaction {
     pub progress: Progress,
     /// The user who began it.
     pub owner: Option<Principal>,
+    /// The client whose limits it counts against.
+    pub(super) client: ClientId,
     /// No statement has a result yet, so the first may still restart on a newer snapshot.
     may_restart: AtomicBool,
     stage: watch::Sender<(Stage, Option<Instant>)>,
@@ -217,6 +220,7 @@ pub(super) async fn begin(
         began_ms: database.runtime.wall_ms(),
         progress: Progress::default(),
         owner,
+        client: context.caller.client_id(),
         may_restart: AtomicBool::new(concern.at_index.is_none()),
         stage: watch::channel((Stage::Open, None)).0,
         work: Mutex::new(Some(work)),

@@ -35,7 +35,7 @@ const FIRST_TRIES_MAX: u32 = 100;
 /// Documents up to which a write is evaluated at once.
 const SHORT_DOCUMENTS_MAX: usize = 16;
 /// Memory up to which transactions are not counted.
-const UNCOUNTED_BYTES: usize = 64 << 10;
+const UNCOUNTED_BYTES: usize = 4 << 10;
 
 /// What a read sees that is a part of the transaction.
 pub async fn view(transaction: &SessionTransaction) -> Result<TransactionView, Error> {
@@ -115,7 +115,7 @@ async fn write(
             }
             let reply = executed.reply.clone();
             work.transaction.keep(executed);
-            check_size(work)?;
+            check_size(database, transaction, work)?;
             Ok(Written::Kept(reply))
         }
         (HoldOutcome::Ended, _) => Err(no_such(transaction.number)),
@@ -242,7 +242,11 @@ fn check_indexes(transaction: &Transaction, command: &Command, reply: &Reply) ->
     }
 }
 
-fn check_size(work: &mut Work) -> Result<(), Error> {
+fn check_size(
+    database: &Database,
+    transaction: &SessionTransaction,
+    work: &mut Work,
+) -> Result<(), Error> {
     let too_large = |what: String| Err(ErrorKind::TransactionTooLarge(what).into());
     let (bytes, documents) = (work.transaction.bytes(), work.transaction.documents());
     if bytes > TRANSACTION_BYTES_MAX {
@@ -261,8 +265,19 @@ fn check_size(work: &mut Work) -> Result<(), Error> {
             "the pre-images of this transaction exceed {TRANSACTION_PRE_IMAGE_BYTES_MAX} bytes; change fewer documents per transaction"
         ));
     }
-    if bytes > UNCOUNTED_BYTES && !work.memory.hold(bytes) {
+    if bytes > UNCOUNTED_BYTES
+        && !(fits_client_quota(database, transaction, bytes) && work.memory.hold(bytes))
+    {
         return Err(Resource::TransactionMemory.into());
     }
     Ok(())
+}
+
+/// One client's transactions may fill three quarters of the query memory. The pool does not bound
+/// them by itself, because it always grants a small share.
+fn fits_client_quota(database: &Database, transaction: &SessionTransaction, bytes: usize) -> bool {
+    let quota = (database.config.memory.query_bytes() / 4 * 3).max(TRANSACTION_BYTES_MAX);
+    // The pool's total includes the client's, so the scan is rarely needed.
+    database.query_memory.held_bytes() + bytes <= quota
+        || database.transactions.bytes_beside(transaction) + bytes <= quota
 }

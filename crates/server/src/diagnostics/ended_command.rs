@@ -13,7 +13,7 @@ use super::operation::Operation;
 use crate::command_entry::Entry;
 use crate::command_entry::{Access, Class};
 use crate::failure::Failure;
-use crate::request::Request;
+use crate::request::{Request, bounded_name};
 
 /// One command with its outcome.
 pub(crate) struct EndedCommand<'a> {
@@ -57,7 +57,7 @@ impl EndedCommand<'_> {
             return None;
         }
         let named = self.request.documents("nsInfo").ok().flatten()?;
-        named.first()?.get_str("ns").ok()
+        named.first()?.get_str("ns").ok().map(bounded_name)
     }
 
     /// The beginning of the command.

@@ -5,7 +5,7 @@ use bson::Document;
 use bson::raw::RawDocument;
 use document::raw::DocumentWriter;
 
-use crate::request::Request;
+use crate::request::{Request, bounded_name};
 
 /// What is kept of a command.
 pub(crate) const EXCERPT_BYTES_MAX: usize = 1024;
@@ -50,7 +50,7 @@ impl Excerpt {
         let Some(sequence) = request.sequences.first() else {
             return;
         };
-        self.sequence.push_str(sequence.name);
+        self.sequence.push_str(bounded_name(sequence.name));
         for document in sequence.documents() {
             if !self.append(document) {
                 break;

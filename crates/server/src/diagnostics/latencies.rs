@@ -14,7 +14,7 @@ use document::raw::DocumentWriter;
 use parking_lot::RwLock;
 
 use crate::command_entry::{Access, Class, Entry};
-use crate::request::Request;
+use crate::request::{Request, bounded_name};
 
 /// Collections that are counted one by one: their histograms take 5 MB at most. More than that
 /// share no histogram; they are in the sum only.
@@ -151,7 +151,7 @@ impl Latencies {
                 _ => None,
             },
         };
-        match named {
+        match named.map(bounded_name) {
             // What comes after these is another collection.
             Some(collection) if command.name == "drop" => self.forget(request.database, collection),
             Some(collection) => {

@@ -259,7 +259,8 @@ pub(crate) async fn next(
 /// `maxTimeMS` of a `getMore` that waits says how long.
 fn await_time(invocation: &Invocation<'_>) -> Duration {
     let given = invocation.request.options.await_ms;
-    given.map_or(AWAIT_DEFAULT, Duration::from_millis)
+    let requested = given.map_or(AWAIT_DEFAULT, Duration::from_millis);
+    invocation.session.await_time(requested)
 }
 
 /// Answers with documents that are at hand, in batches as the command's `cursor.batchSize` asks.

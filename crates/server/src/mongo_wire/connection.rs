@@ -8,7 +8,8 @@
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use database::{ClientId, containment};
 use node::{Notice, Part, Severity};
@@ -47,7 +48,7 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
     // Without it a reply would wait for the client's acknowledgement; a socket that refuses is just
     // slower.
     let _ = stream.set_nodelay(true);
-    let keep_alive = socket2::TcpKeepalive::new().with_time(std::time::Duration::from_secs(120));
+    let keep_alive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(120));
     let _ = socket2::SockRef::from(stream).set_tcp_keepalive(&keep_alive);
     let client = server.clients.get(ClientId {
         address: peer.ip(),
@@ -62,6 +63,7 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
             peer,
             hello_ok: AtomicBool::new(false),
             looks_once: AtomicBool::new(false),
+            has_large_message: AtomicBool::new(false),
             operation: server.diagnostics.operations.open(
                 id,
                 identity,
@@ -180,10 +182,13 @@ impl Connection<'_> {
     /// Runs one message's command and queues its reply.
     async fn handle(&mut self, message: &Incoming) -> Result<NextStep, Ending> {
         let header = message.header;
+        let is_large = header.length > UNCOUNTED_BYTES_MAX;
+        let has_large_message = &self.session.has_large_message;
+        has_large_message.store(is_large, Ordering::Relaxed);
         match header.opcode {
             OP_MSG => {
                 let mut parsed = frame::parse_message(&message.bytes)?;
-                if header.length > UNCOUNTED_BYTES_MAX {
+                if is_large {
                     // Streaming would hold the request's memory while the client reads.
                     parsed.flags &= !frame::EXHAUST_ALLOWED;
                 }

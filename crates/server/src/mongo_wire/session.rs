@@ -2,12 +2,14 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use database::ClientId;
 
 use super::encryption::TlsClient;
 use crate::diagnostics::operation::Operation;
+use crate::limits::LARGE_MESSAGE_AWAIT_MAX;
 use crate::security::Login;
 
 /// The state of one client connection.
@@ -20,6 +22,8 @@ pub(crate) struct Session {
     pub hello_ok: AtomicBool,
     /// The client gives up when its first look at the members finds no primary.
     pub looks_once: AtomicBool,
+    /// The current message is counted against the shared budget.
+    pub has_large_message: AtomicBool,
     /// What it is doing, and for whom.
     pub operation: Arc<Operation>,
     /// Present on an encrypted connection.
@@ -30,6 +34,15 @@ impl Session {
     /// The authenticated user.
     pub(crate) fn login(&self) -> Option<Arc<Login>> {
         self.operation.identity.login()
+    }
+
+    /// How long the current command may wait for a change, if its client asks for `requested`.
+    pub(crate) fn await_time(&self, requested: Duration) -> Duration {
+        if self.has_large_message.load(Ordering::Relaxed) {
+            requested.min(LARGE_MESSAGE_AWAIT_MAX)
+        } else {
+            requested
+        }
     }
 
     /// The client that this connection's resources are charged to.

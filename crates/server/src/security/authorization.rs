@@ -14,7 +14,7 @@ use super::privileges::{Grants, Need, Target};
 use super::roles::resolve;
 use super::{DATABASE, Subject, users};
 use crate::failure::{Code, Failure};
-use crate::request::Request;
+use crate::request::{Request, bounded_name};
 
 /// The privileges under which a command runs. Empty until the command is authorized, and always
 /// without `--auth`.
@@ -169,7 +169,7 @@ impl Subject<'_> {
         failure: Option<&Failure>,
     ) {
         let what = match request.target.as_str() {
-            Some(name) => format!("{name}@{}", request.database),
+            Some(name) => format!("{}@{}", bounded_name(name), request.database),
             None => request.database.to_owned(),
         };
         let why = failure.map(|failure| failure.code.name().into_owned());

@@ -16,6 +16,7 @@ use super::identity::{Login, PendingExchange, Stage};
 use super::scram::{self, Exchange, Mechanism, ScramError};
 use super::users::{EXTERNAL, User, UserName};
 use crate::failure::{Code, Failure};
+use crate::request::check_database;
 
 /// Wrong passwords from one address that cost nothing.
 const FAILURES_FREE: u32 = 3;
@@ -214,6 +215,8 @@ pub(crate) fn start(
     let Some(mechanism) = Mechanism::of_name(mechanism) else {
         return Err(not_enabled(mechanism));
     };
+    // A handshake names the database in a field of its own.
+    check_database(database)?;
     let malformed = |_| {
         Failure::new(
             Code::AuthenticationFailed,

@@ -25,7 +25,7 @@ use crate::mongo_wire::invocation::{Answer, Invocation, Watch};
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::session::Session;
-use crate::request::Request;
+use crate::request::{Request, bounded_name};
 use crate::security::users::{Mechanism, UserName};
 use crate::security::{Needs, login};
 
@@ -71,7 +71,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 ));
             }
         };
-        let await_time = Duration::from_millis(await_ms);
+        let requested = Duration::from_millis(await_ms);
+        let await_time = invocation.session.await_time(requested);
         if let Some((process, counter)) = known
             && process == server.process_id
         {
@@ -150,7 +151,7 @@ pub(crate) fn remember_client(request: &Request<'_>, session: &Session) {
         session.looks_once.fetch_or(looks_once, Ordering::Relaxed);
     }
     if let Some(name) = name("application") {
-        *session.operation.app_name.lock() = Some(name.to_owned());
+        *session.operation.app_name.lock() = Some(bounded_name(name).to_owned());
     }
 }
 

@@ -71,7 +71,6 @@ mod log_replication;
 mod membership;
 mod messages;
 mod position;
-mod random;
 mod replica;
 mod roles;
 

@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
+use splitmix::Random;
+
 use crate::durability::Durability;
 use crate::effects::{Effects, Persist};
 use crate::input::{Config, HardState, Input, Recovered};
@@ -19,7 +21,6 @@ use crate::membership::Membership;
 use crate::membership::history::MembershipHistory;
 use crate::messages::{Envelope, Message};
 use crate::position::{EntryKind, LogIndex, LogPosition, NodeId, Term};
-use crate::random::Random;
 use crate::roles::{Follower, Role, RoleName};
 
 /// Terms and indexes above this are nobody's: a message that names one is dropped, so that no arithmetic on what

@@ -6,7 +6,6 @@
 #![forbid(unsafe_code)]
 
 mod cli;
-mod client;
 mod serve;
 
 #[global_allocator]

@@ -22,7 +22,6 @@ pub mod key_encoding;
 pub mod number;
 pub mod order;
 pub mod path;
-pub mod random;
 pub mod raw;
 pub mod steps;
 #[cfg(test)]

@@ -16,7 +16,6 @@ pub mod panics;
 // Another: what the process has taken of the machine.
 #[allow(unsafe_code)]
 mod process_usage;
-mod random;
 mod resources;
 mod simulated_disk;
 // System calls that no library gives: how long a thread's turns are, what it had read from a disk.
@@ -30,11 +29,11 @@ pub use clock::{Clock, OsClock, ProcessorWait};
 pub use disk::{DirEntry, Disk, DiskFile, OpenOptions, OsDisk, OsFile, OsLock};
 pub use entropy::{Entropy, OsEntropy};
 pub use process_usage::{ProcessUsage, process_usage};
-pub use random::{mix64, splitmix64};
 pub use resources::{
     FileSystemSpace, file_system_space, open_files_max, raise_open_files_max, taken_port_hint,
     user_id,
 };
 pub use simulated_disk::{DiskCosts, FlippedByte, SimulatedDisk, SimulatedFile, SimulatedLock};
+pub use splitmix::{Random, mix64, splitmix64};
 pub use thread::{avoid_huge_pages, bytes_from_disk, lower_thread_priority, prefer_short_turns};
 pub use write_back::write_back;

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::disk::{DirEntry, Disk, DiskFile, OpenOptions};
-use crate::random::splitmix64;
+use crate::splitmix64;
 
 mod faults;
 mod inode;

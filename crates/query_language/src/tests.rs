@@ -8,7 +8,7 @@
 use bson::{RawBson, RawDocumentBuf, rawdoc};
 use document::text::{Language, TextRules};
 use document::value_order::ValueOrder;
-use document::{Collation, Edition, random, work};
+use document::{Collation, Edition, work};
 use md5::{Digest, Md5};
 
 use crate::Context;
@@ -50,7 +50,8 @@ fn math_fingerprint() {
     let mut digest = Md5::new();
     for name in operators.split_whitespace() {
         for sample in 0..600 {
-            let fraction = (random::number_at(1, sample) >> 11) as f64 / (1u64 << 52) as f64 - 1.0;
+            let fraction =
+                (splitmix::number_at(1, sample) >> 11) as f64 / (1u64 << 52) as f64 - 1.0;
             let mut operands = vec![fraction * [1.0, 30.0, 1e12][sample as usize % 3]];
             if matches!(name, "$atan2" | "$log" | "$pow" | "$mod") {
                 operands.push(2.0 + fraction);

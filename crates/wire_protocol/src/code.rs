@@ -5,7 +5,7 @@ macro_rules! codes {
         /// An error that clients know by name and number.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Code {
-            $($name,)*
+            $(#[doc = concat!("Error ", stringify!($number), ".")] $name,)*
             /// Known by number only.
             Location(i32),
         }
@@ -19,6 +19,7 @@ macro_rules! codes {
                 }
             }
 
+            /// The `code` of a reply.
             pub fn number(self) -> i32 {
                 match self {
                     $(Code::$name => $number,)*

@@ -1,4 +1,5 @@
-//! The MongoDB wire protocol as both of its ends see it: frames, compression and error codes.
+//! The MongoDB wire protocol as both of its ends see it: frames, compression, error codes and
+//! SCRAM.
 //!
 //! Knows nothing of what a command means.
 #![forbid(unsafe_code)]
@@ -6,5 +7,6 @@
 mod code;
 pub mod compression;
 pub mod frame;
+pub mod scram;
 
 pub use code::Code;

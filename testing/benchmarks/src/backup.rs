@@ -4,17 +4,16 @@
 //! and right after it. The backup is then verified and restored, which compares every collection's hash with the backup's.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::catch_up::beside_this_program;
-use crate::cluster::{self, ClusterError};
-use crate::load::{self, Ids, LoadError, Shape, Values};
-use crate::mongo::{self, Connections, Operation};
+use crate::cluster;
+use crate::load::{self, Ids};
+use crate::mongo::Connections;
 use crate::paced::{self, Span, Timed};
+use crate::scenario::{ScenarioError, beside_this_program, create_directory, file};
 
 const LOAD_CLIENTS: usize = 256;
 const LOAD_STEP: Duration = Duration::from_secs(2);
@@ -50,20 +49,6 @@ pub(crate) struct BackupArgs {
     check: bool,
 }
 
-/// Why there are no figures.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum BackupError {
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    #[error(transparent)]
-    Load(#[from] LoadError),
-    #[error("{}: {source}", path.display())]
-    File {
-        path: PathBuf,
-        source: std::io::Error,
-    },
-}
-
 struct Phases {
     before: Span,
     backup: Span,
@@ -71,56 +56,31 @@ struct Phases {
 }
 
 /// Measures, prints, and says whether the goal is reached (or was not asked for).
-pub(crate) fn run(args: &BackupArgs) -> Result<bool, BackupError> {
-    let directory = args.work_dir.join(format!("run-{}", std::process::id()));
-    let file = |source| BackupError::File {
-        path: directory.clone(),
-        source,
-    };
-    std::fs::create_dir_all(&directory).map_err(file)?;
+pub(crate) fn run(args: &BackupArgs) -> Result<bool, ScenarioError> {
+    let directory = create_directory(&args.work_dir)?;
     let program = args.cstore.clone().unwrap_or_else(beside_this_program);
     eprintln!("starting three members");
     let mut cluster = cluster::start_cstore(&program, &directory)?;
     let leader = cluster.wait_ready()?;
-    let connections = Connections {
-        member: leader,
-        collection: mongo::WRITE_COLLECTION,
-        operation: Operation::Insert {
-            ids: Ids::fresh(),
-            batch: 1,
-        },
-        values: Values::new(7),
-    };
+    let connections = Connections::inserting(leader, Ids::fresh(), 1, 7);
     fill(args, &connections)?;
     let uri = format!("mongodb://{leader}");
     let backup = directory.join("everything.backup");
-    let stop = AtomicBool::new(false);
-    let outcome = thread::scope(|scope| {
-        let writers = scope.spawn(|| paced::write(&connections, args.rate, args.clients, &stop));
-        let phases = measure(args, &program, &uri, &backup);
-        stop.store(true, Ordering::Release);
-        let timed = writers.join().unwrap_or(Err(LoadError::ThreadLost))?;
-        Ok::<_, BackupError>((phases?, timed))
-    });
-    let (phases, timed) = outcome?;
+    let (phases, timed) = paced::during(&connections, args.rate, args.clients, || {
+        measure(args, &program, &uri, &backup)
+    })?;
     drop(cluster);
     let reached = report(&phases, &timed);
     restore(&program, &backup, &directory.join("restored"))?;
-    std::fs::remove_dir_all(&directory).map_err(file)?;
+    std::fs::remove_dir_all(&directory).map_err(file(&directory))?;
     Ok(reached || !args.check)
 }
 
-fn fill(args: &BackupArgs, connections: &Connections) -> Result<(), BackupError> {
+fn fill(args: &BackupArgs, connections: &Connections) -> Result<(), ScenarioError> {
     eprintln!("writing {} documents", args.documents);
     let mut written = 0;
     while written < args.documents {
-        let shape = Shape {
-            clients: LOAD_CLIENTS,
-            threads: 2,
-            warm_up: Duration::ZERO,
-            measure: LOAD_STEP,
-        };
-        written += load::run(connections, shape, || {})?.handled;
+        written += load::burst(connections, LOAD_CLIENTS, 2, LOAD_STEP)?.handled;
     }
     // Flushes and compactions of the load end first.
     thread::sleep(LOAD_STEP);
@@ -132,7 +92,7 @@ fn measure(
     program: &Path,
     uri: &str,
     backup: &Path,
-) -> Result<Phases, BackupError> {
+) -> Result<Phases, ScenarioError> {
     eprintln!("undisturbed for {} s", args.seconds);
     thread::sleep(LOAD_STEP);
     let before = paced::quiet(args.seconds);
@@ -157,7 +117,7 @@ fn measure(
 }
 
 /// Verifies and restores; the restore reads everything back and compares it with the backup's hashes.
-fn restore(program: &Path, backup: &Path, into: &Path) -> Result<(), BackupError> {
+fn restore(program: &Path, backup: &Path, into: &Path) -> Result<(), ScenarioError> {
     let (backup, into) = (backup.to_string_lossy(), into.to_string_lossy());
     let from = Instant::now();
     cluster::run_cstore(program, &["backup", "--verify", &backup, "--quiet"])?;

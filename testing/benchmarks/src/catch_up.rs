@@ -7,16 +7,16 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::cluster::{self, Cluster, ClusterError, MEMBERS};
-use crate::load::{self, Ids, LoadError, Shape, Values};
-use crate::mongo::{self, Connections, Control, Operation};
+use crate::cluster::{self, Cluster, MEMBERS};
+use crate::load::{self, Ids};
+use crate::mongo::{Connections, Control};
 use crate::paced::{self, Span, Timed};
+use crate::scenario::{ScenarioError, beside_this_program, create_directory, file};
 
 const LOAD_CLIENTS: usize = 256;
 const LOAD_STEP: Duration = Duration::from_secs(2);
@@ -55,58 +55,21 @@ pub(crate) struct CatchUpArgs {
     check: bool,
 }
 
-/// Why there are no figures.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum CatchUpError {
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    #[error(transparent)]
-    Load(#[from] LoadError),
-    #[error("{}: {source}", path.display())]
-    File {
-        path: PathBuf,
-        source: std::io::Error,
-    },
-    #[error("the member has not caught up after {0} s; it lacks {1:?} entries")]
-    NotCaughtUp(u64, Option<u64>),
-    #[error("the member caught up, but from the log: no snapshot was sent; give more --writes")]
-    NoSnapshot,
-}
-
 /// Measures, prints, and says whether the goal is reached (or was not asked for).
-pub(crate) fn run(args: &CatchUpArgs) -> Result<bool, CatchUpError> {
-    let directory = args.work_dir.join(format!("run-{}", std::process::id()));
-    let file = |source| CatchUpError::File {
-        path: directory.clone(),
-        source,
-    };
-    std::fs::create_dir_all(&directory).map_err(file)?;
+pub(crate) fn run(args: &CatchUpArgs) -> Result<bool, ScenarioError> {
+    let directory = create_directory(&args.work_dir)?;
     let program = args.cstore.clone().unwrap_or_else(beside_this_program);
     eprintln!("starting three members");
     let mut cluster = cluster::start_cstore(&program, &directory)?;
     let leader = cluster.wait_ready()?;
     let away = (0..MEMBERS).rfind(|member| cluster.clients()[*member] != leader);
     let away = away.expect("of several members one does not lead");
-    let connections = Connections {
-        member: leader,
-        collection: mongo::WRITE_COLLECTION,
-        operation: Operation::Insert {
-            ids: Ids::fresh(),
-            batch: 1,
-        },
-        values: Values::new(7),
-    };
-    let stop = AtomicBool::new(false);
-    let outcome = thread::scope(|scope| {
-        let writers = scope.spawn(|| paced::write(&connections, args.rate, args.clients, &stop));
-        let phases = measure(args, &mut cluster, leader, away, &directory, &connections);
-        stop.store(true, Ordering::Release);
-        let timed = writers.join().unwrap_or(Err(LoadError::ThreadLost))?;
-        Ok::<_, CatchUpError>((phases?, timed))
-    });
-    let (phases, timed) = outcome?;
+    let connections = Connections::inserting(leader, Ids::fresh(), 1, 7);
+    let (phases, timed) = paced::during(&connections, args.rate, args.clients, || {
+        measure(args, &mut cluster, leader, away, &directory, &connections)
+    })?;
     drop(cluster);
-    std::fs::remove_dir_all(&directory).map_err(file)?;
+    std::fs::remove_dir_all(&directory).map_err(file(&directory))?;
     Ok(report(&phases, &timed) || !args.check)
 }
 
@@ -126,7 +89,7 @@ fn measure(
     away: usize,
     directory: &Path,
     connections: &Connections,
-) -> Result<Phases, CatchUpError> {
+) -> Result<Phases, ScenarioError> {
     let current = directory.join(format!("cstore-{away}/engine/CURRENT"));
     let generation = || std::fs::read_to_string(&current).unwrap_or_default();
     let first = generation();
@@ -134,13 +97,7 @@ fn measure(
     eprintln!("one member is away; {} writes without it", args.writes);
     let mut missed = 0;
     while missed < args.writes {
-        let shape = Shape {
-            clients: LOAD_CLIENTS,
-            threads: 2,
-            warm_up: Duration::ZERO,
-            measure: LOAD_STEP,
-        };
-        missed += load::run(connections, shape, || {})?.handled;
+        missed += load::burst(connections, LOAD_CLIENTS, 2, LOAD_STEP)?.handled;
     }
     eprintln!("{missed} written; undisturbed for {} s", args.seconds);
     // Flushes and compactions of the load end first.
@@ -152,7 +109,7 @@ fn measure(
     let reached = wait_for_lag(args, cluster, leader, away, u64::MAX)?;
     let caught_up = wait_for_lag(args, cluster, leader, away, LAG_MAX)?;
     if generation() == first {
-        return Err(CatchUpError::NoSnapshot);
+        return Err(ScenarioError::NoSnapshot);
     }
     eprintln!("it has caught up; undisturbed for {} s", args.seconds);
     thread::sleep(LOAD_STEP);
@@ -172,7 +129,7 @@ fn wait_for_lag(
     leader: SocketAddr,
     away: usize,
     lag_max: u64,
-) -> Result<Instant, CatchUpError> {
+) -> Result<Instant, ScenarioError> {
     let deadline = Instant::now() + Duration::from_secs(args.patience);
     let mut control = Control::connect(leader)?;
     loop {
@@ -181,7 +138,7 @@ fn wait_for_lag(
             return Ok(Instant::now());
         }
         if Instant::now() >= deadline {
-            return Err(CatchUpError::NotCaughtUp(args.patience, lag));
+            return Err(ScenarioError::NotCaughtUp(args.patience, lag));
         }
         thread::sleep(POLL_PERIOD);
     }
@@ -201,10 +158,4 @@ fn report(phases: &Phases, timed: &[Timed]) -> bool {
         phases.missed
     );
     factor <= FACTOR_MAX
-}
-
-pub(crate) fn beside_this_program() -> PathBuf {
-    let mut path = std::env::current_exe().unwrap_or_default();
-    path.set_file_name("cstore");
-    path
 }

@@ -12,6 +12,7 @@ use crate::cluster::process::own_processor_seconds;
 use crate::cluster::{self, Cluster, ClusterError};
 use crate::load::{self, Ids, LoadError, Measurement, Shape, Values};
 use crate::report::{self, Report};
+use crate::scenario::beside_this_program;
 use crate::statistics::{Sample, Usage};
 use crate::workload::{BATCH, Kind, System, WORKLOADS, Workload};
 use crate::{etcd, mongo};
@@ -505,10 +506,4 @@ fn failed(workload: &Workload, system: System, failure: Failure) -> CompareError
             source,
         },
     }
-}
-
-fn beside_this_program() -> PathBuf {
-    let mut path = std::env::current_exe().unwrap_or_default();
-    path.set_file_name("cstore");
-    path
 }

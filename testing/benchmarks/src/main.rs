@@ -18,6 +18,7 @@ mod paced;
 mod queries;
 mod report;
 mod restart;
+mod scenario;
 mod settle;
 mod slow_spells;
 mod soak;
@@ -78,24 +79,12 @@ fn main() -> ExitCode {
         Some(Sub::Stub(stub)) => mongo::stub::serve(stub.listen)
             .map(|()| true)
             .map_err(|error| format!("the stub cannot serve on {}: {error}", stub.listen)),
-        Some(Sub::Backup(args)) => kill_children_when_interrupted()
-            .map_err(|error| format!("cannot watch for signals: {error}"))
-            .and_then(|()| backup::run(&args).map_err(|error| error.to_string())),
-        Some(Sub::CatchUp(args)) => kill_children_when_interrupted()
-            .map_err(|error| format!("cannot watch for signals: {error}"))
-            .and_then(|()| catch_up::run(&args).map_err(|error| error.to_string())),
-        Some(Sub::Queries(args)) => kill_children_when_interrupted()
-            .map_err(|error| format!("cannot watch for signals: {error}"))
-            .and_then(|()| queries::run(&args).map_err(|error| error.to_string())),
-        Some(Sub::Restart(args)) => kill_children_when_interrupted()
-            .map_err(|error| format!("cannot watch for signals: {error}"))
-            .and_then(|()| restart::run(&args).map_err(|error| error.to_string())),
-        Some(Sub::Soak(args)) => kill_children_when_interrupted()
-            .map_err(|error| format!("cannot watch for signals: {error}"))
-            .and_then(|()| soak::run(&args).map_err(|error| error.to_string())),
-        None => kill_children_when_interrupted()
-            .map_err(|error| format!("cannot watch for signals: {error}"))
-            .and_then(|()| compare::run(&cli.compare).map_err(|error| error.to_string())),
+        Some(Sub::Backup(args)) => supervised(|| backup::run(&args)),
+        Some(Sub::CatchUp(args)) => supervised(|| catch_up::run(&args)),
+        Some(Sub::Queries(args)) => supervised(|| queries::run(&args)),
+        Some(Sub::Restart(args)) => supervised(|| restart::run(&args)),
+        Some(Sub::Soak(args)) => supervised(|| soak::run(&args)),
+        None => supervised(|| compare::run(&cli.compare)),
     };
     match outcome {
         Ok(true) => ExitCode::SUCCESS,
@@ -105,6 +94,13 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Runs a measurement that starts child processes.
+fn supervised<E: ToString>(run: impl FnOnce() -> Result<bool, E>) -> Result<bool, String> {
+    kill_children_when_interrupted()
+        .map_err(|error| format!("cannot watch for signals: {error}"))?;
+    run().map_err(|error| error.to_string())
 }
 
 /// A paused member would outlive an interrupt and never notice.

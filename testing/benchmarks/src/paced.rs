@@ -1,19 +1,14 @@
 //! Writers at a fixed rate, each write timed from when it was due, so that a stall is not hidden by the writers that wait for
 //! it; and the table of what they saw in each phase of a measurement.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tokio::runtime;
-use tokio::task::LocalSet;
+use load_generator::{Limit, Pace, Plan, Recorder, Schedule};
 
-use crate::load::{Client, Connector, LoadError};
 use crate::mongo::Connections;
+use crate::scenario::ScenarioError;
 use crate::statistics::quantile_seconds;
-
-const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 /// One timed write: when it was due, and how long after that it was acknowledged.
 pub(crate) type Timed = (Instant, Duration);
@@ -27,60 +22,36 @@ pub(crate) fn quiet(seconds: u64) -> Span {
     (from, Instant::now())
 }
 
-/// Writes at the rate asked for until told to stop.
-pub(crate) fn write(
+/// Writes at `rate` while `work` runs, and returns its result and the writes.
+pub(crate) fn during<T>(
     connections: &Connections,
     rate: u64,
     clients: usize,
-    stop: &AtomicBool,
-) -> Result<Vec<Timed>, LoadError> {
-    let runtime = runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let local = LocalSet::new();
-    let connected = local.block_on(&runtime, connections.connect(0..clients, clients))?;
-    let period = Duration::from_secs(1) * clients as u32 / rate.max(1) as u32;
-    let stopped = Arc::new(AtomicBool::new(false));
-    local.block_on(&runtime, async {
-        let begin = tokio::time::Instant::now();
-        let mut tasks = Vec::new();
-        for (number, client) in connected.into_iter().enumerate() {
-            let first = begin + period * number as u32 / clients as u32;
-            let stopped = Arc::clone(&stopped);
-            tasks.push(tokio::task::spawn_local(repeat(
-                client, first, period, stopped,
-            )));
-        }
-        while !stop.load(Ordering::Acquire) && !tasks.iter().any(|task| task.is_finished()) {
-            tokio::time::sleep(POLL_PERIOD).await;
-        }
-        stopped.store(true, Ordering::Release);
-        let mut timed = Vec::new();
-        for task in tasks {
-            timed.extend(task.await.map_err(|_| LoadError::ThreadLost)??);
-        }
-        Ok(timed)
-    })
+    work: impl FnOnce() -> Result<T, ScenarioError>,
+) -> Result<(T, Vec<Timed>), ScenarioError> {
+    let plan = Plan {
+        clients,
+        threads: 1,
+        warm_up: Duration::ZERO,
+        limit: Limit::Operations(u64::MAX),
+        pace: Pace::RateIgnoringTimer(rate.max(1) as f64),
+        drain_timeout: None,
+    };
+    let mut outcome = None;
+    let recorder = |_, _: &Schedule| Writes(Vec::new());
+    let mut threads = load_generator::run(connections, plan, recorder, |schedule, _| {
+        outcome = Some(work());
+        schedule.stop();
+    })?;
+    Ok((outcome.expect("the load ran")?, threads.remove(0).0))
 }
 
-async fn repeat(
-    mut client: impl Client,
-    first: tokio::time::Instant,
-    period: Duration,
-    stopped: Arc<AtomicBool>,
-) -> Result<Vec<Timed>, LoadError> {
-    let mut timed = Vec::new();
-    let mut due = first;
-    while !stopped.load(Ordering::Acquire) {
-        let late = tokio::time::Instant::now() > due;
-        tokio::time::sleep_until(due).await;
-        // The timer's own grain is not the server's doing; a write that held up the next one is.
-        let from = if late { due.into_std() } else { Instant::now() };
-        client.operate().await?;
-        timed.push((from, from.elapsed()));
-        due += period;
+struct Writes(Vec<Timed>);
+
+impl Recorder<u64> for Writes {
+    fn record(&mut self, started: Instant, ended: Instant, _: u64) {
+        self.0.push((started, ended - started));
     }
-    Ok(timed)
 }
 
 /// The first line of the table.

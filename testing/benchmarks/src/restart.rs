@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::catch_up::beside_this_program;
-use crate::cluster::{self, Cluster, ClusterError};
-use crate::load::{self, Ids, LoadError, Shape, Values};
-use crate::mongo::{self, Connections, Control, Operation};
+use crate::cluster::{self, Cluster};
+use crate::load::{self, Ids, LoadError, Shape};
+use crate::mongo::{Connections, Control};
+use crate::scenario::{ScenarioError, beside_this_program, create_directory, file};
 use crate::statistics::median;
 
 const LOAD_CLIENTS: usize = 16;
@@ -52,30 +52,9 @@ pub(crate) struct RestartArgs {
     check: bool,
 }
 
-/// Why there are no figures.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RestartError {
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    #[error(transparent)]
-    Load(#[from] LoadError),
-    #[error("{}: {source}", path.display())]
-    File {
-        path: PathBuf,
-        source: std::io::Error,
-    },
-    #[error("the node does not serve after {0:?}: {1}")]
-    NotServing(Duration, LoadError),
-}
-
 /// Measures, prints, and says whether the goal is reached (or was not asked for).
-pub(crate) fn run(args: &RestartArgs) -> Result<bool, RestartError> {
-    let directory = args.work_dir.join(format!("run-{}", std::process::id()));
-    let file = |source| RestartError::File {
-        path: directory.clone(),
-        source,
-    };
-    std::fs::create_dir_all(&directory).map_err(file)?;
+pub(crate) fn run(args: &RestartArgs) -> Result<bool, ScenarioError> {
+    let directory = create_directory(&args.work_dir)?;
     let program = args.cstore.clone().unwrap_or_else(beside_this_program);
     let mut cluster = cluster::start_members(&program, &directory, 1, &[])?;
     let member = cluster.wait_ready()?;
@@ -89,7 +68,7 @@ pub(crate) fn run(args: &RestartArgs) -> Result<bool, RestartError> {
     cluster.stop(0)?;
     again(&mut cluster, member, "clean stop")?;
     drop(cluster);
-    std::fs::remove_dir_all(&directory).map_err(file)?;
+    std::fs::remove_dir_all(&directory).map_err(file(&directory))?;
     let worst = writes.iter().copied().fold(0.0, f64::max);
     let goal = if args.documents > FEW_DOCUMENTS {
         1_000.0
@@ -103,24 +82,10 @@ pub(crate) fn run(args: &RestartArgs) -> Result<bool, RestartError> {
     Ok(worst <= goal || !args.check)
 }
 
-fn load_documents(args: &RestartArgs, member: SocketAddr, ids: &Ids) -> Result<(), RestartError> {
-    let connections = Connections {
-        member,
-        collection: mongo::WRITE_COLLECTION,
-        operation: Operation::Insert {
-            ids: ids.clone(),
-            batch: args.batch,
-        },
-        values: Values::new(11),
-    };
+fn load_documents(args: &RestartArgs, member: SocketAddr, ids: &Ids) -> Result<(), ScenarioError> {
+    let connections = Connections::inserting(member, ids.clone(), args.batch, 11);
     while ids.taken() < args.documents {
-        let shape = Shape {
-            clients: LOAD_CLIENTS,
-            threads: 1,
-            warm_up: Duration::ZERO,
-            measure: LOAD_STEP,
-        };
-        load::run(&connections, shape, || {})?;
+        load::burst(&connections, LOAD_CLIENTS, 1, LOAD_STEP)?;
         eprintln!("{} documents", ids.taken());
     }
     Ok(())
@@ -133,16 +98,8 @@ fn busy(
     ids: &Ids,
     strike: impl FnOnce(&mut Cluster),
     cluster: &mut Cluster,
-) -> Result<(), RestartError> {
-    let connections = Connections {
-        member,
-        collection: mongo::WRITE_COLLECTION,
-        operation: Operation::Insert {
-            ids: ids.clone(),
-            batch: 1,
-        },
-        values: Values::new(12),
-    };
+) -> Result<(), ScenarioError> {
+    let connections = Connections::inserting(member, ids.clone(), 1, 12);
     let time = Duration::from_secs(args.busy_seconds);
     let shape = Shape {
         clients: BUSY_CLIENTS,
@@ -168,7 +125,7 @@ fn busy(
 }
 
 /// Starts the node again and waits until it serves; returns when it wrote, in milliseconds.
-fn again(cluster: &mut Cluster, member: SocketAddr, what: &str) -> Result<f64, RestartError> {
+fn again(cluster: &mut Cluster, member: SocketAddr, what: &str) -> Result<f64, ScenarioError> {
     let said = cluster.output(0).len();
     let start = Instant::now();
     cluster.start_again(0)?;
@@ -186,12 +143,12 @@ fn again(cluster: &mut Cluster, member: SocketAddr, what: &str) -> Result<f64, R
 fn until(
     start: Instant,
     mut attempt: impl FnMut() -> Result<(), LoadError>,
-) -> Result<f64, RestartError> {
+) -> Result<f64, ScenarioError> {
     loop {
         match attempt() {
             Ok(()) => return Ok(start.elapsed().as_secs_f64() * 1e3),
             Err(error) if start.elapsed() > PATIENCE => {
-                return Err(RestartError::NotServing(PATIENCE, error));
+                return Err(ScenarioError::NotServing(PATIENCE, error));
             }
             Err(_) => thread::sleep(POLL_PERIOD),
         }

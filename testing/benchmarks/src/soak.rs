@@ -10,24 +10,20 @@
 mod report;
 mod samples;
 
-use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use benchmarks::disk_watch::DiskWatch;
 use clap::Args;
-use tokio::runtime;
-use tokio::task::LocalSet;
-use tokio::time::Instant;
+use load_generator::{Connector, Limit, Pace, Plan, Recorder, Schedule};
 
-use crate::catch_up::beside_this_program;
-use crate::cluster::{self, ClusterError};
-use crate::load::{self, Connector, Ids, LoadError, Shape, Values};
-use crate::mongo::{self, Connections, Kind, Mixed, MixedClient, Operation};
+use crate::cluster;
+use crate::load::{self, Ids, LoadError, Shape, Values};
+use crate::mongo::{self, Connections, Kind, Mixed, MixedClient};
+use crate::scenario::{ScenarioError, beside_this_program, create_directory, file};
 
 use crate::settle;
 use crate::slow_spells::{SlowSpells, Watch};
@@ -95,20 +91,6 @@ pub(crate) struct SoakArgs {
     check: bool,
 }
 
-/// Why there are no figures.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SoakError {
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    #[error(transparent)]
-    Load(#[from] LoadError),
-    #[error("{}: {source}", path.display())]
-    File {
-        path: PathBuf,
-        source: std::io::Error,
-    },
-}
-
 /// What was seen.
 struct Outcome {
     seconds: Seconds,
@@ -122,11 +104,8 @@ struct Outcome {
 struct Logs(PathBuf);
 
 impl Logs {
-    fn place(on: &Path, data: &Path, members: usize) -> Result<Self, SoakError> {
-        let file = |source| SoakError::File {
-            path: on.to_owned(),
-            source,
-        };
+    fn place(on: &Path, data: &Path, members: usize) -> Result<Self, ScenarioError> {
+        let file = file(on);
         let root = on.join(format!("soak-logs-{}", std::process::id()));
         std::fs::create_dir_all(&root).map_err(file)?;
         let root = root.canonicalize().map_err(file)?;
@@ -150,13 +129,8 @@ impl Drop for Logs {
 }
 
 /// Measures, prints, and says whether the goals are reached (or were not asked for).
-pub(crate) fn run(args: &SoakArgs) -> Result<bool, SoakError> {
-    let directory = args.work_dir.join(format!("run-{}", std::process::id()));
-    let file = |path: &Path| {
-        let path = path.to_owned();
-        |source| SoakError::File { path, source }
-    };
-    std::fs::create_dir_all(&directory).map_err(file(&directory))?;
+pub(crate) fn run(args: &SoakArgs) -> Result<bool, ScenarioError> {
+    let directory = create_directory(&args.work_dir)?;
     let disk = DiskWatch::start(&directory).map_err(file(&directory))?;
     let watch = Watch::start();
     thread::sleep(Duration::from_secs(args.idle_seconds));
@@ -208,7 +182,7 @@ pub(crate) fn run(args: &SoakArgs) -> Result<bool, SoakError> {
             thread::sleep(SAMPLE_PERIOD);
         }
         let seconds = load.join().unwrap_or(Err(LoadError::ThreadLost))?;
-        Ok::<_, SoakError>(Outcome {
+        Ok::<_, ScenarioError>(Outcome {
             seconds,
             samples,
             slow: watch.spells(),
@@ -232,25 +206,11 @@ fn wait_merged(directory: &Path) {
     }
 }
 
-fn load_set(args: &SoakArgs, leader: SocketAddr, ids: &Ids) -> Result<(), SoakError> {
+fn load_set(args: &SoakArgs, leader: SocketAddr, ids: &Ids) -> Result<(), ScenarioError> {
     let documents = (args.gib * (1_u64 << 30) as f64) as u64 / DOCUMENT_BYTES;
-    let connections = Connections {
-        member: leader,
-        collection: mongo::WRITE_COLLECTION,
-        operation: Operation::Insert {
-            ids: ids.clone(),
-            batch: LOAD_BATCH,
-        },
-        values: Values::new(22),
-    };
+    let connections = Connections::inserting(leader, ids.clone(), LOAD_BATCH, 22);
     while ids.taken() < documents {
-        let shape = Shape {
-            clients: LOAD_CLIENTS,
-            threads: 1,
-            warm_up: Duration::ZERO,
-            measure: LOAD_STEP,
-        };
-        let measured = load::run(&connections, shape, || {})?;
+        let measured = load::burst(&connections, LOAD_CLIENTS, 1, LOAD_STEP)?;
         eprintln!(
             "{} of {documents} documents, {:.0}/s",
             ids.taken(),
@@ -261,10 +221,11 @@ fn load_set(args: &SoakArgs, leader: SocketAddr, ids: &Ids) -> Result<(), SoakEr
 }
 
 /// Operations per second of clients that never pause.
-fn capacity(args: &SoakArgs, leader: SocketAddr, set: &Mixed) -> Result<f64, SoakError> {
-    let closed = ClosedLoop {
-        set: set.clone(),
+fn capacity(args: &SoakArgs, leader: SocketAddr, set: &Mixed) -> Result<f64, ScenarioError> {
+    let closed = MixedClients {
+        set,
         leader,
+        first: 0,
     };
     let shape = Shape {
         clients: args.clients,
@@ -282,12 +243,14 @@ fn capacity(args: &SoakArgs, leader: SocketAddr, set: &Mixed) -> Result<f64, Soa
     Ok(measured.per_second())
 }
 
-struct ClosedLoop {
-    set: Mixed,
+struct MixedClients<'a> {
+    set: &'a Mixed,
     leader: SocketAddr,
+    /// The number of the first client.
+    first: usize,
 }
 
-impl Connector for ClosedLoop {
+impl Connector for MixedClients<'_> {
     type Client = MixedClient;
 
     async fn connect(
@@ -297,7 +260,7 @@ impl Connector for ClosedLoop {
     ) -> Result<Vec<MixedClient>, LoadError> {
         let mut made = Vec::new();
         for client in clients {
-            made.push(self.set.connect(self.leader, client).await?);
+            made.push(self.set.connect(self.leader, self.first + client).await?);
         }
         Ok(made)
     }
@@ -305,72 +268,32 @@ impl Connector for ClosedLoop {
 
 /// The load at its rate.
 fn soak(args: &SoakArgs, leader: SocketAddr, set: &Mixed, rate: f64) -> Result<Seconds, LoadError> {
-    // It stands for other machines, whose clients do not wait for the members' merging.
-    let _ = platform::prefer_short_turns();
-    let runtime = runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let local = LocalSet::new();
-    local.block_on(&runtime, async {
-        let mut clients = Vec::new();
-        for client in 0..args.connections {
-            // Numbers beyond those that measured the capacity, so that sessions are others.
-            clients.push(set.connect(leader, args.clients + client).await?);
-        }
-        let begin = Instant::now();
-        let schedule = Rc::new(Schedule {
-            begin,
-            end: begin + Duration::from_secs(args.seconds),
-            rate: rate.max(1.0),
-            taken: Cell::new(0),
-        });
-        let seconds = Rc::new(RefCell::new(Seconds::new(begin.into_std())));
-        let mut tasks = Vec::new();
-        for client in clients {
-            let (schedule, seconds) = (Rc::clone(&schedule), Rc::clone(&seconds));
-            tasks.push(tokio::task::spawn_local(work(client, schedule, seconds)));
-        }
-        for task in tasks {
-            task.await.map_err(|_| LoadError::ThreadLost)??;
-        }
-        let seconds = Rc::try_unwrap(seconds).map_err(|_| LoadError::ThreadLost)?;
-        Ok(seconds.into_inner())
-    })
+    let clients = MixedClients {
+        set,
+        leader,
+        // Numbers beyond those that measured the capacity, so that their operations differ.
+        first: args.clients,
+    };
+    let plan = Plan {
+        clients: args.connections,
+        threads: 1,
+        warm_up: Duration::ZERO,
+        limit: Limit::Duration(Duration::from_secs(args.seconds)),
+        pace: Pace::RateIgnoringTimer(rate.max(1.0)),
+        drain_timeout: None,
+    };
+    let recorder = |_, schedule: &Schedule| {
+        // This thread stands for other machines, whose clients do not wait for the members' merging.
+        let _ = platform::prefer_short_turns();
+        Seconds::new(schedule.measure_from)
+    };
+    Ok(load_generator::run(&clients, plan, recorder, |_, _| {})?.remove(0))
 }
 
-/// When operations are due.
-struct Schedule {
-    begin: Instant,
-    end: Instant,
-    /// Operations per second.
-    rate: f64,
-    taken: Cell<u64>,
-}
-
-impl Schedule {
-    /// The next that nobody has taken; `None` at the end.
-    fn take(&self) -> Option<Instant> {
-        let number = self.taken.replace(self.taken.get() + 1);
-        let due = self.begin + Duration::from_secs_f64(number as f64 / self.rate);
-        (due < self.end).then_some(due)
-    }
-}
-
-async fn work(
-    mut client: MixedClient,
-    schedule: Rc<Schedule>,
-    seconds: Rc<RefCell<Seconds>>,
-) -> Result<(), LoadError> {
-    while let Some(due) = schedule.take() {
-        let late = Instant::now() > due;
-        tokio::time::sleep_until(due).await;
-        // The timer's own grain is not the server's doing; that no connection was free is.
-        let from = if late { due } else { Instant::now() };
-        let kind = client.next().await?;
+impl Recorder<Kind> for Seconds {
+    fn record(&mut self, started: Instant, ended: Instant, kind: Kind) {
         if kind == Kind::Write {
-            let now = Instant::now();
-            seconds.borrow_mut().record(from.into_std(), now.into_std());
+            Seconds::record(self, started, ended);
         }
     }
-    Ok(())
 }

@@ -2,9 +2,9 @@
 
 use bson::spec::BinarySubtype;
 use bson::{Binary, Document, doc};
+use splitmix::Random;
 
 use crate::connection::{Connection, ConnectionError, succeeded};
-use crate::random::Random;
 use crate::workload::{DATABASE, Documents, Mix, Operation};
 
 /// Codes of replies after which nothing is known: the server ends, or does not lead any more.
@@ -44,8 +44,8 @@ pub struct Client {
 impl Client {
     /// A client with a session of its own.
     pub fn new(id: i64, mut random: Random) -> Client {
-        let mut bytes = random.next_u64().to_le_bytes().to_vec();
-        bytes.extend_from_slice(&random.next_u64().to_le_bytes());
+        let mut bytes = random.next().to_le_bytes().to_vec();
+        bytes.extend_from_slice(&random.next().to_le_bytes());
         let uuid = Binary {
             subtype: BinarySubtype::Uuid,
             bytes,
@@ -56,7 +56,7 @@ impl Client {
             counted: 0,
             unanswered: None,
             acknowledged: 0,
-            mix: Mix::new(id, random.split()),
+            mix: Mix::new(id, random.fork()),
             session: doc! { "id": uuid },
             number: 0,
         }

@@ -1,18 +1,14 @@
 //! A client with one connection: OP_MSG, one command at a time. A driver would hide what happens to a connection, and
 //! watches its servers; here each round counts.
 
-use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use bson::{Document, RawDocumentBuf, doc};
+use bson::{Document, doc};
+use wire_protocol::frame::{self, ReadError};
 
 /// How long a command may take before the server counts as stuck.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
-const OP_MSG: i32 = 2013;
-/// Header, flags and the kind of the one section.
-const BEFORE_BODY: usize = 21;
-const REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// Why a command has no reply.
 #[derive(Debug, thiserror::Error)]
@@ -26,10 +22,7 @@ pub enum ConnectionError {
 }
 
 /// An open connection.
-pub struct Connection {
-    stream: TcpStream,
-    request: i32,
-}
+pub struct Connection(TcpStream);
 
 impl Connection {
     /// Connects to `HOST:PORT`.
@@ -37,39 +30,21 @@ impl Connection {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(COMMAND_TIMEOUT))?;
-        Ok(Connection { stream, request: 0 })
+        Ok(Connection(stream))
     }
 
     /// Runs a command; the reply may say that it failed.
     pub fn run(&mut self, database: &str, command: &Document) -> Result<Document, ConnectionError> {
-        self.request += 1;
         let mut command = command.clone();
         command.insert("$db", database);
-        let body = RawDocumentBuf::try_from(command).expect("the harness's own documents are BSON");
-        let body = body.into_bytes();
-        let mut message = Vec::with_capacity(BEFORE_BODY + body.len());
-        let length = i32::try_from(BEFORE_BODY + body.len()).expect("commands are short");
-        for field in [length, self.request, 0, OP_MSG, 0] {
-            message.extend_from_slice(&field.to_le_bytes());
-        }
-        message.push(0);
-        message.extend_from_slice(&body);
-        self.stream.write_all(&message)?;
-        self.reply()
-    }
-
-    fn reply(&mut self) -> Result<Document, ConnectionError> {
-        let mut length = [0; 4];
-        self.stream.read_exact(&mut length)?;
-        let length = usize::try_from(i32::from_le_bytes(length)).unwrap_or(0);
-        if !(BEFORE_BODY..=REPLY_BYTES_MAX).contains(&length) {
-            return Err(ConnectionError::NotAReply(format!("{length} bytes long")));
-        }
-        let mut rest = vec![0; length - 4];
-        self.stream.read_exact(&mut rest)?;
-        let body = rest.split_off(BEFORE_BODY - 4);
-        RawDocumentBuf::from_bytes(body)
-            .and_then(Document::try_from)
+        let body = command
+            .to_vec()
+            .expect("the harness's own documents are BSON");
+        let reply = frame::exchange(&mut self.0, &body).map_err(|error| match error {
+            ReadError::Io(error) => ConnectionError::Broken(error),
+            ReadError::Frame(error) => ConnectionError::NotAReply(error.to_string()),
+        })?;
+        Document::from_reader(&reply[..])
             .map_err(|error| ConnectionError::NotAReply(error.to_string()))
     }
 

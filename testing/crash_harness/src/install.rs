@@ -8,11 +8,11 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use bson::{Bson, Document, doc};
+use splitmix::Random;
 use tempfile::TempDir;
 
 use crate::connection::{Connection, number, succeeded};
 use crate::forgetful::{Forgetful, Habit, Moment, MountError, POINTS, Place, Point, Stop};
-use crate::random::Random;
 use crate::round::{AT_RANDOM, End, Finding, Tally};
 use crate::server::{ServerError, Setup};
 use crate::workload::DATABASE;
@@ -153,7 +153,7 @@ impl Installs {
         let _ = child.wait();
         if self.end == End::PowerLoss {
             let habit = Habit::draw(&mut self.random);
-            let lost = self.mounted.lose_power(habit, self.random.split());
+            let lost = self.mounted.lose_power(habit, self.random.fork());
             self.tally.losses_felt += u64::from(lost);
             self.plan.push_str(&format!(", then {habit:?}"));
         }
@@ -168,7 +168,7 @@ impl Installs {
                 || point.name.starts_with("log")
         };
         let choices: Vec<&Point> = POINTS.iter().filter(of_install).collect();
-        let point = **random.one_of(&choices);
+        let point = **random.choose(&choices).expect("not empty");
         let nth_max = match point.place {
             Place::Incoming | Place::Segment | Place::Table => 6,
             _ => 2,
@@ -177,7 +177,9 @@ impl Installs {
             operation: point.operation,
             place: point.place,
             nth: 1 + random.below(nth_max),
-            moment: *random.one_of(&[Moment::Before, Moment::Amid, Moment::After]),
+            moment: *random
+                .choose(&[Moment::Before, Moment::Amid, Moment::After])
+                .expect("not empty"),
         };
         (point, stop)
     }

@@ -17,7 +17,6 @@ pub mod client;
 pub mod connection;
 pub mod forgetful;
 pub mod install;
-pub mod random;
 pub mod round;
 pub mod server;
 pub mod verify;

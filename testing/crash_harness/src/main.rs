@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
 use crash_harness::install::Installs;
-use crash_harness::random::Random;
 use crash_harness::round::{End, Finding, Rounds, Storage, Tally};
 use crash_harness::server::{Setup, program};
 use parking_lot::Mutex;
+use splitmix::Random;
 
 const REPORT_PERIOD: Duration = Duration::from_secs(10);
 
@@ -70,7 +70,7 @@ fn main() -> ExitCode {
     std::thread::scope(|scope| {
         let mut seeds = Random::new(seed);
         for server in 0..arguments.servers {
-            let seed = if server == 0 { seed } else { seeds.next_u64() };
+            let seed = if server == 0 { seed } else { seeds.next() };
             let (run, program, findings) = (&run, &program, &arguments.findings);
             scope.spawn(move || run.work(server, seed, program, findings));
         }

@@ -9,12 +9,12 @@ use std::process::Child;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use splitmix::Random;
 use tempfile::TempDir;
 
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::forgetful::{Forgetful, Habit, Moment, MountError, POINTS, Place, Point, Stop};
-use crate::random::Random;
 use crate::server::{ServerError, Setup};
 use crate::verify::{self, Verdict};
 
@@ -196,7 +196,7 @@ impl Rounds {
         self.history.clear();
         let random = &mut self.random;
         self.clients = (0..CLIENTS)
-            .map(|id| Client::new(id, random.split()))
+            .map(|id| Client::new(id, random.fork()))
             .collect();
     }
 
@@ -204,8 +204,8 @@ impl Rounds {
         let random = &mut self.random;
         let work = Duration::from_millis(1 + random.below(WORK_MS_MAX));
         let first = self.history.is_empty();
-        if matches!(self.storage, Storage::Real(_)) || random.happens(15) {
-            let at_start = random.happens(25);
+        if matches!(self.storage, Storage::Real(_)) || random.chance(15, 100) {
+            let at_start = random.chance(25, 100);
             return Plan {
                 point: None,
                 at_start,
@@ -216,7 +216,7 @@ impl Rounds {
             .iter()
             .filter(|point| !point.of_install && (first || !is_of_first_start(point)))
             .collect();
-        let point = **random.one_of(&choices);
+        let point = **random.choose(&choices).expect("not empty");
         let nth_max = match point.place {
             Place::Segment if point.name.starts_with("log: append") => 80,
             Place::Segment if point.name.starts_with("log: sync") => 80,
@@ -227,11 +227,13 @@ impl Rounds {
             operation: point.operation,
             place: point.place,
             nth: 1 + random.below(nth_max),
-            moment: *random.one_of(&[Moment::Before, Moment::Amid, Moment::After]),
+            moment: *random
+                .choose(&[Moment::Before, Moment::Amid, Moment::After])
+                .expect("not empty"),
         };
         Plan {
             point: Some((point, stop)),
-            at_start: is_of_first_start(&point) || random.happens(25),
+            at_start: is_of_first_start(&point) || random.chance(25, 100),
             work: Duration::from_millis(WORK_MS_MAX),
         }
     }
@@ -321,7 +323,7 @@ impl Rounds {
             && let Storage::Forgetful(mounted) = &self.storage
         {
             let habit = Habit::draw(&mut self.random);
-            let lost = mounted.lose_power(habit, self.random.split());
+            let lost = mounted.lose_power(habit, self.random.fork());
             self.tally.losses_felt += u64::from(lost);
             if let Some(last) = self.history.last_mut() {
                 last.push_str(&format!(", then {habit:?}"));

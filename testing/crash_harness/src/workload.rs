@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use bson::{Document, doc};
+use splitmix::Random;
 
 use crate::connection::number;
-use crate::random::Random;
 
 /// The database of the test.
 pub const DATABASE: &str = "crash";
@@ -270,7 +270,7 @@ impl Mix {
     pub fn next(&mut self, documents: &Documents) -> Operation {
         let chance = self.random.below(100);
         if documents.len() < 5 || (documents.len() < DOCUMENTS_MAX && chance < 30) {
-            let count = if self.random.happens(25) { 6 } else { 1 };
+            let count = if self.random.chance(25, 100) { 6 } else { 1 };
             return Operation::Insert((0..count).map(|_| self.document()).collect());
         }
         match chance {

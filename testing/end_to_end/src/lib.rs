@@ -6,6 +6,7 @@
 
 pub mod load;
 pub mod network;
+pub mod program;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -1,38 +1,21 @@
 //! Backups of a working cluster, new clusters made from them, and archives replayed up to a point: real processes, a real
 //! driver.
 
-use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use bson::{Document, doc};
 use end_to_end::load::Load;
+use end_to_end::program::{run, succeeds, text};
 use end_to_end::{Cluster, PATIENCE, cstore};
 use mongodb::Client;
-
-fn run(arguments: &[&str]) -> Output {
-    let mut command = Command::new(cstore());
-    command.args(arguments).stdin(Stdio::null());
-    command.output().expect("cstore runs")
-}
-
-fn succeeds(arguments: &[&str]) -> String {
-    let output = run(arguments);
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{arguments:?}: {errors}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
 
 fn refuses(arguments: &[&str]) -> String {
     let output = run(arguments);
     assert!(!output.status.success(), "{arguments:?}");
     String::from_utf8_lossy(&output.stderr).into_owned()
-}
-
-fn text(path: &Path) -> &str {
-    path.to_str().expect("paths of tests are UTF-8")
 }
 
 /// A place for a test's files.
@@ -108,19 +91,9 @@ fn stamped_insert(address: &str) -> Document {
         "lsid": { "id": session }, "txnNumber": 1_i64,
     };
     let body = command.to_vec().expect("it can be encoded");
-    let length = 16 + 4 + 1 + body.len();
-    let mut message = Vec::new();
-    // Length, request, response to, OP_MSG, flags.
-    for number in [i32::try_from(length).expect("short"), 1, 0, 2013, 0] {
-        message.extend_from_slice(&number.to_le_bytes());
-    }
-    message.push(0);
-    message.extend_from_slice(&body);
     let mut stream = TcpStream::connect(address).expect("it listens");
-    stream.write_all(&message).expect("it is read");
-    let mut head = [0; 21];
-    stream.read_exact(&mut head).expect("it answers");
-    Document::from_reader(&mut stream).expect("a reply")
+    let reply = wire_protocol::frame::exchange(&mut stream, &body).expect("it answers");
+    Document::from_reader(&reply[..]).expect("a reply")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,33 +1,16 @@
 //! Hostile and broken clients: each gets a proper error or a closed connection, the others notice nothing, and memory
 //! stays bounded.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
 use bson::{Bson, Document, doc};
 use end_to_end::Cluster;
-
-const OP_MSG: i32 = 2013;
-
-fn header(length: i32, opcode: i32) -> Vec<u8> {
-    [length, 1, 0, opcode]
-        .iter()
-        .flat_map(|number| number.to_le_bytes())
-        .collect()
-}
-
-/// One OP_MSG with the given bytes as its body.
-fn message(body: &[u8]) -> Vec<u8> {
-    let mut bytes = header(16 + 4 + 1 + body.len() as i32, OP_MSG);
-    bytes.extend_from_slice(&0_u32.to_le_bytes());
-    bytes.push(0);
-    bytes.extend_from_slice(body);
-    bytes
-}
+use wire_protocol::frame::{self, ReadError};
 
 fn command(document: &Document) -> Vec<u8> {
-    message(&document.to_vec().expect("a document has bytes"))
+    frame::request(&document.to_vec().expect("a document has bytes"))
 }
 
 /// What came back: a reply, or the end of the connection.
@@ -70,21 +53,17 @@ impl Raw {
     }
 
     fn answer(&mut self) -> Answer {
-        let mut length = [0; 4];
-        match self.0.read_exact(&mut length) {
+        let mut reply = Vec::new();
+        match frame::read_message(&mut self.0, &mut reply) {
             Ok(()) => {}
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
+            Err(ReadError::Io(error)) if error.kind() == std::io::ErrorKind::WouldBlock => {
                 panic!("neither an answer nor an end")
             }
-            Err(_) => return Answer::Closed,
+            Err(ReadError::Io(_)) if reply.iter().all(|byte| *byte == 0) => return Answer::Closed,
+            Err(error) => panic!("a partial or malformed reply: {error}"),
         }
-        let mut rest = vec![0; i32::from_le_bytes(length) as usize - 4];
-        self.0.read_exact(&mut rest).expect("a whole reply");
-        assert_eq!(
-            i32::from_le_bytes(rest[8..12].try_into().expect("four bytes")),
-            OP_MSG
-        );
-        Answer::Reply(Document::from_reader(&rest[17..]).expect("a document"))
+        let (_, body) = frame::parse_reply(&reply).expect("an OP_MSG");
+        Answer::Reply(Document::from_reader(body).expect("a document"))
     }
 
     fn ask(&mut self, bytes: &[u8]) -> Answer {
@@ -129,7 +108,7 @@ fn command_with(name: &str, field: &str, element_type: u8, value: &[u8]) -> Vec<
     body.extend_from_slice(&tail[4..]);
     let length = body.len() as i32;
     body[..4].copy_from_slice(&length.to_le_bytes());
-    message(&body)
+    frame::request(&body)
 }
 
 /// Resident memory of a process, KiB.
@@ -187,7 +166,8 @@ fn frames(address: &str) {
         .expect("half a close");
     assert!(matches!(raw.answer(), Answer::Closed), "a truncated frame");
     for opcode in [0, 1, 2001, 2002, 2005, 2007, 4242] {
-        let mut bytes = header(20, opcode);
+        let mut bytes = Vec::new();
+        frame::write_header(&mut bytes, 20, 1, 0, opcode);
         bytes.extend_from_slice(&[0; 4]);
         let answer = once(address, &bytes);
         assert!(

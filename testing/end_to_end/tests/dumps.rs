@@ -1,10 +1,10 @@
 //! `cstore dump`, and `cstore restore` into a running cluster: everything comes back as it was, and what
 //! is damaged or foreign changes nothing.
 
-use std::path::Path;
 use std::process::Command;
 
 use bson::{Document, RawDocumentBuf, doc};
+use end_to_end::program::text;
 use end_to_end::{Cluster, cstore};
 use futures_util::TryStreamExt;
 use mongodb::{Client, Database};
@@ -68,10 +68,6 @@ async fn state(client: &Client, name: &str) -> Vec<Document> {
     }
     found.sort_by_key(|row| row.get_str("name").map(str::to_owned).ok());
     found
-}
-
-fn text(path: &Path) -> &str {
-    path.to_str().expect("UTF-8")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

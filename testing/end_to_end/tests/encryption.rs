@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bson::doc;
 use end_to_end::load::{Load, verify};
+use end_to_end::program::text;
 use end_to_end::{Cluster, PATIENCE};
 use test_certificates::Authority;
 
@@ -20,10 +21,6 @@ impl Files {
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).expect("set");
         path
     }
-}
-
-fn text(path: &Path) -> &str {
-    path.to_str().expect("a path in UTF-8")
 }
 
 /// Stops each member and starts it with other arguments, while drivers write.

@@ -7,6 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use bson::{Document, doc};
+use end_to_end::program::text;
 use end_to_end::{Cluster, PATIENCE, cstore};
 use test_certificates::Authority;
 
@@ -14,10 +15,6 @@ fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(cstore());
     command.args(arguments);
     command
-}
-
-fn text(path: &Path) -> &str {
-    path.to_str().expect("UTF-8")
 }
 
 fn assert_fails_with(output: &Output, words: &str) {

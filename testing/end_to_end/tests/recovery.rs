@@ -1,11 +1,11 @@
 //! What clients see of a cluster that comes back: members that were killed, a restored backup, what one member had left.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bson::{DateTime, Document, doc};
-use end_to_end::{Cluster, PATIENCE, cstore};
+use end_to_end::program::{succeeds, text};
+use end_to_end::{Cluster, PATIENCE};
 use mongodb::error::ErrorKind;
 use mongodb::{Client, Collection};
 
@@ -13,19 +13,6 @@ use mongodb::{Client, Collection};
 const ASKS: usize = 200;
 /// `NotPrimaryOrSecondary`.
 const RECOVERING: i32 = 13436;
-
-fn succeeds(arguments: &[&str]) {
-    let output = Command::new(cstore())
-        .args(arguments)
-        .output()
-        .expect("cstore runs");
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{arguments:?}: {errors}");
-}
-
-fn text(path: &Path) -> &str {
-    path.to_str().expect("paths of tests are UTF-8")
-}
 
 fn things(client: &Client) -> Collection<Document> {
     client.database("shop").collection("things")

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 /// Which of our crates each crate may use (`ARCHITECTURE.md` has the picture). Arrows go down only.
 const MAY_USE: &[(&str, &[&str])] = &[
-    ("consensus", &[]),
-    ("platform", &[]),
+    ("splitmix", &[]),
+    ("consensus", &["splitmix"]),
+    ("platform", &["splitmix"]),
     ("write_ahead_log", &["platform"]),
     ("document", &[]),
-    ("query_language", &["document"]),
+    ("query_language", &["document", "splitmix"]),
     ("storage_engine", &["platform"]),
     (
         "state_machine",
@@ -57,9 +58,20 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "tls",
         ],
     ),
+    ("client", &["wire_protocol", "platform", "tls"]),
+    // `server` and `state_machine` validate a dump before it is restored.
+    (
+        "data_transfer",
+        &["client", "document", "server", "state_machine"],
+    ),
+    ("load_generator", &["client"]),
     (
         "cstore",
         &[
+            "client",
+            "data_transfer",
+            "load_generator",
+            "splitmix",
             "server",
             "node",
             "document",
@@ -84,11 +96,21 @@ const MAY_USE: &[(&str, &[&str])] = &[
     // The engine alone is what reads at the wire are compared with.
     (
         "benchmarks",
-        &["end_to_end", "loopback_ports", "platform", "storage_engine"],
+        &[
+            "client",
+            "end_to_end",
+            "load_generator",
+            "loopback_ports",
+            "platform",
+            "splitmix",
+            "storage_engine",
+            "wire_protocol",
+        ],
     ),
     (
         "fuzz_targets",
         &[
+            "splitmix",
             "wire_protocol",
             "consensus",
             "platform",
@@ -101,8 +123,16 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "node",
         ],
     ),
-    // It talks to processes, and knows of nobody's code that they run.
-    ("crash_harness", &["loopback_ports", "test_support"]),
+    // It talks to processes, and shares only the framing with them.
+    (
+        "crash_harness",
+        &[
+            "loopback_ports",
+            "splitmix",
+            "test_support",
+            "wire_protocol",
+        ],
+    ),
     (
         "end_to_end",
         &[
@@ -123,6 +153,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
 ];
 /// Third-party crates of the deterministic parts; nothing else may come in.
 const THIRD_PARTY: &[(&str, &[&str])] = &[
+    ("splitmix", &[]),
     ("consensus", &[]),
     (
         "document",

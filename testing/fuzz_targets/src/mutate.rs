@@ -1,5 +1,7 @@
 //! Changes of right bytes that are likely to matter, drawn from a seed.
 
+use splitmix::Random;
+
 /// Numbers at the edges of what lengths and counts can be.
 const EDGES: &[u64] = &[
     0,
@@ -21,26 +23,22 @@ const EDGES: &[u64] = &[
 const APPENDED_BYTES_MAX: u64 = 64;
 
 /// A stream of mutations.
-pub struct Mutator(u64);
+pub struct Mutator(Random);
 
 impl Mutator {
     /// The stream of a seed.
     pub fn new(seed: u64) -> Self {
-        Mutator(seed)
-    }
-
-    fn next(&mut self) -> u64 {
-        platform::splitmix64(&mut self.0)
+        Mutator(Random::new(seed))
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound.max(1) as u64) as usize
+        self.0.index(bound.max(1))
     }
 
     /// Bytes at random.
     pub fn random(&mut self) -> Vec<u8> {
         let count = self.below(300);
-        (0..count).map(|_| self.next() as u8).collect()
+        (0..count).map(|_| self.0.next() as u8).collect()
     }
 
     /// A few changes of one of these.
@@ -56,11 +54,11 @@ impl Mutator {
         let at = self.below(bytes.len());
         match self.below(8) {
             0 | 1 if !bytes.is_empty() => bytes[at] ^= 1 << self.below(8),
-            2 if !bytes.is_empty() => bytes[at] = self.next() as u8,
+            2 if !bytes.is_empty() => bytes[at] = self.0.next() as u8,
             3 => bytes.truncate(at),
             4 => {
-                let count = self.next() % APPENDED_BYTES_MAX;
-                bytes.extend((0..count).map(|_| self.next() as u8));
+                let count = self.0.next() % APPENDED_BYTES_MAX;
+                bytes.extend((0..count).map(|_| self.0.next() as u8));
             }
             5 => {
                 let edge = EDGES[self.below(EDGES.len())].to_le_bytes();

@@ -11,8 +11,9 @@
 
 use std::hash::{Hash, Hasher};
 
+use splitmix::Random;
+
 use crate::input::Config;
-use crate::random::Random;
 
 /// How long election timeouts are: those of the configuration, and more for a replica that others
 /// outrank.
@@ -51,7 +52,7 @@ impl TimeoutRange {
 
     /// How long to wait for answers: the round trip and a time within a range.
     fn answer_ticks(self, (min, max): (u32, u32), random: &mut Random) -> u32 {
-        let spread = random.ticks(min, max).min(self.max);
+        let spread = random.between(min, max).min(self.max);
         spread.saturating_add(self.round_trip)
     }
 }
@@ -94,7 +95,7 @@ impl Hash for ElectionTimer {
 impl ElectionTimer {
     /// An ordinary election timeout.
     pub(crate) fn ordinary(random: &mut Random, timeouts: TimeoutRange) -> ElectionTimer {
-        let timeout = random.ticks(timeouts.min, timeouts.max);
+        let timeout = random.between(timeouts.min, timeouts.max);
         ElectionTimer {
             elapsed: 0,
             timeout,
@@ -127,7 +128,7 @@ impl ElectionTimer {
         let wait = timeouts.outranked_by * HURRIED_RANK_TICKS;
         ElectionTimer {
             elapsed: 0,
-            timeout: random.ticks(wait, wait + SPREAD_TICKS_MAX),
+            timeout: random.between(wait, wait + SPREAD_TICKS_MAX),
             tries_left: HURRIED_TRIES,
             asks_again: false,
         }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use splitmix::Random;
+
 use super::*;
 use crate::position::EntryKind;
-use crate::random::Random;
 
 const ON_DISK: (Vec<(LogIndex, Term)>, LogIndex) = (Vec::new(), LogIndex(0));
 
@@ -34,7 +35,7 @@ fn a_log_answers_like_a_plain_vector() {
         let (mut start, mut applied, mut term) = (0, 0, 1);
         for _ in 0..100 {
             let last = model.len() as u64;
-            match random.ticks(0, 5) {
+            match random.between(0, 5) {
                 0 if last > applied => {
                     let from = applied + 1 + random.next() % (last - applied);
                     log.truncate(LogIndex(from));

@@ -14,13 +14,13 @@ use std::time::{Duration, Instant};
 
 use bson::raw::RawBsonRef;
 use bson::{RawDocument, rawdoc};
+use client::{Access, Client, ClientError, integer};
+use data_transfer::progress::TransferProgress;
 use indicatif::{HumanBytes, HumanCount};
 use node::{BackupHead, BackupReader, BackupSummary, BackupWriter, hex, unhex};
 
 use super::status::MemberStatus;
-use super::transfer_progress::TransferProgress;
 use super::{CliError, ClusterArgs, status};
-use crate::client::{Access, Client, ClientError, integer};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member that has no chunk by then is lost.

@@ -10,12 +10,12 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use bson::{Bson, Document, RawDocument, rawdoc};
+use client::{Access, ClientError};
+use data_transfer::progress::{TransferProgress, Unit};
 use node::DirectoryReport;
 use platform::OsDisk;
 
-use super::transfer_progress::{TransferProgress, Unit};
 use super::{CliError, ClusterArgs, status};
-use crate::client::{Access, ClientError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member whose engine has dropped the versions of that index cannot hash it any more; a newer
@@ -232,7 +232,7 @@ fn show_progress<T>(access: &Access, index: i64, asked: &[(String, JoinHandle<T>
 fn progress_in(reply: &RawDocument) -> Option<(u64, u64)> {
     let command = reply.get_array("inprog").ok()?.get_document(0).ok()?;
     let progress = command.get_document("progress").ok()?;
-    let count = |name| u64::try_from(crate::client::integer(progress, name)?).ok();
+    let count = |name| u64::try_from(client::integer(progress, name)?).ok();
     count("done").zip(count("total"))
 }
 
@@ -250,7 +250,7 @@ fn hash(
         command.append(bson::raw::cstr!("verifyIndexes"), true);
     }
     let reply = connection.run("admin", command)?;
-    if crate::client::integer(&reply, "index").is_some_and(|at| at != index) {
+    if client::integer(&reply, "index").is_some_and(|at| at != index) {
         return Ok(None);
     }
     let malformed = |reason: String| ClientError::Protocol {

@@ -2,6 +2,8 @@
 //! the flags of those tools that mean nothing here, each refused by name.
 
 use clap::{Arg, ArgAction, ArgMatches, Command, Error, error::ErrorKind};
+use client::Access;
+use data_transfer::TransferError;
 
 use super::{CliError, ClusterArgs};
 
@@ -20,7 +22,7 @@ pub(crate) struct ConnectionArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct ServerArgs {
     #[command(flatten)]
-    connection: ConnectionArgs,
+    pub connection: ConnectionArgs,
     /// Database name [default: the database in the connection string, or test]
     #[arg(long, short)]
     db: Option<String>,
@@ -74,6 +76,12 @@ impl ConnectionArgs {
         Ok(cluster)
     }
 
+    /// Loads certificates and the password.
+    pub fn access(&self) -> Result<Access, TransferError> {
+        let access = self.cluster().and_then(|cluster| cluster.access());
+        access.map_err(|error| TransferError::Failed(error.to_string()))
+    }
+
     /// The database that the connection string names.
     pub fn database(&self) -> Option<String> {
         self.cluster.uri.database.clone()
@@ -81,11 +89,6 @@ impl ConnectionArgs {
 }
 
 impl ServerArgs {
-    /// The cluster, whichever way it was named.
-    pub fn cluster(&self) -> Result<ClusterArgs, CliError> {
-        self.connection.cluster()
-    }
-
     pub fn database(&self) -> String {
         let named = self.db.clone().or_else(|| self.connection.database());
         named.unwrap_or_else(|| DATABASE_DEFAULT.to_owned())
@@ -152,18 +155,17 @@ fn hosts(named: &str, port: Option<u16>) -> (Option<&str>, String) {
     (set, hosts.join(","))
 }
 
-/// One ASCII character, or `tab`.
-pub(crate) fn delimiter(text: &str) -> Result<char, String> {
-    match text {
-        "tab" | "\\t" => Ok('\t'),
-        _ => {
-            let mut characters = text.chars();
-            let only = characters
-                .next()
-                .filter(|it| it.is_ascii() && characters.next().is_none());
-            only.ok_or_else(|| "the delimiter must be one ASCII character, or tab".to_owned())
-        }
-    }
+/// Prints a warning.
+pub(super) fn warn(text: &str) {
+    eprintln!("cstore: {text}");
+}
+
+/// The error for documents that the server rejected.
+pub(super) fn rejected(count: u64, first_errors: &[String]) -> CliError {
+    let shown = first_errors.join("\n  ");
+    CliError::Failed(format!(
+        "{count} documents were rejected; first errors:\n  {shown}"
+    ))
 }
 
 const PASSWORD: &str = "the password would be visible in the process list; enter it at the \
@@ -194,24 +196,49 @@ const FOREIGN: &[(&str, Option<char>, &str)] = &[
     ),
 ];
 
-/// The flags that are refused; there is nothing in it.
-#[derive(Debug)]
-pub(crate) struct ForeignFlags;
+const OWN_IDS: &str = "restored collections always get new UUIDs";
+const NO_OLD_INDEXES: &str = "indexes are always built in the current format";
 
-impl clap::Args for ForeignFlags {
+/// mongorestore's flags that cannot be followed here, and why.
+const REFUSED: &[(&str, &str)] = &[
+    ("preserveUUID", OWN_IDS),
+    (
+        "oplogFile",
+        "the oplog is read from oplog.bson in the dump directory",
+    ),
+    ("oplogLimit", "the oplog can only be replayed in full"),
+    ("keepIndexVersion", NO_OLD_INDEXES),
+    ("convertLegacyIndexes", NO_OLD_INDEXES),
+    ("fixDottedHashIndex", NO_OLD_INDEXES),
+    ("writeConcern", "writes are always durable on a majority"),
+];
+
+/// The flags that are refused, with those of mongorestore if `RESTORE`; there is nothing in it.
+#[derive(Debug)]
+pub(crate) struct ForeignFlags<const RESTORE: bool = false>;
+
+impl<const RESTORE: bool> ForeignFlags<RESTORE> {
+    /// Name, letter, origin and reason.
+    fn all() -> impl Iterator<Item = (&'static str, Option<char>, &'static str, &'static str)> {
+        let common = FOREIGN
+            .iter()
+            .map(|it| (it.0, it.1, "a flag of the MongoDB tools", it.2));
+        let restore = REFUSED.iter().filter(|_| RESTORE);
+        common.chain(restore.map(|it| (it.0, None, "a mongorestore flag", it.1)))
+    }
+}
+
+impl<const RESTORE: bool> clap::Args for ForeignFlags<RESTORE> {
     fn augment_args(command: Command) -> Command {
-        FOREIGN.iter().fold(command, |command, (name, letter, _)| {
-            let mut argument = Arg::new(*name)
-                .long(*name)
+        command.args(Self::all().map(|(name, letter, ..)| {
+            Arg::new(name)
+                .long(name)
+                .short(letter)
                 .hide(true)
                 .num_args(0..=1)
                 .default_missing_value("")
-                .action(ArgAction::Append);
-            if let Some(letter) = letter {
-                argument = argument.short(*letter);
-            }
-            command.arg(argument)
-        })
+                .action(ArgAction::Append)
+        }))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -219,19 +246,14 @@ impl clap::Args for ForeignFlags {
     }
 }
 
-impl clap::FromArgMatches for ForeignFlags {
+impl<const RESTORE: bool> clap::FromArgMatches for ForeignFlags<RESTORE> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
-        match FOREIGN
-            .iter()
-            .find(|(name, _, _)| matches.contains_id(name))
-        {
-            None => Ok(ForeignFlags),
-            Some((name, _, reason)) => {
-                let message =
-                    format!("--{name} (a flag of the MongoDB tools) is not supported: {reason}\n");
-                Err(Error::raw(ErrorKind::UnknownArgument, message))
-            }
-        }
+        let Some((name, _, origin, reason)) = Self::all().find(|it| matches.contains_id(it.0))
+        else {
+            return Ok(ForeignFlags);
+        };
+        let message = format!("--{name} ({origin}) is not supported: {reason}\n");
+        Err(Error::raw(ErrorKind::UnknownArgument, message))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {

@@ -5,11 +5,7 @@ mod backup;
 mod bench;
 mod check;
 mod dev;
-mod dump;
-mod dump_format;
-mod export;
 mod health;
-mod import;
 mod import_export;
 mod init;
 mod manual;
@@ -17,10 +13,9 @@ mod member;
 mod password;
 mod recover;
 mod restore;
-mod senders;
 mod status;
 mod top;
-mod transfer_progress;
+mod transfer;
 mod uri_parser;
 mod user;
 
@@ -29,8 +24,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-
-use crate::client::{Access, Client, ClientError, ConnectionString, Login};
+use client::{Access, Client, ClientError, ConnectionString, Login};
+use data_transfer::TransferError;
+use data_transfer::export::ExportOptions;
+use data_transfer::import::ImportOptions;
 
 /// Where `cstore dev` listens unless told otherwise; a lone `serve` is among them.
 const URI_DEFAULT: &str = "mongodb://127.0.0.1:27017,127.0.0.1:27018,127.0.0.1:27019";
@@ -71,11 +68,11 @@ enum Command {
     #[command(subcommand)]
     User(user::UserCommand),
     /// Import JSON, CSV or TSV into a collection
-    Import(Box<import::ImportArgs>),
+    Import(Box<transfer::TransferArgs<ImportOptions>>),
     /// Export a collection as JSON, CSV or TSV
-    Export(Box<export::ExportArgs>),
+    Export(Box<transfer::TransferArgs<ExportOptions>>),
     #[command(about = "Dump databases in mongodump format")]
-    Dump(Box<dump::DumpArgs>),
+    Dump(Box<transfer::DumpArgs>),
     /// Measure throughput and latency
     Bench(bench::BenchArgs),
     /// Take or verify a consistent online backup
@@ -96,7 +93,7 @@ enum Command {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ClusterArgs {
     /// Connection string, for example mongodb://USER@HOST:PORT/?tls=true
-    #[arg(long, value_name = "URI", default_value = URI_DEFAULT)]
+    #[arg(long, value_name = "URI", default_value = URI_DEFAULT, value_parser = uri_parser::UriParser)]
     pub uri: ConnectionString,
     /// Read the password from this file [default: $CSTORE_PASSWORD, or prompt]
     #[arg(long, value_name = "FILE")]
@@ -146,7 +143,7 @@ pub(crate) enum CliError {
     #[error(transparent)]
     Tls(#[from] tls::TlsError),
     #[error(transparent)]
-    DryRun(#[from] server::DryRunError),
+    Transfer(#[from] TransferError),
     #[error(
         "the reply from {0} lacks the field {1:?}; it may be running a different version of \
      cstore"
@@ -185,9 +182,9 @@ pub fn main() -> ExitCode {
         Command::Health(args) => health::run(&args),
         Command::Member(command) => member::run(&command),
         Command::User(command) => user::run(&command),
-        Command::Import(args) => import::run(&args),
-        Command::Export(args) => export::run(&args),
-        Command::Dump(args) => dump::run(&args),
+        Command::Import(args) => transfer::import(&args),
+        Command::Export(args) => transfer::export(&args),
+        Command::Dump(args) => transfer::dump(*args),
         Command::Bench(args) => bench::run(&args),
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => restore::run(&args),
@@ -198,7 +195,9 @@ pub fn main() -> ExitCode {
     };
     match outcome {
         Ok(code) => code,
-        Err(CliError::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {
+        Err(CliError::Output(error) | CliError::Transfer(TransferError::Output(error)))
+            if error.kind() == std::io::ErrorKind::BrokenPipe =>
+        {
             ExitCode::SUCCESS
         }
         Err(error) => {

@@ -4,8 +4,9 @@
 use std::io::Read;
 use std::path::Path;
 
+use client::Password;
+
 use super::CliError;
-use crate::client::Password;
 
 /// The password of the user who logs in.
 const VARIABLE: &str = "CSTORE_PASSWORD";

@@ -4,10 +4,10 @@
 use std::process::ExitCode;
 
 use bson::{Bson, Document, RawDocument, rawdoc};
+use client::{Access, Client};
 use serde::Deserialize;
 
 use super::{CliError, ClusterArgs};
-use crate::client::{Access, Client};
 
 /// The flags of `status`.
 #[derive(clap::Args, Debug)]

@@ -3,23 +3,14 @@
 
 use std::ffi::OsStr;
 
-use clap::builder::{TypedValueParser, ValueParserFactory};
+use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Command, Error};
-
-use crate::client::{ConnectionString, ConnectionStringError};
+use client::{ConnectionString, ConnectionStringError};
 
 /// Parses `--uri` without repeating it.
 #[derive(Clone)]
 pub(crate) struct UriParser;
-
-impl ValueParserFactory for ConnectionString {
-    type Parser = UriParser;
-
-    fn value_parser() -> UriParser {
-        UriParser
-    }
-}
 
 impl TypedValueParser for UriParser {
     type Value = ConnectionString;

@@ -8,9 +8,9 @@ use std::process::ExitCode;
 
 use bson::raw::cstr;
 use bson::{Bson, Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
+use client::{Client, ClientError, Credentials, Password};
 
 use super::{CliError, ClusterArgs, password, print, status, table};
-use crate::client::{Client, ClientError, Credentials, Password};
 
 const USER_NOT_FOUND: i32 = 11;
 const USER_EXISTS: i32 = 51003;

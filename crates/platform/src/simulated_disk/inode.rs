@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use crate::random::splitmix64;
+use crate::splitmix64;
 
 pub(super) const SECTOR_BYTES: usize = 512;
 

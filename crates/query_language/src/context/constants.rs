@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bson::DateTime;
 use bson::raw::{RawBson, RawBsonRef};
-use document::{DocumentError, random, work};
+use document::{DocumentError, work};
 
 /// The constants of an evaluation.
 #[derive(Debug, Clone, Default)]
@@ -63,7 +63,7 @@ impl Constants {
 impl RandomSequence {
     /// The next 64 bits.
     pub fn next(&self) -> u64 {
-        random::number_at(self.seed, self.drawn.fetch_add(1, Ordering::Relaxed))
+        splitmix::number_at(self.seed, self.drawn.fetch_add(1, Ordering::Relaxed))
     }
 
     /// The next number in [0, 1).

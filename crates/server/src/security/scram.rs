@@ -6,24 +6,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use hmac::digest::KeyInit;
-use hmac::{Hmac, Mac};
-use md5::Md5;
-use sha1::Sha1;
-use sha2::{Digest, Sha256};
-use subtle::ConstantTimeEq;
+pub(crate) use wire_protocol::scram::Mechanism;
 
-/// Rounds of the costly part, MongoDB's defaults.
-const SHA_1_ITERATIONS: u32 = 10_000;
-const SHA_256_ITERATIONS: u32 = 15_000;
 const NONCE_BYTES: usize = 24;
-
-/// One of the two that are offered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Mechanism {
-    Sha1,
-    Sha256,
-}
 
 /// Why an exchange ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,86 +29,11 @@ pub(crate) struct Credentials {
     pub server_key: Vec<u8>,
 }
 
-impl Mechanism {
-    pub(crate) const ALL: [Mechanism; 2] = [Mechanism::Sha1, Mechanism::Sha256];
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Mechanism::Sha1 => "SCRAM-SHA-1",
-            Mechanism::Sha256 => "SCRAM-SHA-256",
-        }
-    }
-
-    pub(crate) fn of_name(name: &str) -> Option<Mechanism> {
-        Mechanism::ALL.into_iter().find(|it| it.name() == name)
-    }
-
-    fn salt_bytes(self) -> usize {
-        match self {
-            Mechanism::Sha1 => 16,
-            Mechanism::Sha256 => 28,
-        }
-    }
-
-    fn iterations(self) -> u32 {
-        match self {
-            Mechanism::Sha1 => SHA_1_ITERATIONS,
-            Mechanism::Sha256 => SHA_256_ITERATIONS,
-        }
-    }
-
-    fn hash(self, bytes: &[u8]) -> Vec<u8> {
-        match self {
-            Mechanism::Sha1 => Sha1::digest(bytes).to_vec(),
-            Mechanism::Sha256 => Sha256::digest(bytes).to_vec(),
-        }
-    }
-
-    fn mac(self, key: &[u8], bytes: &[u8]) -> Vec<u8> {
-        const ANY_LENGTH: &str = "a key may have any length";
-        match self {
-            Mechanism::Sha1 => {
-                let mut mac = Hmac::<Sha1>::new_from_slice(key).expect(ANY_LENGTH);
-                mac.update(bytes);
-                mac.finalize().into_bytes().to_vec()
-            }
-            Mechanism::Sha256 => {
-                let mut mac = Hmac::<Sha256>::new_from_slice(key).expect(ANY_LENGTH);
-                mac.update(bytes);
-                mac.finalize().into_bytes().to_vec()
-            }
-        }
-    }
-
-    fn stretch(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
-        match self {
-            Mechanism::Sha1 => {
-                pbkdf2::pbkdf2_hmac_array::<Sha1, 20>(password, salt, iterations).to_vec()
-            }
-            Mechanism::Sha256 => {
-                pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password, salt, iterations).to_vec()
-            }
-        }
-    }
-
-    /// What goes through the costly part: the older mechanism hashes name and password first.
-    fn prepared(self, user: &str, password: &str) -> Option<Vec<u8>> {
-        match self {
-            Mechanism::Sha1 => {
-                let digest = Md5::digest(format!("{user}:mongo:{password}").as_bytes());
-                Some(
-                    digest
-                        .iter()
-                        .map(|byte| format!("{byte:02x}"))
-                        .collect::<String>()
-                        .into_bytes(),
-                )
-            }
-            Mechanism::Sha256 => {
-                let prepared = stringprep::saslprep(password).ok()?;
-                Some(prepared.into_owned().into_bytes())
-            }
-        }
+/// MongoDB's default salt length and iteration count.
+fn defaults(mechanism: Mechanism) -> (usize, u32) {
+    match mechanism {
+        Mechanism::Sha1 => (16, 10_000),
+        Mechanism::Sha256 => (28, 15_000),
     }
 }
 
@@ -136,27 +46,27 @@ impl Credentials {
         password: &str,
         random: &dyn Fn(&mut [u8]),
     ) -> Option<Credentials> {
-        let mut salt = vec![0; mechanism.salt_bytes()];
+        let (salt_bytes, iterations) = defaults(mechanism);
+        let mut salt = vec![0; salt_bytes];
         random(&mut salt);
-        let iterations = mechanism.iterations();
-        let prepared = mechanism.prepared(user, password)?;
-        let salted = mechanism.stretch(&prepared, &salt, iterations);
+        let keys = mechanism.derive_keys(&mechanism.prepare(user, password)?, &salt, iterations);
         Some(Credentials {
             mechanism,
             iterations,
-            stored_key: mechanism.hash(&mechanism.mac(&salted, b"Client Key")),
-            server_key: mechanism.mac(&salted, b"Server Key"),
+            stored_key: keys.stored_key,
+            server_key: keys.server_key,
             salt,
         })
     }
 
     /// What is shown for a user that does not exist, always the same for one name.
     fn of_nobody(mechanism: Mechanism, user: &str, secret: &[u8]) -> Credentials {
-        let mut salt = Mechanism::Sha256.mac(secret, user.as_bytes());
-        salt.truncate(mechanism.salt_bytes());
+        let (salt_bytes, iterations) = defaults(mechanism);
+        let mut salt = Mechanism::Sha256.hmac(secret, user.as_bytes());
+        salt.truncate(salt_bytes);
         Credentials {
             mechanism,
-            iterations: mechanism.iterations(),
+            iterations,
             salt,
             stored_key: Vec::new(),
             server_key: Vec::new(),
@@ -245,19 +155,11 @@ impl Exchange {
             ..
         } = &self.credentials;
         let signed = format!("{},{without_proof}", self.so_far);
-        let signature = mechanism.mac(stored_key, signed.as_bytes());
-        if proof.len() != signature.len() || stored_key.is_empty() {
+        if stored_key.is_empty() || !mechanism.verify_proof(stored_key, &signed, &proof) {
             return Err(ScramError::Refused);
         }
-        let client_key: Vec<u8> = proof.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
-        let is_right = mechanism.hash(&client_key).ct_eq(stored_key);
-        match bool::from(is_right) {
-            true => {
-                let own = mechanism.mac(server_key, signed.as_bytes());
-                Ok(format!("v={}", BASE64.encode(own)))
-            }
-            false => Err(ScramError::Refused),
-        }
+        let signature = mechanism.hmac(server_key, signed.as_bytes());
+        Ok(format!("v={}", BASE64.encode(signature)))
     }
 }
 
@@ -270,12 +172,12 @@ mod tests {
     fn the_exchange_of_the_rfc_succeeds_and_a_wrong_proof_does_not() {
         let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("base64");
         let mechanism = Mechanism::Sha256;
-        let salted = mechanism.stretch(b"pencil", &salt, 4096);
+        let keys = mechanism.derive_keys("pencil", &salt, 4096);
         let credentials = Credentials {
             mechanism,
             iterations: 4096,
-            stored_key: mechanism.hash(&mechanism.mac(&salted, b"Client Key")),
-            server_key: mechanism.mac(&salted, b"Server Key"),
+            stored_key: keys.stored_key,
+            server_key: keys.server_key,
             salt,
         };
         let exchange = || {

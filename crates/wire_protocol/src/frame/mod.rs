@@ -8,24 +8,37 @@
 //!
 //! Follows the specification "MongoDB Wire Protocol" and drivers' "OP_MSG" specification.
 
+mod request;
 #[cfg(test)]
 mod tests;
 
+pub use request::{ReadError, exchange, parse_reply, read_message, request, write_request};
+
 /// Largest message in either direction.
 pub const MESSAGE_BYTES_MAX: usize = 48_000_000;
+/// Size of the header: length, request id, `responseTo` and opcode.
 pub const HEADER_BYTES: usize = 16;
+/// Offset of the body in an OP_MSG that starts with its body section.
+pub const BODY_OFFSET: usize = HEADER_BYTES + FLAGS_BYTES + 1;
 const CHECKSUM_BYTES: usize = 4;
 const FLAGS_BYTES: usize = 4;
 /// The shortest BSON document: its length and the closing zero.
 const DOCUMENT_BYTES_MIN: usize = 5;
 
+/// Opcode of the reply to an OP_QUERY.
 pub const OP_REPLY: i32 = 1;
+/// Opcode of the legacy request, which drivers still use for the handshake.
 pub const OP_QUERY: i32 = 2004;
+/// Opcode of a compressed message.
 pub const OP_COMPRESSED: i32 = 2012;
+/// Opcode of a command or its reply.
 pub const OP_MSG: i32 = 2013;
 
+/// OP_MSG flag: the message ends with a CRC-32C.
 pub const CHECKSUM_PRESENT: u32 = 1;
+/// OP_MSG flag: the receiver must not reply, and another message may follow.
 pub const MORE_TO_COME: u32 = 1 << 1;
+/// OP_MSG flag: the client accepts several replies to this request.
 pub const EXHAUST_ALLOWED: u32 = 1 << 16;
 /// Bits 0-15 must be understood by the receiver.
 const REQUIRED_FLAGS: u32 = 0xffff;
@@ -39,26 +52,37 @@ const REPLY_AWAIT_CAPABLE: i32 = 8;
 /// What is wrong with a frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
+    /// The declared length is out of range.
     #[error("message length {0} is outside 16..=48000000")]
     Length(i32),
+    /// The opcode is not supported here.
     #[error("unknown opcode {0}")]
     Opcode(i32),
+    /// The message ends inside the named part.
     #[error("the message is truncated in its {0}")]
     Truncated(&'static str),
+    /// Flag bits that the receiver must understand are unknown.
     #[error("unknown required flag bits {0:#x}")]
     Flags(u32),
+    /// A section is neither a body nor a document sequence.
     #[error("unknown section kind {0}")]
     SectionKind(u8),
+    /// The number of body sections is not one.
     #[error("a message must have exactly one body, found {0}")]
     Bodies(usize),
+    /// The length of a document or section does not fit the message.
     #[error("invalid length {0} inside the message")]
     InnerLength(i32),
+    /// A sequence name or namespace is not UTF-8.
     #[error("a name is not UTF-8")]
     Name,
+    /// The CRC-32C does not match.
     #[error("checksum mismatch")]
     Checksum,
+    /// The compressor id is not supported.
     #[error("compression algorithm {0} was not negotiated")]
     Compressor(u8),
+    /// The compressed data is corrupt.
     #[error("decompressed size does not match the declared size")]
     Compressed,
 }
@@ -68,34 +92,46 @@ pub enum FrameError {
 pub struct Header {
     /// Whole message, this header included.
     pub length: usize,
+    /// Chosen by the sender; the reply repeats it as `responseTo`.
     pub request_id: i32,
+    /// The id of the request that this message answers; 0 in a request.
+    pub response_to: i32,
+    /// [`OP_MSG`], [`OP_QUERY`] or [`OP_COMPRESSED`].
     pub opcode: i32,
 }
 
 impl Header {
     /// Reads the header at the start of `bytes`, which hold at least [`HEADER_BYTES`].
     pub fn parse(bytes: &[u8]) -> Result<Self, FrameError> {
-        let length = i32_at(bytes, 0).ok_or(FrameError::Truncated("header"))?;
-        let request_id = i32_at(bytes, 4).ok_or(FrameError::Truncated("header"))?;
-        let opcode = i32_at(bytes, 12).ok_or(FrameError::Truncated("header"))?;
-        let bytes = usize::try_from(length).map_err(|_| FrameError::Length(length))?;
-        if !(HEADER_BYTES..=MESSAGE_BYTES_MAX).contains(&bytes) {
-            return Err(FrameError::Length(length));
+        let field = |at| i32_at(bytes, at).ok_or(FrameError::Truncated("header"));
+        let header = Header {
+            request_id: field(4)?,
+            response_to: field(8)?,
+            opcode: field(12)?,
+            length: checked_length(field(0)?)?,
+        };
+        if !matches!(header.opcode, OP_MSG | OP_QUERY | OP_COMPRESSED) {
+            return Err(FrameError::Opcode(header.opcode));
         }
-        if !matches!(opcode, OP_MSG | OP_QUERY | OP_COMPRESSED) {
-            return Err(FrameError::Opcode(opcode));
-        }
-        Ok(Header {
-            length: bytes,
-            request_id,
-            opcode,
-        })
+        Ok(header)
     }
+}
+
+/// The length of the message that starts `bytes`; `None` until its first four bytes are there.
+pub fn message_length(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
+    i32_at(bytes, 0).map(checked_length).transpose()
+}
+
+fn checked_length(declared: i32) -> Result<usize, FrameError> {
+    let length = usize::try_from(declared).ok();
+    let length = length.filter(|length| (HEADER_BYTES..=MESSAGE_BYTES_MAX).contains(length));
+    length.ok_or(FrameError::Length(declared))
 }
 
 /// A document sequence (section kind 1): a name and documents back to back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sequence<'a> {
+    /// The command field that the documents belong to.
     pub name: &'a str,
     bytes: &'a [u8],
 }
@@ -126,16 +162,21 @@ impl<'a> Iterator for SequenceDocuments<'a> {
 /// A parsed OP_MSG.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Message<'a> {
+    /// The flag bits.
     pub flags: u32,
+    /// The command or reply, as BSON.
     pub body: &'a [u8],
+    /// The document sequences, in message order.
     pub sequences: Vec<Sequence<'a>>,
 }
 
 impl Message<'_> {
+    /// Whether [`MORE_TO_COME`] is set.
     pub fn more_to_come(&self) -> bool {
         self.flags & MORE_TO_COME != 0
     }
 
+    /// Whether [`EXHAUST_ALLOWED`] is set.
     pub fn exhaust_allowed(&self) -> bool {
         self.flags & EXHAUST_ALLOWED != 0
     }
@@ -210,6 +251,7 @@ fn parse_sequence(section: &[u8]) -> Result<(Sequence<'_>, &[u8]), FrameError> {
 pub struct Query<'a> {
     /// `database.collection`
     pub namespace: &'a str,
+    /// The command, as BSON.
     pub document: &'a [u8],
 }
 
@@ -233,9 +275,13 @@ pub fn parse_query(message: &[u8]) -> Result<Query<'_>, FrameError> {
 /// What an OP_COMPRESSED wraps; `data` is still compressed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Compressed<'a> {
+    /// Opcode of the wrapped message.
     pub original_opcode: i32,
+    /// Uncompressed size, without a header.
     pub original_bytes: usize,
+    /// Id of the compression algorithm.
     pub compressor: u8,
+    /// The compressed message, without a header.
     pub data: &'a [u8],
 }
 
@@ -270,7 +316,7 @@ pub fn write_message(
     flags: u32,
     body: &[u8],
 ) {
-    let length = HEADER_BYTES + FLAGS_BYTES + 1 + body.len();
+    let length = BODY_OFFSET + body.len();
     out.reserve(length);
     write_header(out, length, request_id, response_to, OP_MSG);
     out.extend_from_slice(&flags.to_le_bytes());

@@ -161,3 +161,17 @@ fn a_compressed_shell_names_a_bounded_size() {
         Err(FrameError::InnerLength(48_000_000))
     );
 }
+
+#[test]
+fn a_request_with_a_sequence_is_read_back_and_a_truncated_one_is_not() {
+    let empty: &[u8] = b"\x05\0\0\0\0";
+    let (mut sent, mut read) = (Vec::new(), Vec::new());
+    write_request(&mut sent, 3, empty, Some(("d", [empty; 2].into_iter())));
+    read_message(&mut &sent[..], &mut read).expect("a whole message");
+    let sequence = parse_message(&read).expect("valid").sequences[0];
+    assert_eq!((sequence.name, sequence.documents().count()), ("d", 2));
+    for length in 0..sent.len() {
+        let result = read_message(&mut &sent[..length], &mut read);
+        assert!(matches!(result, Err(ReadError::Io(_))), "{length}");
+    }
+}

@@ -2,14 +2,17 @@
 
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::time::Instant;
 
 use http::Request;
+use load_generator::{Client, Connector};
+use splitmix::Random;
 use tokio::runtime;
 use tokio::task::LocalSet;
 
 use super::grpc::{self, Connection};
 use super::protobuf::{self, Status};
-use crate::load::{Client, Connector, Ids, LoadError, Random, VALUE_BYTES, Values};
+use crate::load::{Ids, LoadError, VALUE_BYTES, Values};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -73,7 +76,10 @@ pub(crate) struct StreamClient {
 }
 
 impl Client for StreamClient {
-    async fn operate(&mut self) -> Result<u64, LoadError> {
+    type Output = u64;
+    type Error = LoadError;
+
+    async fn operate(&mut self, _: Instant) -> Result<u64, LoadError> {
         let head = self.head.clone();
         match &self.operation {
             Operation::Put(ids) => {
@@ -83,7 +89,7 @@ impl Client for StreamClient {
                 grpc::call(&self.connection, head, message).await?;
             }
             Operation::Read { ids, keys } => {
-                let key = ids.at(self.random.below(*keys));
+                let key = ids.at(self.random.scaled(*keys));
                 let message = grpc::frame(|buffer| protobuf::range_request(buffer, &key));
                 let response = grpc::call(&self.connection, head, message).await?;
                 if !protobuf::holds_pair(&response, &key, VALUE_BYTES) {

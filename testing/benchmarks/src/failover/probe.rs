@@ -1,6 +1,6 @@
 //! Writes at the wire, without a driver: the first one that any of some members acknowledges after a moment.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,11 +11,8 @@ use std::time::{Duration, Instant};
 use bson::oid::ObjectId;
 use bson::raw::{RawDocument, RawDocumentBuf};
 use bson::rawdoc;
+use wire_protocol::frame;
 
-const OP_MSG: i32 = 2013;
-const HEADER_BYTES: usize = 16;
-const BODY_AT: usize = HEADER_BYTES + 5;
-const REPLY_BYTES_MAX: usize = 1 << 20;
 /// Between a refusal and the next attempt.
 const PERIOD: Duration = Duration::from_micros(500);
 /// How long one answer, and all of them, may take.
@@ -124,22 +121,6 @@ fn connect(address: SocketAddr) -> io::Result<TcpStream> {
 }
 
 fn exchange(stream: &mut TcpStream, command: &RawDocument) -> io::Result<RawDocumentBuf> {
-    let body = command.as_bytes();
-    let mut message = Vec::with_capacity(BODY_AT + body.len());
-    let length = i32::try_from(BODY_AT + body.len()).map_err(io::Error::other)?;
-    for number in [length, 1, 0, OP_MSG, 0] {
-        message.extend_from_slice(&number.to_le_bytes());
-    }
-    message.push(0);
-    message.extend_from_slice(body);
-    stream.write_all(&message)?;
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let length = usize::try_from(i32::from_le_bytes(length)).unwrap_or(0);
-    if !(BODY_AT..REPLY_BYTES_MAX).contains(&length) {
-        return Err(io::Error::other("not a reply"));
-    }
-    let mut reply = vec![0; length - 4];
-    stream.read_exact(&mut reply)?;
-    RawDocumentBuf::from_bytes(reply.split_off(BODY_AT - 4)).map_err(io::Error::other)
+    let reply = frame::exchange(stream, command.as_bytes()).map_err(io::Error::other)?;
+    RawDocumentBuf::from_bytes(reply).map_err(io::Error::other)
 }

@@ -1,26 +1,25 @@
-//! The load generator: closed-loop clients, each with one operation under way, spread over a few threads.
+//! Closed-loop measurements on `load_generator`, the same for every system.
 //!
-//! Every system is driven by this same code: each thread runs its own single-threaded runtime, so clients of one
-//! thread wake each other without locks, and keeps its own histogram. Operations that end before the warm-up is over,
-//! or after the measurement's end, are not counted. One failed operation fails the measurement: a rate over
-//! errors means nothing.
+//! Operations that end before the warm-up is over, or after the measurement's end, are not counted.
 
-mod run;
 #[cfg(test)]
 mod tests;
 mod values;
 
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use load_generator::{Client, Connector, Limit, Pace, Plan, Recorder, RunError, Schedule};
 
-pub(crate) use run::run;
-pub(crate) use values::{Id, Ids, Random, VALUE_BYTES, Values};
+use crate::mongo::Connections;
+pub(crate) use values::{Id, Ids, VALUE_BYTES, Values};
 
 /// Longest latency the histogram tells apart, in nanoseconds.
 const LATENCY_NS_MAX: u64 = 120_000_000_000;
+/// How long operations under way at the end may still take.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Why a measurement failed.
 #[derive(Debug, thiserror::Error)]
@@ -41,21 +40,14 @@ pub(crate) enum LoadError {
     ThreadLost,
 }
 
-/// One closed-loop client.
-pub(crate) trait Client: 'static {
-    /// Does one operation and says how many documents (or keys) it handled.
-    async fn operate(&mut self) -> Result<u64, LoadError>;
-}
-
-/// Makes the clients of one thread, on that thread.
-pub(crate) trait Connector: Send + Sync {
-    type Client: Client;
-    /// `clients` are numbered over all threads; `total` is how many there are in all.
-    async fn connect(
-        &self,
-        clients: Range<usize>,
-        total: usize,
-    ) -> Result<Vec<Self::Client>, LoadError>;
+impl From<RunError> for LoadError {
+    fn from(error: RunError) -> LoadError {
+        match error {
+            RunError::Runtime(error) => LoadError::Io(error),
+            RunError::Panic => LoadError::ThreadLost,
+            RunError::Hung(timeout) => LoadError::Hung(timeout),
+        }
+    }
 }
 
 /// How hard and how long.
@@ -77,6 +69,65 @@ pub(crate) struct Measurement {
     pub window: Duration,
 }
 
+/// Runs one measurement. `on_edge` is called at the start and at the end of the window, to take readings of its own.
+pub(crate) fn run<C>(
+    connector: &C,
+    shape: Shape,
+    mut on_edge: impl FnMut(),
+) -> Result<Measurement, LoadError>
+where
+    C: Connector<Client: Client<Output: Into<u64>, Error = LoadError>>,
+{
+    let plan = Plan {
+        clients: shape.clients,
+        threads: shape.threads,
+        warm_up: shape.warm_up,
+        limit: Limit::Duration(shape.measure),
+        pace: Pace::ClosedLoop,
+        drain_timeout: Some(DRAIN_TIMEOUT),
+    };
+    let window = |it: &Schedule| it.measure_from..it.measure_from + shape.measure;
+    let recorder = |_, it: &Schedule| InWindow(window(it), Measurement::new(shape.measure));
+    let threads = load_generator::run(connector, plan, recorder, |schedule, _| {
+        for edge in [window(schedule).start, window(schedule).end] {
+            std::thread::sleep(edge.saturating_duration_since(Instant::now()));
+            on_edge();
+        }
+    })?;
+    let mut total = Measurement::new(shape.measure);
+    threads.iter().for_each(|thread| total.merge(&thread.1));
+    Ok(total)
+}
+
+/// Runs without a warm-up or readings, to load data.
+pub(crate) fn burst(
+    connections: &Connections,
+    clients: usize,
+    threads: usize,
+    measure: Duration,
+) -> Result<Measurement, LoadError> {
+    let shape = Shape {
+        clients,
+        threads,
+        warm_up: Duration::ZERO,
+        measure,
+    };
+    run(connections, shape, || {})
+}
+
+/// Records the operations that end within a window; their output is the number of documents or keys.
+struct InWindow(Range<Instant>, Measurement);
+
+impl<Handled: Into<u64>> Recorder<Handled> for InWindow {
+    fn record(&mut self, started: Instant, ended: Instant, handled: Handled) {
+        if self.0.contains(&ended) {
+            self.1.handled += handled.into();
+            let nanoseconds = u64::try_from((ended - started).as_nanos()).unwrap_or(LATENCY_NS_MAX);
+            self.1.latency_ns.saturating_record(nanoseconds.max(1));
+        }
+    }
+}
+
 impl Measurement {
     fn new(window: Duration) -> Self {
         Measurement {
@@ -85,12 +136,6 @@ impl Measurement {
                 .expect("constant bounds and precision that the histogram accepts"),
             window,
         }
-    }
-
-    fn record(&mut self, handled: u64, latency: Duration) {
-        self.handled += handled;
-        let nanoseconds = u64::try_from(latency.as_nanos()).unwrap_or(LATENCY_NS_MAX);
-        self.latency_ns.saturating_record(nanoseconds.max(1));
     }
 
     fn merge(&mut self, other: &Measurement) {

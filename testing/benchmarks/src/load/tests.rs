@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use super::run::share;
 use super::*;
 
 struct Fixed {
@@ -13,7 +12,10 @@ struct Fixed {
 }
 
 impl Client for Fixed {
-    async fn operate(&mut self) -> Result<u64, LoadError> {
+    type Output = u64;
+    type Error = LoadError;
+
+    async fn operate(&mut self, _: Instant) -> Result<u64, LoadError> {
         tokio::time::sleep(Duration::from_millis(2)).await;
         if self.fails {
             return Err(LoadError::Refused("on purpose".to_owned()));
@@ -23,6 +25,7 @@ impl Client for Fixed {
 }
 
 struct FixedConnector {
+    /// One bit for each client.
     connected: AtomicUsize,
     failing_client: Option<usize>,
     refuse: bool,
@@ -34,7 +37,8 @@ impl Connector for FixedConnector {
         if self.refuse && clients.start == 0 {
             return Err(LoadError::Refused("no connections".to_owned()));
         }
-        self.connected.fetch_add(clients.len(), Ordering::Relaxed);
+        let bits = clients.clone().map(|client| 1 << client).sum();
+        self.connected.fetch_add(bits, Ordering::Relaxed);
         Ok(clients
             .map(|client| Fixed {
                 handled: 3,
@@ -64,7 +68,7 @@ fn counts_what_ends_inside_the_window() {
     let connector = connector();
     let mut edges = 0;
     let measured = run(&connector, SHAPE, || edges += 1).unwrap();
-    assert_eq!(connector.connected.load(Ordering::Relaxed), 5);
+    assert_eq!(connector.connected.load(Ordering::Relaxed), 0b11111);
     assert_eq!(edges, 2);
     assert_eq!(measured.handled, measured.latency_ns.len() * 3);
     // Operations take 2 ms or more: 5 clients cannot finish more than 250 in 100 ms, some must have finished.
@@ -94,16 +98,6 @@ fn a_thread_that_cannot_connect_ends_the_run_and_says_why() {
 }
 
 #[test]
-fn clients_are_shared_without_gap_or_overlap() {
-    for (clients, threads) in [(1, 1), (5, 2), (256, 3), (2, 2)] {
-        let shares: Vec<usize> = (0..threads)
-            .flat_map(|index| share(clients, threads, index))
-            .collect();
-        assert_eq!(shares, (0..clients).collect::<Vec<_>>());
-    }
-}
-
-#[test]
 fn ids_ascend_and_are_reachable_by_number() {
     let ids = Ids::fresh();
     let first = ids.take();
@@ -122,14 +116,4 @@ fn values_differ_and_have_the_stated_size() {
     assert_eq!(first.len(), VALUE_BYTES);
     assert_ne!(first, one.next());
     assert_ne!(first, other.next());
-}
-
-#[test]
-fn random_numbers_stay_below_their_limit() {
-    let mut random = Random::new(1);
-    let mut seen = [false; 5];
-    for _ in 0..200 {
-        seen[random.below(5) as usize] = true;
-    }
-    assert_eq!(seen, [true; 5]);
 }

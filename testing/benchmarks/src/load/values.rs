@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use splitmix::Random;
+
 /// Bytes of every value written, in every system.
 pub(crate) const VALUE_BYTES: usize = 256;
 /// Random bytes that values are cut from; far more than a compression window.
@@ -28,7 +30,7 @@ impl Ids {
         let mut random = Random::new(now.as_nanos() as u64);
         let mut prefix = [0; 7];
         prefix[..4].copy_from_slice(&(now.as_secs() as u32).to_be_bytes());
-        prefix[4..].copy_from_slice(&random.next_u64().to_be_bytes()[..3]);
+        prefix[4..].copy_from_slice(&random.next().to_be_bytes()[..3]);
         Self::with_prefix(prefix)
     }
 
@@ -69,7 +71,7 @@ impl Values {
         let mut random = Random::new(seed);
         let mut pool = vec![0; POOL_BYTES];
         for chunk in pool.chunks_exact_mut(8) {
-            chunk.copy_from_slice(&random.next_u64().to_le_bytes());
+            chunk.copy_from_slice(&random.next().to_le_bytes());
         }
         Values {
             pool: pool.into(),
@@ -81,31 +83,12 @@ impl Values {
     pub(crate) fn for_client(&self, client: usize) -> Self {
         Values {
             pool: Arc::clone(&self.pool),
-            random: Random::new(self.random.0 ^ (client as u64 + 1).rotate_left(32)),
+            random: Random::new(self.random.state() ^ (client as u64 + 1).rotate_left(32)),
         }
     }
 
     pub(crate) fn next(&mut self) -> &[u8] {
-        let at = self.random.below((POOL_BYTES - VALUE_BYTES) as u64) as usize;
+        let at = self.random.scaled((POOL_BYTES - VALUE_BYTES) as u64) as usize;
         &self.pool[at..at + VALUE_BYTES]
-    }
-}
-
-/// Cheap numbers, good enough to choose keys and fill values.
-#[derive(Debug, Clone)]
-pub(crate) struct Random(u64);
-
-impl Random {
-    pub(crate) fn new(seed: u64) -> Self {
-        Random(seed)
-    }
-
-    pub(crate) fn next_u64(&mut self) -> u64 {
-        platform::splitmix64(&mut self.0)
-    }
-
-    /// A number less than `limit`, by multiplication; the bias is below 2^-32 for the limits used here.
-    pub(crate) fn below(&mut self, limit: u64) -> u64 {
-        ((u128::from(self.next_u64()) * u128::from(limit)) >> 64) as u64
     }
 }

@@ -2,18 +2,16 @@
 
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use bson::raw::RawDocumentBuf;
 use bson::rawdoc;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use client::nonblocking::Connection;
+use load_generator::{Connector, Template};
+use splitmix::Random;
 
-use super::message::{self, MessageTemplate};
+use super::message::Requests;
 use super::reply::{self, FindCheck, InsertCheck};
-use crate::load::{Client, Connector, Id, Ids, LoadError, Random, Values};
-
-const READ_BYTES: usize = 16 << 10;
+use crate::load::{Id, Ids, LoadError, Values};
 
 /// What each client does, over and over.
 #[derive(Debug, Clone)]
@@ -50,25 +48,32 @@ impl Connector for Connections {
 }
 
 impl Connections {
+    /// Clients that insert `batch` documents at a time, with values drawn from `seed`.
+    pub(crate) fn inserting(member: SocketAddr, ids: Ids, batch: usize, seed: u64) -> Self {
+        Connections {
+            member,
+            collection: super::WRITE_COLLECTION,
+            operation: Operation::Insert { ids, batch },
+            values: Values::new(seed),
+        }
+    }
+
     async fn connect_one(&self, client: usize) -> Result<ConnectionClient, LoadError> {
-        let mut link = Link::connect(self.member).await?;
-        let cluster_time = handshake(&mut link).await?;
-        let cluster_time = cluster_time.as_deref();
+        let (link, requests) = handshake(self.member, self.collection).await?;
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        let mut random = Random::new(now.as_nanos() as u64 ^ (client as u64).rotate_left(40));
-        let session = message::session(&mut random);
+        let random = Random::new(now.as_nanos() as u64 ^ (client as u64).rotate_left(40));
         let (message, work) = match &self.operation {
             Operation::Insert { ids, batch } => (
-                MessageTemplate::insert(self.collection, &session, cluster_time, *batch),
+                requests.insert(*batch),
                 Work::Insert {
                     ids: ids.clone(),
                     check: InsertCheck::new(*batch as i32),
                 },
             ),
             Operation::Find { ids, documents } => (
-                MessageTemplate::find(self.collection, &session, cluster_time),
+                requests.find(),
                 Work::Find {
                     ids: ids.clone(),
                     documents: *documents,
@@ -92,20 +97,35 @@ impl Connections {
     }
 }
 
-/// The opening `hello`. Returns the cluster time, which drivers send back with every command.
-pub(super) async fn handshake(link: &mut Link) -> Result<Option<RawDocumentBuf>, LoadError> {
+/// Connects and starts a session. Its requests repeat the cluster time of `hello`, as drivers do.
+pub(super) async fn handshake(
+    address: SocketAddr,
+    collection: &str,
+) -> Result<(Connection, Requests<'_>), LoadError> {
+    let opened = Connection::open(address.to_string(), None).await;
+    let mut link = opened.map_err(|error| LoadError::Connect {
+        address,
+        reason: error.to_string(),
+    })?;
     let hello = rawdoc! { "hello": 1, "helloOk": true, "$db": "admin" };
-    let reply = link.exchange(&message::encode(&hello, None)).await?;
+    let reply = link
+        .round_trip(&client::message::encode(0, &hello, None))
+        .await?;
     let body = reply::succeeded(reply)?;
     if reply::number(body, "isWritablePrimary") != Some(1.0) {
         return Err(LoadError::Refused(
             "the member is not the primary".to_owned(),
         ));
     }
-    Ok(body
-        .get_document("$clusterTime")
-        .ok()
-        .map(|time| time.to_owned()))
+    let requests = Requests {
+        collection,
+        session: load_generator::new_session(),
+        cluster_time: body
+            .get_document("$clusterTime")
+            .ok()
+            .map(|it| it.to_owned()),
+    };
+    Ok((link, requests))
 }
 
 #[derive(Debug)]
@@ -123,21 +143,23 @@ enum Work {
 
 /// One closed-loop client.
 pub(crate) struct ConnectionClient {
-    link: Link,
-    message: MessageTemplate,
+    link: Connection,
+    message: Template,
     work: Work,
     values: Values,
     random: Random,
     operations: i64,
 }
 
-impl Client for ConnectionClient {
-    async fn operate(&mut self) -> Result<u64, LoadError> {
+impl load_generator::Client for ConnectionClient {
+    type Output = u64;
+    type Error = LoadError;
+
+    async fn operate(&mut self, _: Instant) -> Result<u64, LoadError> {
         self.operations += 1;
-        self.message.set_request_id(self.operations as i32);
+        self.message.set_number(self.operations);
         match &mut self.work {
             Work::Insert { ids, check } => {
-                self.message.set_number(self.operations);
                 let documents = self.message.ids();
                 for which in 0..documents {
                     self.message.set_id(which, &ids.take());
@@ -146,7 +168,7 @@ impl Client for ConnectionClient {
                 if documents == 1 {
                     self.message.set_value(0, self.values.next());
                 }
-                let reply = self.link.exchange(self.message.bytes()).await?;
+                let reply = self.link.round_trip(self.message.bytes()).await?;
                 check.check(reply)?;
                 Ok(documents as u64)
             }
@@ -155,61 +177,11 @@ impl Client for ConnectionClient {
                 documents,
                 check,
             } => {
-                let id: Id = ids.at(self.random.below(*documents));
+                let id: Id = ids.at(self.random.scaled(*documents));
                 self.message.set_id(0, &id);
-                let reply = self.link.exchange(self.message.bytes()).await?;
+                let reply = self.link.round_trip(self.message.bytes()).await?;
                 check.check(reply, &id)?;
                 Ok(1)
-            }
-        }
-    }
-}
-
-/// One connection with one request under way.
-pub(super) struct Link {
-    stream: TcpStream,
-    buffer: Vec<u8>,
-    filled: usize,
-}
-
-impl Link {
-    pub(super) async fn connect(address: SocketAddr) -> Result<Self, LoadError> {
-        let stream = TcpStream::connect(address)
-            .await
-            .map_err(|error| LoadError::Connect {
-                address,
-                reason: error.to_string(),
-            })?;
-        stream.set_nodelay(true)?;
-        Ok(Link {
-            stream,
-            buffer: vec![0; READ_BYTES],
-            filled: 0,
-        })
-    }
-
-    /// Sends a request and returns its whole reply.
-    pub(super) async fn exchange(&mut self, request: &[u8]) -> Result<&[u8], LoadError> {
-        self.stream.write_all(request).await?;
-        self.filled = 0;
-        loop {
-            let count = self.stream.read(&mut self.buffer[self.filled..]).await?;
-            if count == 0 {
-                return Err(LoadError::Protocol(
-                    "the server closed the connection".to_owned(),
-                ));
-            }
-            self.filled += count;
-            if let Some(length) = message::length(&self.buffer[..self.filled]) {
-                if self.filled > length {
-                    return Err(LoadError::Protocol("more than one reply".to_owned()));
-                }
-                if self.filled == length {
-                    return Ok(&self.buffer[..length]);
-                }
-                if length > self.buffer.len() {
-                    self.buffer.resize(length, 0);
-                }
             }
         }
     }

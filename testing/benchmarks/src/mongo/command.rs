@@ -1,34 +1,20 @@
 //! Commands outside the measurements: who leads, is the cluster whole, load documents.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 
 use bson::raw::{RawDocument, RawDocumentBuf};
 use bson::rawdoc;
 
-use super::{message, reply};
+use super::{Exchange, message, reply};
 use crate::cluster::ANSWER_TIMEOUT;
 use crate::load::LoadError;
 
-const REPLY_BYTES_MAX: usize = 48 << 20;
-
 /// A blocking connection to one member.
-pub(crate) struct Control {
-    stream: TcpStream,
-}
+pub(crate) struct Control(Exchange);
 
 impl Control {
     pub(crate) fn connect(address: SocketAddr) -> Result<Self, LoadError> {
-        let stream = TcpStream::connect_timeout(&address, ANSWER_TIMEOUT).map_err(|error| {
-            LoadError::Connect {
-                address,
-                reason: error.to_string(),
-            }
-        })?;
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-        stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
-        stream.set_nodelay(true)?;
-        Ok(Control { stream })
+        Exchange::with_timeout(address, ANSWER_TIMEOUT).map(Control)
     }
 
     pub(crate) fn is_primary(&mut self) -> Result<bool, LoadError> {
@@ -98,18 +84,6 @@ impl Control {
     }
 
     fn run(&mut self, command: &RawDocument) -> Result<RawDocumentBuf, LoadError> {
-        self.stream.write_all(&message::encode(command, None))?;
-        let mut reply = vec![0; message::HEADER_BYTES];
-        self.stream.read_exact(&mut reply)?;
-        let length = message::length(&reply).unwrap_or(0);
-        if !(message::BODY_AT..REPLY_BYTES_MAX).contains(&length) {
-            return Err(LoadError::Protocol(format!(
-                "a reply of {length} bytes, by its header"
-            )));
-        }
-        reply.resize(length, 0);
-        self.stream
-            .read_exact(&mut reply[message::HEADER_BYTES..])?;
-        Ok(reply::succeeded(&reply)?.to_owned())
+        Ok(self.0.run(command)?.0.to_owned())
     }
 }

@@ -1,12 +1,14 @@
 //! One blocking connection that tells how long each answer took: nothing of the caller's runs between the first byte of a
 //! request and the last byte of its reply.
 
-use std::io::{Read, Write};
+use std::io::{BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use bson::raw::{RawDocument, RawDocumentBuf};
 use bson::rawdoc;
+use client::message::encode;
+use wire_protocol::frame::{self, ReadError};
 
 use super::{message, reply};
 use crate::load::LoadError;
@@ -14,26 +16,30 @@ use crate::load::LoadError;
 /// Building an index over everything there is is one command.
 const TIMEOUT: Duration = Duration::from_secs(600);
 const BUFFER_BYTES: usize = 64 << 10;
-const REPLY_BYTES_MAX: usize = 48 << 20;
 
 /// The connection.
 pub(crate) struct Exchange {
-    stream: TcpStream,
+    stream: BufReader<TcpStream>,
     buffer: Vec<u8>,
 }
 
 impl Exchange {
     pub(crate) fn connect(address: SocketAddr) -> Result<Self, LoadError> {
-        let stream = TcpStream::connect(address).map_err(|error| LoadError::Connect {
-            address,
-            reason: error.to_string(),
-        })?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.set_write_timeout(Some(TIMEOUT))?;
+        Self::with_timeout(address, TIMEOUT)
+    }
+
+    pub(super) fn with_timeout(address: SocketAddr, timeout: Duration) -> Result<Self, LoadError> {
+        let stream =
+            TcpStream::connect_timeout(&address, timeout).map_err(|error| LoadError::Connect {
+                address,
+                reason: error.to_string(),
+            })?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
         stream.set_nodelay(true)?;
         Ok(Exchange {
-            stream,
-            buffer: vec![0; BUFFER_BYTES],
+            stream: BufReader::with_capacity(BUFFER_BYTES, stream),
+            buffer: Vec::with_capacity(BUFFER_BYTES),
         })
     }
 
@@ -42,7 +48,7 @@ impl Exchange {
         &mut self,
         command: &RawDocument,
     ) -> Result<(&RawDocument, Duration), LoadError> {
-        self.timed(&message::encode(command, None))
+        self.timed(&encode(0, command, None))
     }
 
     /// Inserts documents; all of them, or it is an error.
@@ -52,7 +58,7 @@ impl Exchange {
         documents: &[RawDocumentBuf],
     ) -> Result<(), LoadError> {
         let body = rawdoc! { "insert": collection, "ordered": false, "$db": message::DATABASE };
-        let request = message::encode(&body, Some(("documents", documents)));
+        let request = encode(0, &body, Some(("documents", documents)));
         let (answer, _) = self.timed(&request)?;
         if reply::number(answer, "n") == Some(documents.len() as f64) {
             Ok(())
@@ -63,37 +69,12 @@ impl Exchange {
 
     fn timed(&mut self, request: &[u8]) -> Result<(&RawDocument, Duration), LoadError> {
         let from = Instant::now();
-        self.stream.write_all(request)?;
-        let length = self.receive()?;
+        self.stream.get_mut().write_all(request)?;
+        frame::read_message(&mut self.stream, &mut self.buffer).map_err(|error| match error {
+            ReadError::Io(error) => LoadError::Io(error),
+            ReadError::Frame(error) => LoadError::Protocol(error.to_string()),
+        })?;
         let took = from.elapsed();
-        Ok((reply::succeeded(&self.buffer[..length])?, took))
-    }
-
-    /// Reads one reply; its length.
-    fn receive(&mut self) -> Result<usize, LoadError> {
-        let mut filled = 0;
-        loop {
-            let count = self.stream.read(&mut self.buffer[filled..])?;
-            if count == 0 {
-                return Err(LoadError::Protocol(
-                    "the server closed the connection".to_owned(),
-                ));
-            }
-            filled += count;
-            let Some(length) = message::length(&self.buffer[..filled]) else {
-                continue;
-            };
-            if !(message::BODY_AT..REPLY_BYTES_MAX).contains(&length) || filled > length {
-                return Err(LoadError::Protocol(format!(
-                    "a reply of {length} bytes by its header, of which {filled} came"
-                )));
-            }
-            if filled == length {
-                return Ok(length);
-            }
-            if length > self.buffer.len() {
-                self.buffer.resize(length, 0);
-            }
-        }
+        Ok((reply::succeeded(&self.buffer)?, took))
     }
 }

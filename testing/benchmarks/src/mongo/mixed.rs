@@ -4,11 +4,15 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
-use super::client::{Link, handshake};
-use super::message::{self, MessageTemplate};
+use client::nonblocking::Connection;
+use load_generator::{Client, Template};
+use splitmix::Random;
+
+use super::client::handshake;
 use super::reply;
-use crate::load::{Client, Ids, LoadError, Random, Values};
+use crate::load::{Ids, LoadError, Values};
 
 /// Documents next to either end of the set that are not touched: others may be inserting or deleting them.
 const MARGIN: u64 = 10_000;
@@ -24,6 +28,13 @@ const _: () = assert!(INSERTIONS == DELETIONS && REPLACEMENTS + INSERTIONS + DEL
 pub(crate) enum Kind {
     Write,
     Read,
+}
+
+/// Either kind handles one document.
+impl From<Kind> for u64 {
+    fn from(_: Kind) -> u64 {
+        1
+    }
 }
 
 /// The set, shared by all clients.
@@ -60,20 +71,16 @@ impl Mixed {
         member: SocketAddr,
         client: usize,
     ) -> Result<MixedClient, LoadError> {
-        let mut link = Link::connect(member).await?;
-        let time = handshake(&mut link).await?;
-        let time = time.as_deref();
-        let mut random = Random::new(0x5eed ^ (client as u64).rotate_left(40));
-        let session = message::session(&mut random);
+        let (link, requests) = handshake(member, self.collection).await?;
         Ok(MixedClient {
-            insert: MessageTemplate::insert(self.collection, &session, time, 1),
-            replace: MessageTemplate::replace(self.collection, &session, time),
-            delete: MessageTemplate::delete(self.collection, &session, time),
-            find: MessageTemplate::find(self.collection, &session, time),
+            insert: requests.insert(1),
+            replace: requests.replace(),
+            delete: requests.delete(),
+            find: requests.find(),
             values: self.values.for_client(client),
             set: self.clone(),
             link,
-            random,
+            random: Random::new(0x5eed ^ (client as u64).rotate_left(40)),
             operations: 0,
         })
     }
@@ -82,21 +89,24 @@ impl Mixed {
 /// One client.
 pub(crate) struct MixedClient {
     set: Mixed,
-    link: Link,
-    insert: MessageTemplate,
-    replace: MessageTemplate,
-    delete: MessageTemplate,
-    find: MessageTemplate,
+    link: Connection,
+    insert: Template,
+    replace: Template,
+    delete: Template,
+    find: Template,
     values: Values,
     random: Random,
     operations: i64,
 }
 
-impl MixedClient {
+impl Client for MixedClient {
+    type Output = Kind;
+    type Error = LoadError;
+
     /// Does one operation, chosen at random, and says which.
-    pub(crate) async fn next(&mut self) -> Result<Kind, LoadError> {
+    async fn operate(&mut self, _: Instant) -> Result<Kind, LoadError> {
         self.operations += 1;
-        let drawn = self.random.below(100);
+        let drawn = self.random.scaled(100);
         let (message, kind) = if drawn < REPLACEMENTS {
             let number = self.any();
             let id = self.set.ids.at(number);
@@ -118,25 +128,20 @@ impl MixedClient {
             self.find.set_id(0, &id);
             (&mut self.find, Kind::Read)
         };
-        message.set_request_id(self.operations as i32);
         message.set_number(self.operations);
-        let answer = reply::succeeded(self.link.exchange(message.bytes()).await?)?;
+        let answer = reply::succeeded(self.link.round_trip(message.bytes()).await?)?;
         if let Ok(Some(errors)) = answer.get("writeErrors") {
             return Err(LoadError::Refused(format!("{errors:?}")));
         }
         Ok(kind)
     }
+}
 
+impl MixedClient {
     /// The number of a document that is there.
     fn any(&mut self) -> u64 {
         let from = self.set.oldest.load(Ordering::Relaxed) + MARGIN;
         let to = self.set.ids.taken().saturating_sub(MARGIN);
-        from + self.random.below(to.saturating_sub(from).max(1))
-    }
-}
-
-impl Client for MixedClient {
-    async fn operate(&mut self) -> Result<u64, LoadError> {
-        self.next().await.map(|_| 1)
+        from + self.random.scaled(to.saturating_sub(from).max(1))
     }
 }

@@ -15,7 +15,7 @@ pub(crate) const WRITE_COLLECTION: &str = "written";
 /// Where the documents that are read lie.
 pub(crate) const READ_COLLECTION: &str = "points";
 
-pub(crate) use client::{Connections, Operation};
+pub(crate) use self::client::{Connections, Operation};
 pub(crate) use command::Control;
 pub(crate) use exchange::Exchange;
 pub(crate) use message::DATABASE;

@@ -2,8 +2,9 @@
 //! that prove success are looked for where they stood last time, then anywhere, and only then is the reply parsed.
 
 use bson::raw::{RawBsonRef, RawDocument};
+use load_generator::find_all;
+use wire_protocol::frame;
 
-use super::message::{BODY_AT, HEADER_BYTES, OP_MSG, places};
 use crate::load::{Id, LoadError};
 
 const OK_DOUBLE: &[u8] = b"\x01ok\x00\x00\x00\x00\x00\x00\x00\xf0\x3f";
@@ -26,7 +27,7 @@ impl Pattern {
         if there == Some(&self.bytes) {
             return true;
         }
-        match places(reply, &self.bytes).first() {
+        match find_all(reply, &self.bytes).first() {
             Some(at) => {
                 self.last_at = *at;
                 true
@@ -57,10 +58,10 @@ impl InsertCheck {
 
     pub(super) fn check(&mut self, reply: &[u8]) -> Result<(), LoadError> {
         // An acknowledged write is not enough: errors of single documents come with ok: 1.
-        if is_message(reply)
+        if frame::parse_reply(reply).is_ok()
             && self.ok.stands_in(reply)
             && self.n.stands_in(reply)
-            && places(reply, b"write").is_empty()
+            && find_all(reply, b"write").is_empty()
         {
             return Ok(());
         }
@@ -93,7 +94,8 @@ impl FindCheck {
 
     pub(super) fn check(&mut self, reply: &[u8], id: &Id) -> Result<(), LoadError> {
         self.id.bytes[ID_NAME.len()..].copy_from_slice(id);
-        if is_message(reply) && self.id.stands_in(reply) && self.ok.stands_in(reply) {
+        if frame::parse_reply(reply).is_ok() && self.id.stands_in(reply) && self.ok.stands_in(reply)
+        {
             return Ok(());
         }
         let body = succeeded(reply)?;
@@ -115,11 +117,8 @@ pub(super) fn succeeded(reply: &[u8]) -> Result<&RawDocument, LoadError> {
 
 /// The body of an OP_MSG without sequences.
 pub(super) fn body(message: &[u8]) -> Result<&RawDocument, LoadError> {
-    if !is_message(message) {
-        return Err(LoadError::Protocol("not an OP_MSG".to_owned()));
-    }
-    RawDocument::from_bytes(&message[BODY_AT..])
-        .map_err(|error| LoadError::Protocol(format!("a malformed document: {error}")))
+    let (_, body) = client::message::decode(message).map_err(LoadError::Protocol)?;
+    Ok(body)
 }
 
 /// A number or truth value of a reply.
@@ -131,12 +130,4 @@ pub(crate) fn number(document: &RawDocument, name: &str) -> Option<f64> {
         RawBsonRef::Boolean(value) => Some(f64::from(u8::from(value))),
         _ => None,
     }
-}
-
-/// An OP_MSG that begins with its body and carries no checksum.
-fn is_message(bytes: &[u8]) -> bool {
-    bytes.len() > BODY_AT
-        && bytes[12..HEADER_BYTES] == OP_MSG.to_le_bytes()
-        && bytes[HEADER_BYTES] & 1 == 0
-        && bytes[BODY_AT - 1] == 0
 }

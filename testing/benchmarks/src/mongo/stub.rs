@@ -8,15 +8,15 @@ use bson::oid::ObjectId;
 use bson::raw::RawDocumentBuf;
 use bson::spec::BinarySubtype;
 use bson::{Binary, rawdoc};
+use load_generator::find_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use wire_protocol::frame::{self, BODY_OFFSET};
 
-use super::message::{self, BODY_AT, HEADER_BYTES, places};
 use crate::load::VALUE_BYTES;
 
 const ID_NAME: &[u8] = b"\x07_id\x00";
 const BUFFER_BYTES: usize = 64 << 10;
-const REQUEST_BYTES_MAX: usize = 48 << 20;
 
 /// Replies made once; what differs (response-to, the id found) is written over.
 #[derive(Clone)]
@@ -43,7 +43,7 @@ impl Replies {
             };
             body.append(bson::cstr!("$clusterTime"), signed);
             body.append(bson::cstr!("operationTime"), time);
-            message::encode(&body, None)
+            frame::request(body.as_bytes())
         };
         let value = Binary {
             subtype: BinarySubtype::Generic,
@@ -54,7 +54,7 @@ impl Replies {
             "cursor": { "firstBatch": [document], "id": 0_i64, "ns": "compare.points" }, "ok": 1.0,
         };
         let find = with_times(found);
-        let find_id_at = places(&find, ID_NAME)
+        let find_id_at = find_all(&find, ID_NAME)
             .first()
             .map(|at| at + ID_NAME.len())
             .expect("the reply was built with an _id");
@@ -70,11 +70,11 @@ impl Replies {
 
     /// The reply to a whole request; `None` for what the stub does not know.
     fn answer(&mut self, request: &[u8]) -> Option<&[u8]> {
-        let name = request.get(BODY_AT + 5..)?;
+        let name = request.get(BODY_OFFSET + 5..)?;
         let reply = if name.starts_with(b"insert\0") {
             &mut self.insert
         } else if name.starts_with(b"find\0") {
-            let id_at = *places(request, ID_NAME).first()? + ID_NAME.len();
+            let id_at = *find_all(request, ID_NAME).first()? + ID_NAME.len();
             let id = request.get(id_at..id_at + 12)?;
             self.find[self.find_id_at..self.find_id_at + 12].copy_from_slice(id);
             &mut self.find
@@ -121,10 +121,9 @@ async fn converse(mut stream: TcpStream, mut replies: Replies) -> io::Result<()>
             return Ok(());
         }
         filled += count;
-        while let Some(length) = message::length(&buffer[..filled]) {
-            if !(HEADER_BYTES..REQUEST_BYTES_MAX).contains(&length) {
-                return Ok(());
-            }
+        while let Some(length) =
+            frame::message_length(&buffer[..filled]).map_err(io::Error::other)?
+        {
             if filled < length {
                 if length > buffer.len() {
                     buffer.resize(length, 0);

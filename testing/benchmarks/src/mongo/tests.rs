@@ -2,54 +2,48 @@
 
 use std::time::Duration;
 
-use bson::raw::RawDocument;
-use bson::{Document, doc, rawdoc};
+use bson::{Document, RawDocumentBuf, doc, rawdoc};
+use wire_protocol::frame;
 
 use super::client::{Connections, Operation};
-use super::message::{self, BODY_AT, MessageTemplate, encode, places};
+use super::message::Requests;
 use super::reply::{FindCheck, InsertCheck, body, succeeded};
 use super::stub;
-use crate::load::{Ids, LoadError, Random, Shape, VALUE_BYTES, Values, run};
+use crate::load::{Ids, LoadError, Shape, VALUE_BYTES, Values, run};
 
 fn documents_of(bytes: &[u8]) -> (Document, Vec<Document>) {
-    assert_eq!(message::length(bytes), Some(bytes.len()));
-    let read = |at: usize| {
-        let length = message::length(&bytes[at..]).unwrap();
-        let raw = RawDocument::from_bytes(&bytes[at..at + length]).unwrap();
-        (Document::try_from(raw).unwrap(), at + length)
-    };
-    let (body, mut at) = read(BODY_AT);
-    let mut documents = Vec::new();
-    if at < bytes.len() {
-        assert_eq!(bytes[at], 1);
-        assert_eq!(
-            message::length(&bytes[at + 1..]),
-            Some(bytes.len() - at - 1)
-        );
-        assert_eq!(&bytes[at + 5..at + 15], b"documents\0");
-        at += 15;
-        while at < bytes.len() {
-            let (document, next) = read(at);
-            documents.push(document);
-            at = next;
-        }
+    assert_eq!(frame::message_length(bytes), Ok(Some(bytes.len())));
+    let message = frame::parse_message(bytes).unwrap();
+    let read = |bytes: &[u8]| Document::from_reader(bytes).unwrap();
+    let sequences = message.sequences.iter().filter(|it| it.name == "documents");
+    (
+        read(message.body),
+        sequences.flat_map(|it| it.documents()).map(read).collect(),
+    )
+}
+
+fn requests() -> Requests<'static> {
+    Requests {
+        collection: "things",
+        session: load_generator::new_session(),
+        cluster_time: Some(rawdoc! { "clusterTime": 1 }),
     }
-    (body, documents)
+}
+
+fn encode(body: &RawDocumentBuf) -> Vec<u8> {
+    frame::request(body.as_bytes())
 }
 
 #[test]
 fn an_insert_is_a_retryable_write_with_the_parts_written_over() {
-    let session = message::session(&mut Random::new(3));
-    let time = rawdoc! { "clusterTime": 1 };
-    let mut prepared = MessageTemplate::insert("things", &session, Some(&time), 2);
+    let mut prepared = requests().insert(2);
     let ids = Ids::fresh();
-    prepared.set_request_id(77);
     prepared.set_number(5);
     for which in 0..prepared.ids() {
         prepared.set_id(which, &ids.take());
         prepared.set_value(which, &[which as u8; VALUE_BYTES]);
     }
-    assert_eq!(prepared.bytes()[4..8], 77_i32.to_le_bytes());
+    assert_eq!(prepared.bytes()[4..8], 5_i32.to_le_bytes());
     let (body, documents) = documents_of(prepared.bytes());
     assert_eq!(body.get_str("insert").unwrap(), "things");
     assert_eq!(body.get_i64("txnNumber").unwrap(), 5);
@@ -72,8 +66,7 @@ fn an_insert_is_a_retryable_write_with_the_parts_written_over() {
 
 #[test]
 fn a_find_asks_for_the_id_written_over() {
-    let session = message::session(&mut Random::new(3));
-    let mut prepared = MessageTemplate::find("things", &session, None);
+    let mut prepared = requests().find();
     prepared.set_id(0, b"twelve bytes");
     let (body, _) = documents_of(prepared.bytes());
     let filter = body.get_document("filter").unwrap();
@@ -85,22 +78,6 @@ fn a_find_asks_for_the_id_written_over() {
 }
 
 #[test]
-fn sessions_differ_and_are_version_4() {
-    let mut random = Random::new(9);
-    let one = message::session(&mut random);
-    assert_ne!(one, message::session(&mut random));
-    let id = one.get_binary("id").unwrap();
-    assert_eq!((id.bytes[6] >> 4, id.bytes[8] >> 6), (4, 2));
-}
-
-#[test]
-fn places_do_not_overlap() {
-    assert_eq!(places(b"aaaa", b"aa"), [0, 2]);
-    assert_eq!(places(b"abcab", b"ab"), [0, 3]);
-    assert!(places(b"a", b"ab").is_empty());
-}
-
-#[test]
 fn an_insert_counts_when_all_its_documents_are_acknowledged() {
     let mut check = InsertCheck::new(2);
     for reply in [
@@ -108,7 +85,7 @@ fn an_insert_counts_when_all_its_documents_are_acknowledged() {
         rawdoc! { "electionId": 1, "n": 2, "ok": 1.0 },
         rawdoc! { "n": 2_i64, "ok": 1 },
     ] {
-        check.check(&encode(&reply, None)).unwrap();
+        check.check(&encode(&reply)).unwrap();
     }
     for reply in [
         rawdoc! { "n": 1, "ok": 1.0 },
@@ -116,7 +93,7 @@ fn an_insert_counts_when_all_its_documents_are_acknowledged() {
         rawdoc! { "n": 2, "writeErrors": [{ "index": 1, "code": 11000 }], "ok": 1.0 },
         rawdoc! { "n": 2, "ok": 1.0, "writeConcernError": { "code": 64 } },
     ] {
-        let refused = check.check(&encode(&reply, None));
+        let refused = check.check(&encode(&reply));
         assert!(matches!(refused, Err(LoadError::Refused(_))), "{reply:?}");
     }
 }
@@ -126,21 +103,18 @@ fn a_find_counts_when_it_brings_the_document_asked_for() {
     let mut check = FindCheck::new();
     let reply = |id: [u8; 12]| {
         let found = rawdoc! { "_id": bson::oid::ObjectId::from_bytes(id) };
-        encode(
-            &rawdoc! { "cursor": { "firstBatch": [found] }, "ok": 1.0 },
-            None,
-        )
+        encode(&rawdoc! { "cursor": { "firstBatch": [found] }, "ok": 1.0 })
     };
     check.check(&reply([1; 12]), &[1; 12]).unwrap();
     check.check(&reply([2; 12]), &[2; 12]).unwrap();
     assert!(check.check(&reply([1; 12]), &[2; 12]).is_err());
-    let failed = encode(&rawdoc! { "ok": 0.0 }, None);
+    let failed = encode(&rawdoc! { "ok": 0.0 });
     assert!(check.check(&failed, &[1; 12]).is_err());
 }
 
 #[test]
 fn bytes_that_are_no_message_are_refused() {
-    let message = encode(&rawdoc! { "ok": 1 }, None);
+    let message = encode(&rawdoc! { "ok": 1 });
     assert!(succeeded(&message).is_ok());
     for length in 0..message.len() {
         assert!(body(&message[..length]).is_err());

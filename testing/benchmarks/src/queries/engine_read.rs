@@ -4,10 +4,11 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use splitmix::Random;
 use storage_engine::{Engine, LsmEngine, Options, Slice};
 
-use super::QueriesError;
-use crate::load::{Random, VALUE_BYTES};
+use super::ScenarioError;
+use crate::load::VALUE_BYTES;
 
 /// The spaces of documents and of index entries among the engine's keys, each followed by an id (docs/file_format.md).
 const DOCUMENTS: u8 = 0x03;
@@ -28,7 +29,7 @@ pub(super) struct EngineTimes {
 }
 
 /// Reads out of the data directory of a node that has stopped cleanly.
-pub(super) fn times(data: &Path, documents: u64, reads: u64) -> Result<EngineTimes, QueriesError> {
+pub(super) fn times(data: &Path, documents: u64, reads: u64) -> Result<EngineTimes, ScenarioError> {
     let directory = generation(&data.join("engine"))?;
     let options = Options {
         cache_bytes: CACHE_BYTES,
@@ -37,7 +38,7 @@ pub(super) fn times(data: &Path, documents: u64, reads: u64) -> Result<EngineTim
     };
     let engine = LsmEngine::open(&directory, options)?;
     let version = engine.durable_version().unwrap_or_default();
-    let lost = |found: usize| QueriesError::Lost {
+    let lost = |found: usize| ScenarioError::Lost {
         path: directory.clone(),
         found: found as u64,
         expected: documents,
@@ -56,7 +57,7 @@ pub(super) fn times(data: &Path, documents: u64, reads: u64) -> Result<EngineTim
     let mut random = Random::new(3);
     let mut times = EngineTimes::default();
     for _ in 0..reads {
-        let key = &keys[random.below(documents) as usize];
+        let key = &keys[random.scaled(documents) as usize];
         let from = Instant::now();
         let found = std::hint::black_box(engine.get(key, version)?);
         times.by_id.push(from.elapsed());
@@ -64,7 +65,7 @@ pub(super) fn times(data: &Path, documents: u64, reads: u64) -> Result<EngineTim
     }
     let prefix = &keys[0][..PREFIX_BYTES];
     for _ in 0..reads {
-        let entry = &entries[random.below(documents) as usize];
+        let entry = &entries[random.scaled(documents) as usize];
         let from = Instant::now();
         let found = match engine.get(entry, version)? {
             Some(id) => engine.get(&[prefix, &id].concat(), version)?,
@@ -83,7 +84,7 @@ fn keys_of(
     version: u64,
     space: u8,
     wanted: impl Fn(&[u8]) -> bool,
-) -> Result<Vec<Slice>, QueriesError> {
+) -> Result<Vec<Slice>, ScenarioError> {
     let (from, to) = ([space], [space + 1]);
     let mut keys = Vec::new();
     for entry in engine.range(Bound::Included(&from), Bound::Excluded(&to), version) {
@@ -96,11 +97,8 @@ fn keys_of(
 }
 
 /// The one generation of the engine that a stopped node leaves.
-fn generation(root: &Path) -> Result<PathBuf, QueriesError> {
-    let file = |source| QueriesError::File {
-        path: root.to_owned(),
-        source,
-    };
+fn generation(root: &Path) -> Result<PathBuf, ScenarioError> {
+    let file = crate::scenario::file(root);
     for entry in std::fs::read_dir(root).map_err(file)? {
         let entry = entry.map_err(file)?;
         let name = entry.file_name();

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bson::raw::{RawArray, RawDocument, RawDocumentBuf};
 use bson::{RawBsonRef, rawdoc};
+use splitmix::Random;
 
 use super::documents::{self, Documents, GROUPS};
 use super::engine_read::EngineTimes;
-use super::{COLLECTION, QueriesArgs, QueriesError};
+use super::{COLLECTION, QueriesArgs, ScenarioError};
 use crate::cluster::Cluster;
-use crate::load::Random;
 use crate::mongo::{DATABASE, Exchange, number};
 use crate::settle;
 
@@ -54,7 +54,7 @@ pub(super) fn all(
     directory: &Path,
     connection: &mut Exchange,
     documents: &Documents,
-) -> Result<Figures, QueriesError> {
+) -> Result<Figures, ScenarioError> {
     let mut figures = Figures::default();
     eprintln!("building indexes");
     build_all(cluster, connection, &mut figures)?;
@@ -92,7 +92,7 @@ fn build_all(
     cluster: &Cluster,
     connection: &mut Exchange,
     figures: &mut Figures,
-) -> Result<(), QueriesError> {
+) -> Result<(), ScenarioError> {
     for (name, unique) in [("n", true), ("group", false), ("amount", false)] {
         let mut key = RawDocumentBuf::new();
         key.append(cname(name), 1);
@@ -121,27 +121,27 @@ fn read_turn(
     documents: &Documents,
     random: &mut Random,
     figures: &mut Figures,
-) -> Result<(), QueriesError> {
+) -> Result<(), ScenarioError> {
     let ping = rawdoc! { "ping": 1, "$db": DATABASE };
     for _ in 0..reads {
         figures.ping.push(connection.run(&ping)?.1);
     }
     for _ in 0..reads {
-        let which = random.below(documents.count());
+        let which = random.scaled(documents.count());
         let command = find_one(rawdoc! { "_id": which as i64 });
         let (answer, took) = connection.run(&command)?;
         only_document(answer, which)?;
         figures.by_id.push(took);
     }
     for _ in 0..reads {
-        let which = random.below(documents.count());
+        let which = random.scaled(documents.count());
         let command = find_one(rawdoc! { "n": documents::scattered(which) });
         let (answer, took) = connection.run(&command)?;
         only_document(answer, which)?;
         figures.by_unique.push(took);
     }
     for _ in 0..reads {
-        let which = random.below(documents.count());
+        let which = random.scaled(documents.count());
         let least = documents::scattered(which);
         let (answer, took) = connection.run(&range_from(least))?;
         check_range(answer, least)?;
@@ -161,8 +161,8 @@ fn range_from(least: i64) -> RawDocumentBuf {
     }
 }
 
-fn wrong(what: &'static str, expected: impl ToString, answer: &RawDocument) -> QueriesError {
-    QueriesError::Wrong {
+fn wrong(what: &'static str, expected: impl ToString, answer: &RawDocument) -> ScenarioError {
+    ScenarioError::Wrong {
         what,
         expected: expected.to_string(),
         answer: format!("{answer:?}"),
@@ -174,7 +174,7 @@ fn first_batch(answer: &RawDocument) -> Option<&RawArray> {
     cursor.get_array("firstBatch").ok()
 }
 
-fn only_document(answer: &RawDocument, which: u64) -> Result<(), QueriesError> {
+fn only_document(answer: &RawDocument, which: u64) -> Result<(), ScenarioError> {
     let mut found = first_batch(answer).into_iter().flatten().flatten();
     match (found.next(), found.next()) {
         (Some(RawBsonRef::Document(document)), None)
@@ -187,7 +187,7 @@ fn only_document(answer: &RawDocument, which: u64) -> Result<(), QueriesError> {
 }
 
 /// In order, none below the least; at the upper end of all documents there may be fewer.
-fn check_range(answer: &RawDocument, least: i64) -> Result<(), QueriesError> {
+fn check_range(answer: &RawDocument, least: i64) -> Result<(), ScenarioError> {
     let mut last = least as f64;
     let mut count = 0;
     for document in first_batch(answer).into_iter().flatten().flatten() {
@@ -208,7 +208,7 @@ fn check_range(answer: &RawDocument, least: i64) -> Result<(), QueriesError> {
 }
 
 /// Documents that a command looks at, by its `explain`.
-fn examined(connection: &mut Exchange, command: &RawDocument) -> Result<f64, QueriesError> {
+fn examined(connection: &mut Exchange, command: &RawDocument) -> Result<f64, ScenarioError> {
     let explain =
         rawdoc! { "explain": command.to_owned(), "verbosity": "executionStats", "$db": DATABASE };
     let (answer, _) = connection.run(&explain)?;
@@ -222,7 +222,7 @@ fn group(
     cluster: &Cluster,
     connection: &mut Exchange,
     documents: &Documents,
-) -> Result<Pass, QueriesError> {
+) -> Result<Pass, ScenarioError> {
     let grouped =
         rawdoc! { "_id": "$group", "count": { "$sum": 1 }, "total": { "$sum": "$amount" } };
     let command = rawdoc! {
@@ -254,7 +254,7 @@ fn count(
     connection: &mut Exchange,
     documents: &Documents,
     figures: &mut Figures,
-) -> Result<(), QueriesError> {
+) -> Result<(), ScenarioError> {
     for which in 0..COUNTS.min(GROUPS) {
         let command = count_of(which);
         let (answer, took) = connection.run(&command)?;

@@ -16,10 +16,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::catch_up::beside_this_program;
-use crate::cluster::{self, ClusterError};
-use crate::load::LoadError;
+use crate::cluster;
 use crate::mongo::Exchange;
+use crate::scenario::{ScenarioError, beside_this_program, create_directory, file};
 use crate::settle;
 use benchmarks::machine::Machine;
 use documents::Documents;
@@ -50,43 +49,10 @@ pub(crate) struct QueriesArgs {
     check: bool,
 }
 
-/// Why there are no figures.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum QueriesError {
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    #[error(transparent)]
-    Load(#[from] LoadError),
-    #[error(transparent)]
-    Engine(#[from] storage_engine::StorageFault),
-    #[error("{}: {source}", path.display())]
-    File {
-        path: PathBuf,
-        source: std::io::Error,
-    },
-    #[error("{what}: asked for {expected}, answered with {answer}")]
-    Wrong {
-        what: &'static str,
-        expected: String,
-        answer: String,
-    },
-    #[error("the engine in {} holds {found} documents, not {expected}", path.display())]
-    Lost {
-        path: PathBuf,
-        found: u64,
-        expected: u64,
-    },
-}
-
 /// Measures, prints, and says whether the goals are reached (or were not asked for).
-pub(crate) fn run(args: &QueriesArgs) -> Result<bool, QueriesError> {
-    let directory = args.work_dir.join(format!("run-{}", std::process::id()));
-    let file = |source| QueriesError::File {
-        path: directory.clone(),
-        source,
-    };
-    std::fs::create_dir_all(&directory).map_err(file)?;
-    let machine = Machine::probe(&directory).map_err(file)?;
+pub(crate) fn run(args: &QueriesArgs) -> Result<bool, ScenarioError> {
+    let directory = create_directory(&args.work_dir)?;
+    let machine = Machine::probe(&directory).map_err(file(&directory))?;
     let program = args.cstore.clone().unwrap_or_else(beside_this_program);
     let mut cluster = cluster::start_members(&program, &directory, 1, &[])?;
     let member = cluster.wait_ready()?;
@@ -100,11 +66,11 @@ pub(crate) fn run(args: &QueriesArgs) -> Result<bool, QueriesError> {
     let data = directory.join("cstore-0");
     figures.engine = engine_read::times(&data, args.documents, args.reads)?;
     drop(cluster);
-    std::fs::remove_dir_all(&directory).map_err(file)?;
+    std::fs::remove_dir_all(&directory).map_err(file(&directory))?;
     Ok(report::print(args, &machine, &mut figures) || !args.check)
 }
 
-fn load(connection: &mut Exchange, documents: &Documents) -> Result<(), QueriesError> {
+fn load(connection: &mut Exchange, documents: &Documents) -> Result<(), ScenarioError> {
     let mut batch = Vec::with_capacity(BATCH as usize);
     for number in 0..documents.count() {
         batch.push(documents.document(number));

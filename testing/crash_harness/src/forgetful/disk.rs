@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustix::io::Errno;
+use splitmix::Random;
 
 use super::directory::{self, DirectoryBody, EntryChange, Inode};
 use super::file::FileBody;
 use super::survival::{Habit, Survival};
-use crate::random::Random;
 
 /// The directory at the top.
 pub(crate) const ROOT: Inode = 1;

@@ -21,12 +21,12 @@ use fuser::{
 use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getgid, getuid, kill_process};
+use splitmix::Random;
 use tempfile::TempDir;
 
 use super::disk::{Attributes, Disk};
 use super::points::{Counts, Moment, Operation, Place};
 use super::survival::Habit;
-use crate::random::Random;
 
 /// Nothing that was looked up holds for any time.
 const NO_TIME: Duration = Duration::ZERO;

@@ -1,7 +1,7 @@
 //! What of the changes that were not synced is on the disk after a power loss. A disk promises nothing about them, and
 //! each of its habits has its own way to break a program that relied on more.
 
-use crate::random::Random;
+use splitmix::Random;
 
 /// A habit of disks and file systems.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub enum Habit {
 impl Habit {
     /// A habit by chance.
     pub fn draw(random: &mut Random) -> Habit {
-        let percent = *random.one_of(&[10, 50, 90]);
+        let percent = *random.choose(&[10, 50, 90]).expect("not empty");
         match random.below(8) {
             0 | 1 => Habit::Lazy,
             2 => Habit::Eager,
@@ -63,14 +63,16 @@ impl Survival {
             Habit::Lazy => false,
             Habit::Eager => true,
             Habit::Ordered => made < self.until,
-            Habit::Unordered { percent } | Habit::Torn { percent } => self.random.happens(percent),
+            Habit::Unordered { percent } | Habit::Torn { percent } => {
+                self.random.chance(percent, 100)
+            }
         }
     }
 
     /// Whether a sector is, of a write that as a whole is (`kept`) or is not.
     pub fn sector(&mut self, kept: bool) -> bool {
         match self.habit {
-            Habit::Torn { percent } => self.random.happens(percent),
+            Habit::Torn { percent } => self.random.chance(percent, 100),
             _ => kept,
         }
     }

@@ -1,8 +1,9 @@
+use splitmix::Random;
+
 use super::directory::Inode;
 use super::disk::{Disk, ROOT};
 use super::points::{POINTS, Place};
 use super::survival::Habit;
-use crate::random::Random;
 
 const ALL_HABITS: &[Habit] = &[
     Habit::Lazy,

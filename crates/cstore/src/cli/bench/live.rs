@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use load_generator::Limit;
 
-use super::RunLength;
 use super::timeline::Timeline;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -15,7 +15,7 @@ const REDRAW_EVERY: Duration = Duration::from_millis(500);
 pub(super) struct LiveView<'a> {
     /// Draw nothing, only wait.
     pub quiet: bool,
-    pub measured: RunLength,
+    pub measured: Limit,
     pub timeline: &'a Timeline,
     pub ended: &'a AtomicU64,
     /// Whether any thread still works.
@@ -25,8 +25,8 @@ pub(super) struct LiveView<'a> {
 /// Shows the run until it has ended. Nothing where standard error is no terminal.
 pub(super) fn show(view: &LiveView<'_>) {
     let bar = match view.measured {
-        RunLength::Operations(count) => ProgressBar::new(count),
-        RunLength::For(duration) => ProgressBar::new(duration.as_secs()),
+        Limit::Operations(count) => ProgressBar::new(count),
+        Limit::Duration(duration) => ProgressBar::new(duration.as_secs()),
     };
     bar.set_style(
         ProgressStyle::with_template("{bar:24} {elapsed}  {msg}").expect("a fixed template"),
@@ -62,12 +62,12 @@ fn draw(bar: &ProgressBar, view: &LiveView<'_>, ended: u64, rate: f64) {
                 ms(point.p99_us),
                 ms(point.max_us)
             ));
-            if let RunLength::For(_) = view.measured {
+            if let Limit::Duration(_) = view.measured {
                 bar.set_position(point.second + 1);
             }
         }
     }
-    if let RunLength::Operations(count) = view.measured {
+    if let Limit::Operations(count) = view.measured {
         bar.set_position(ended.min(count));
     }
     bar.set_message(message);

@@ -1,23 +1,24 @@
-//! Drives the connections: a few threads, each with a single-threaded runtime and many tasks.
+//! The clients of `bench` and the statistics that they record.
 
-use std::cell::RefCell;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use bson::RawDocument;
+use client::nonblocking::{Link, Primary};
+use client::{Access, ClientError};
 use hdrhistogram::Histogram;
-use tokio::task::LocalSet;
+use load_generator::{Client, Connector, Pace, Plan, RunError, Template};
+use splitmix::Random;
 
 use super::super::CliError;
-use super::connection::{Link, Primary};
 use super::live::{self, LiveView};
-use super::pace::{Pace, counts_from};
-use super::prepared::{self, PreparedMessage, Random};
+use super::prepared;
 use super::timeline::{Point, Recorder, Timeline};
 use super::transfer::{self, Transfer};
-use super::{BenchArgs, RunLength, Workload};
-use crate::client::{Access, ClientError};
+use super::{BenchArgs, Workload};
 
 /// Latencies are kept to three digits, from 1 µs to 10 minutes.
 pub(super) const LATENCY_US_MAX: u64 = 600_000_000;
@@ -52,22 +53,6 @@ pub(super) struct Beside {
     pub run_again: u64,
 }
 
-impl Beside {
-    fn empty() -> Beside {
-        Beside {
-            update_us: histogram(),
-            run_again: 0,
-        }
-    }
-
-    fn add(&mut self, other: &Beside) {
-        self.update_us
-            .add(&other.update_us)
-            .expect("histograms of the same shape");
-        self.run_again += other.run_again;
-    }
-}
-
 /// The whole load, warming up included: what the members' counters count, too.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Whole {
@@ -89,337 +74,260 @@ impl Outcome {
             documents: 0,
             retries: 0,
             latency_us: histogram(),
-            beside: Beside::empty(),
+            beside: Beside {
+                update_us: histogram(),
+                run_again: 0,
+            },
             events_told: 0,
             points: Vec::new(),
             whole: Whole::default(),
         }
     }
+
+    /// Adds the figures of another thread.
+    fn add(&mut self, other: &Outcome) {
+        const SAME: &str = "histograms of the same shape";
+        self.latency_us.add(&other.latency_us).expect(SAME);
+        let updates = &other.beside.update_us;
+        self.beside.update_us.add(updates).expect(SAME);
+        self.beside.run_again += other.beside.run_again;
+        self.documents += other.documents;
+        self.retries += other.retries;
+        self.whole.operations += other.whole.operations;
+        self.whole.writes += other.whole.writes;
+        self.whole.inserted += other.whole.inserted;
+        self.whole.user_bytes += other.whole.user_bytes;
+        self.elapsed = self.elapsed.max(other.elapsed);
+    }
 }
 
 /// What all threads share.
-struct LoadState {
+struct Shared {
     args: BenchArgs,
-    access: Access,
-    pace: Pace,
-    timeline: Arc<Timeline>,
     /// Operations that have ended, warming up included.
     ended: AtomicU64,
     next_id: AtomicI64,
-    /// Operations still to do, when they are counted.
-    operations_left: AtomicU64,
-    failed: AtomicBool,
-    measure_from: Instant,
-    until: Option<Instant>,
-}
-
-/// What the tasks of one thread add up.
-struct Tally {
-    latency_us: Histogram<u64>,
-    beside: Beside,
-    seconds: Recorder,
-    whole: Whole,
-    documents: u64,
-    retries: u64,
-    last_end: Instant,
-    failure: Option<ClientError>,
 }
 
 /// Runs the load against the primary at `address`.
 pub(super) fn run(args: &BenchArgs, access: &Access, address: String) -> Result<Outcome, CliError> {
-    let measured = args.measured();
     let begin = Instant::now();
-    // There are only so many documents to delete: all of them are measured.
-    let warmup = match args.workload {
-        Workload::BulkDelete => 0.0,
-        _ => args.warmup,
+    let plan = Plan {
+        clients: args.concurrency as usize,
+        threads: usize::from(args.threads).min(args.concurrency as usize),
+        // There are only so many documents to delete: all of them are measured.
+        warm_up: match args.workload {
+            Workload::BulkDelete => Duration::ZERO,
+            _ => Duration::from_secs_f64(args.warmup),
+        },
+        limit: args.measured(),
+        pace: args.rate.map_or(Pace::ClosedLoop, Pace::Rate),
+        drain_timeout: None,
     };
-    let measure_from = begin + Duration::from_secs_f64(warmup);
-    let threads = u32::from(args.threads).min(args.concurrency);
-    let shared = Arc::new(LoadState {
+    let timeline = Arc::new(Timeline::new(plan.threads));
+    let shared = Arc::new(Shared {
         args: args.clone(),
-        access: access.clone(),
-        pace: Pace::new(begin, args.rate),
-        timeline: Arc::new(Timeline::new(threads as usize)),
         ended: AtomicU64::new(0),
         next_id: AtomicI64::new(0),
-        operations_left: AtomicU64::new(match measured {
-            RunLength::Operations(count) => count,
-            RunLength::For(_) => u64::MAX,
-        }),
-        failed: AtomicBool::new(false),
-        measure_from,
-        until: match measured {
-            RunLength::For(duration) => Some(measure_from + duration),
-            RunLength::Operations(_) => None,
+    });
+    let tallies = load_generator::run(
+        &Workers {
+            shared: &shared,
+            access,
+            address,
         },
-    });
-    let mut running = Vec::new();
-    for thread in 0..threads {
-        let tasks = (thread..args.concurrency)
-            .step_by(threads as usize)
-            .collect::<Vec<u32>>();
-        let (shared, address) = (Arc::clone(&shared), address.clone());
-        running.push(std::thread::spawn(move || {
-            run_thread(&shared, address, (thread, &tasks))
-        }));
-    }
-    live::show(&LiveView {
-        quiet: !args.watched(),
-        measured,
-        timeline: &shared.timeline,
-        ended: &shared.ended,
-        running: &|| running.iter().any(|thread| !thread.is_finished()),
-    });
+        plan,
+        |thread, schedule| Tally {
+            shared: Arc::clone(&shared),
+            measure_from: schedule.measure_from,
+            seconds: timeline.recorder(thread),
+            outcome: Outcome::empty(),
+        },
+        |_, running| {
+            live::show(&LiveView {
+                quiet: !args.watched(),
+                measured: plan.limit,
+                timeline: &timeline,
+                ended: &shared.ended,
+                running,
+            });
+        },
+    )?;
     let mut outcome = Outcome::empty();
-    for thread in running {
-        let tally = thread
-            .join()
-            .map_err(|_| CliError::Failed("a worker thread panicked".to_owned()))??;
-        if let Some(failure) = tally.failure {
-            return Err(failure.into());
-        }
-        outcome
-            .latency_us
-            .add(&tally.latency_us)
-            .expect("histograms of the same shape");
-        outcome.beside.add(&tally.beside);
-        outcome.documents += tally.documents;
-        outcome.retries += tally.retries;
-        outcome.whole.operations += tally.whole.operations;
-        outcome.whole.writes += tally.whole.writes;
-        outcome.whole.inserted += tally.whole.inserted;
-        outcome.whole.user_bytes += tally.whole.user_bytes;
-        outcome.elapsed = outcome
-            .elapsed
-            .max(tally.last_end.saturating_duration_since(measure_from));
+    // Dropping a tally hands its last second to the timeline.
+    for tally in tallies {
+        outcome.add(&tally.outcome);
     }
     outcome.whole.elapsed = begin.elapsed();
-    outcome.points = shared.timeline.points();
+    outcome.points = timeline.points();
     outcome.operations = outcome.latency_us.len();
     Ok(outcome)
 }
 
-fn run_thread(
-    shared: &Arc<LoadState>,
-    address: String,
-    (thread, tasks): (u32, &[u32]),
-) -> Result<Tally, CliError> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .max_blocking_threads(1)
-        .build()
-        .map_err(|error| CliError::Failed(format!("cannot start: {error}")))?;
-    let tally = Rc::new(RefCell::new(Tally {
-        latency_us: histogram(),
-        beside: Beside::empty(),
-        seconds: shared.timeline.recorder(thread as usize),
-        whole: Whole::default(),
-        documents: 0,
-        retries: 0,
-        last_end: Instant::now(),
-        failure: None,
-    }));
-    let local = LocalSet::new();
-    let primary = Primary::new(shared.access.clone(), address);
-    for task in tasks {
-        let worker = Worker {
-            shared: Arc::clone(shared),
-            primary: Rc::clone(&primary),
-            tally: Rc::clone(&tally),
-            random: Random::new(u64::from(*task) + 1),
-            number: 0,
-        };
-        local.spawn_local(worker.run());
+impl From<RunError> for CliError {
+    fn from(error: RunError) -> CliError {
+        CliError::Failed(error.to_string())
     }
-    runtime.block_on(local);
-    let tally = Rc::try_unwrap(tally)
-        .map_err(|_| CliError::Failed("a worker task did not finish".to_owned()))?;
-    Ok(tally.into_inner())
 }
 
-/// One connection's loop.
+/// A successful operation.
+#[derive(Default)]
+struct Completed {
+    documents: u64,
+    writes: bool,
+    /// The single update that follows a transaction, which is measured separately.
+    is_beside: bool,
+    retries: u64,
+    run_again: u64,
+}
+
+/// What the connections of one thread add up.
+struct Tally {
+    shared: Arc<Shared>,
+    measure_from: Instant,
+    seconds: Recorder,
+    outcome: Outcome,
+}
+
+impl load_generator::Recorder<Completed> for Tally {
+    fn record(&mut self, started: Instant, ended: Instant, done: Completed) {
+        let (args, outcome) = (&self.shared.args, &mut self.outcome);
+        self.shared.ended.fetch_add(1, Ordering::Relaxed);
+        outcome.retries += done.retries;
+        outcome.whole.operations += 1;
+        if done.writes {
+            outcome.whole.writes += 1;
+            outcome.whole.user_bytes += done.documents * u64::from(args.document_bytes);
+            if !args.workload.needs_documents() {
+                outcome.whole.inserted += done.documents;
+            }
+        }
+        if started < self.measure_from {
+            return;
+        }
+        let latency_us = u64::try_from((ended - started).as_micros()).unwrap_or(LATENCY_US_MAX);
+        outcome.elapsed = ended - self.measure_from;
+        outcome.beside.run_again += done.run_again;
+        if done.is_beside {
+            outcome.beside.update_us.saturating_record(latency_us);
+            return;
+        }
+        self.seconds.record(outcome.elapsed.as_secs(), latency_us);
+        outcome.latency_us.saturating_record(latency_us);
+        outcome.documents += done.documents;
+    }
+}
+
+struct Workers<'a> {
+    shared: &'a Arc<Shared>,
+    access: &'a Access,
+    address: String,
+}
+
+impl Connector for Workers<'_> {
+    type Client = Worker;
+
+    async fn connect(&self, clients: Range<usize>, _: usize) -> Result<Vec<Worker>, CliError> {
+        let args = &self.shared.args;
+        let primary = Primary::new(self.access.clone(), self.address.clone());
+        let open = |client| {
+            (
+                client,
+                tokio::task::spawn_local(Link::open(Rc::clone(&primary))),
+            )
+        };
+        let mut workers = Vec::new();
+        for (client, link) in clients.map(open).collect::<Vec<_>>() {
+            let session = load_generator::new_session();
+            workers.push(Worker {
+                link: link.await.map_err(|_| RunError::Panic)??,
+                shared: Arc::clone(self.shared),
+                messages: prepared::messages(args, &session),
+                transfer: (args.workload == Workload::Transaction)
+                    .then(|| Transfer::new(args, &session)),
+                random: Random::new(client as u64 + 1),
+                step: 0,
+                number: 0,
+            });
+        }
+        Ok(workers)
+    }
+}
+
+/// One connection, which cycles through the transfer, if there is one, and the messages.
 struct Worker {
-    shared: Arc<LoadState>,
-    primary: Rc<Primary>,
-    tally: Rc<RefCell<Tally>>,
+    shared: Arc<Shared>,
+    link: Link,
+    transfer: Option<Transfer>,
+    messages: Vec<Template>,
     random: Random,
+    step: usize,
     /// Of the last write or transaction of the connection's session.
     number: i64,
 }
 
+impl Client for Worker {
+    type Output = Completed;
+    type Error = CliError;
+
+    async fn operate(&mut self, started: Instant) -> Result<Completed, CliError> {
+        let transfers = usize::from(self.transfer.is_some());
+        let step = self.step;
+        self.step = (step + 1) % (transfers + self.messages.len());
+        Ok(match step.checked_sub(transfers) {
+            Some(which) => self.once(which, started).await?,
+            None => self.transfer(started).await?,
+        })
+    }
+}
+
 impl Worker {
-    async fn run(mut self) {
-        if let Err(failure) = self.work().await {
-            self.shared.failed.store(true, Ordering::Relaxed);
-            self.tally.borrow_mut().failure.get_or_insert(failure);
-        }
-    }
-
-    async fn work(&mut self) -> Result<(), ClientError> {
-        let args = &self.shared.args;
-        let session = prepared::session();
-        let mut messages = prepared::messages(args, &session);
-        let mut transfer =
-            (args.workload == Workload::Transaction).then(|| Transfer::new(args, &session));
-        let mut link = Link::open(&self.primary).await?;
-        loop {
-            if let Some(transfer) = &mut transfer {
-                let Some(started) = self.next().await else {
-                    return Ok(());
-                };
-                self.transfer(transfer, &mut link, started).await?;
-            }
-            for message in &mut messages {
-                let Some(started) = self.next().await else {
-                    return Ok(());
-                };
-                self.once(message, &mut link, started).await?;
-            }
-        }
-    }
-
-    /// Waits until the next operation is due, and returns from when its latency counts; `None` if
-    /// there is none.
-    async fn next(&mut self) -> Option<Instant> {
-        let due = self.shared.pace.claim();
-        // Nothing is begun that would be due when all is over.
-        if !self.goes_on(due.unwrap_or_else(Instant::now)) {
-            return None;
-        }
-        if let Some(due) = due {
-            tokio::time::sleep_until(due.into()).await;
-        }
-        Some(counts_from(due, Instant::now()))
-    }
-
-    /// Claims the next operation, if there is one.
-    fn goes_on(&self, now: Instant) -> bool {
-        if self.shared.failed.load(Ordering::Relaxed)
-            || self.shared.until.is_some_and(|until| now >= until)
-        {
-            return false;
-        }
-        // While warming up nothing is counted.
-        self.shared.until.is_some()
-            || now < self.shared.measure_from
-            || self
-                .shared
-                .operations_left
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
-                    left.checked_sub(1)
-                })
-                .is_ok()
-    }
-
-    async fn once(
-        &mut self,
-        message: &mut PreparedMessage,
-        link: &mut Link,
-        started: Instant,
-    ) -> Result<(), ClientError> {
+    async fn once(&mut self, which: usize, started: Instant) -> Result<Completed, ClientError> {
         self.number += 1;
-        let first_id = self.first_id(message.ids());
-        message.fill(self.request_id(), self.number, first_id);
-        self.deliver(message, link, started).await?;
-        let documents = message.ids();
-        let is_beside = self.shared.args.workload == Workload::Transaction;
-        self.record(started, documents, message.writes(), is_beside);
-        Ok(())
-    }
-
-    /// Sends a message, over and over until it is answered.
-    async fn deliver(
-        &self,
-        message: &PreparedMessage,
-        link: &mut Link,
-        started: Instant,
-    ) -> Result<(), ClientError> {
-        loop {
-            match link.exchange(message.bytes()).await {
-                Err(error) if error.is_retryable() && started.elapsed() < PATIENCE => {
-                    self.tally.borrow_mut().retries += 1;
-                    tokio::time::sleep(REPEAT_PAUSE).await;
-                }
-                done => return done,
-            }
-        }
+        let first_id = self.first_id(self.messages[which].ids());
+        let message = &mut self.messages[which];
+        let mut done = Completed {
+            documents: message.ids() as u64,
+            writes: message.writes(),
+            is_beside: self.transfer.is_some(),
+            ..Completed::default()
+        };
+        let message = prepared::fill(message, self.number, first_id);
+        deliver(&mut self.link, message, started, &mut done).await?;
+        Ok(done)
     }
 
     /// One transfer, run again until it is committed.
-    async fn transfer(
-        &mut self,
-        transfer: &mut Transfer,
-        link: &mut Link,
-        started: Instant,
-    ) -> Result<(), ClientError> {
+    async fn transfer(&mut self, started: Instant) -> Result<Completed, ClientError> {
+        let transfer = self.transfer.as_mut().expect("the caller checked");
         let accounts = transfer::accounts(&mut self.random, self.shared.args.documents);
+        let mut done = Completed {
+            documents: accounts.len() as u64,
+            writes: true,
+            ..Completed::default()
+        };
         loop {
             self.number += 1;
-            match self.try_transfer(transfer, accounts, link, started).await {
-                Ok(()) => break,
+            let attempt = async {
+                for (statement, account) in transfer.statements.iter_mut().zip(accounts) {
+                    let statement = prepared::fill(statement, self.number, account);
+                    self.link.exchange(statement, judge).await?;
+                }
+                let commit = prepared::fill(&mut transfer.commit, self.number, 0);
+                deliver(&mut self.link, commit, started, &mut done).await
+            };
+            match attempt.await {
+                Ok(()) => return Ok(done),
                 Err(error) if !error.is_transient() || started.elapsed() >= PATIENCE => {
                     return Err(error);
                 }
                 Err(error) if error.is_retryable() => {
-                    self.tally.borrow_mut().retries += 1;
+                    done.retries += 1;
                     tokio::time::sleep(REPEAT_PAUSE).await;
                 }
-                Err(_) if started < self.shared.measure_from => {}
-                Err(_) => self.tally.borrow_mut().beside.run_again += 1,
+                Err(_) => done.run_again += 1,
             }
         }
-        self.record(started, accounts.len(), true, false);
-        Ok(())
-    }
-
-    async fn try_transfer(
-        &self,
-        transfer: &mut Transfer,
-        accounts: [i64; 2],
-        link: &mut Link,
-        started: Instant,
-    ) -> Result<(), ClientError> {
-        for (statement, account) in transfer.statements.iter_mut().zip(accounts) {
-            link.exchange(statement.fill(self.request_id(), self.number, account))
-                .await?;
-        }
-        let commit = &mut transfer.commit;
-        commit.fill(self.request_id(), self.number, 0);
-        self.deliver(commit, link, started).await
-    }
-
-    /// Request ids only need to differ from one operation to the next.
-    fn request_id(&self) -> i32 {
-        (self.number & 0x3fff_ffff) as i32
-    }
-
-    /// Counts an operation that has ended; one beside those that are measured with its own kind.
-    fn record(&self, started: Instant, documents: usize, writes: bool, is_beside: bool) {
-        self.shared.ended.fetch_add(1, Ordering::Relaxed);
-        let mut tally = self.tally.borrow_mut();
-        tally.whole.operations += 1;
-        if writes {
-            tally.whole.writes += 1;
-            tally.whole.user_bytes += documents as u64 * u64::from(self.shared.args.document_bytes);
-            if !self.shared.args.workload.needs_documents() {
-                tally.whole.inserted += documents as u64;
-            }
-        }
-        if started < self.shared.measure_from {
-            return;
-        }
-        let ended = Instant::now();
-        let latency_us = u64::try_from((ended - started).as_micros()).unwrap_or(LATENCY_US_MAX);
-        tally.last_end = ended;
-        if is_beside {
-            tally.beside.update_us.saturating_record(latency_us);
-            return;
-        }
-        let second = (ended - self.shared.measure_from).as_secs();
-        tally.seconds.record(second, latency_us);
-        tally.latency_us.saturating_record(latency_us);
-        tally.documents += documents as u64;
     }
 
     fn first_id(&mut self, count: usize) -> i64 {
@@ -430,6 +338,37 @@ impl Worker {
         self.shared
             .next_id
             .fetch_add(count as i64, Ordering::Relaxed)
+    }
+}
+
+/// Sends a message, over and over until it is answered.
+async fn deliver(
+    link: &mut Link,
+    message: &[u8],
+    started: Instant,
+    done: &mut Completed,
+) -> Result<(), ClientError> {
+    loop {
+        match link.exchange(message, judge).await {
+            Err(error) if error.is_retryable() && started.elapsed() < PATIENCE => {
+                done.retries += 1;
+                tokio::time::sleep(REPEAT_PAUSE).await;
+            }
+            decided => return decided,
+        }
+    }
+}
+
+/// A command has done what it should if nothing of it was refused, and a read found its document.
+fn judge(reply: &RawDocument) -> Result<(), String> {
+    if let Ok(errors) = reply.get_array("writeErrors") {
+        return Err(format!("write failed: {errors:?}"));
+    }
+    let cursor = reply.get_document("cursor");
+    let batch = cursor.and_then(|cursor| cursor.get_array("firstBatch"));
+    match batch.is_ok_and(|batch| batch.is_empty()) {
+        true => Err("a read did not find its document".to_owned()),
+        false => Ok(()),
     }
 }
 

@@ -8,12 +8,13 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::JoinHandle;
 
 use bson::{RawDocumentBuf, rawdoc};
+use client::nonblocking::{Connection, Primary};
+use client::{Access, Client, ClientError, message};
+use load_generator::new_session;
 use tokio::task::LocalSet;
 
 use super::super::CliError;
-use super::connection::{Connection, Primary};
-use super::{BenchArgs, prepared};
-use crate::client::{Access, Client, ClientError, message};
+use super::BenchArgs;
 
 /// How long a batch of events waits for the first one.
 const AWAIT_MS: i64 = 1_000;
@@ -43,7 +44,7 @@ impl Watchers {
         let told = Arc::new(Told::default());
         let (failed, failure) = sync_channel(1);
         let (ready, is_ready) = sync_channel(1);
-        let session = prepared::session();
+        let session = new_session();
         let (args, counted, named) = (args.clone(), Arc::clone(&told), session.clone());
         let access = access.clone();
         let thread = std::thread::spawn(move || {
@@ -125,7 +126,7 @@ impl ChangeStream {
             "aggregate": args.collection.as_str(), "pipeline": [{ "$changeStream": {} }], "cursor": { "batchSize": 0 },
             "lsid": session.clone(), "$db": args.db.as_str(),
         };
-        let reply = connection.call(&encoded(&command)).await?;
+        let reply = connection.call(&message::encode(0, &command, None)).await?;
         let cursor = reply.get_document("cursor");
         let cursor = cursor.and_then(|cursor| cursor.get_i64("id")).unwrap_or(0);
         let next = rawdoc! {
@@ -134,7 +135,7 @@ impl ChangeStream {
         };
         Ok(ChangeStream {
             connection,
-            next: encoded(&next),
+            next: message::encode(0, &next, None),
         })
     }
 
@@ -150,12 +151,6 @@ impl ChangeStream {
     }
 }
 
-fn encoded(command: &RawDocumentBuf) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    message::encode(&mut bytes, 0, command, None);
-    bytes
-}
-
 /// Transactions that have each written a document, and do nothing more.
 pub(super) struct OpenTransactions(Vec<RawDocumentBuf>);
 
@@ -169,7 +164,7 @@ impl OpenTransactions {
             client.write(&args.db, &command, Some(("documents", &[document])))?;
         }
         let sessions = (0..args.open_transactions).map(|_| {
-            let session = prepared::session();
+            let session = new_session();
             let command = rawdoc! {
                 "insert": collection.as_str(), "documents": [{ "n": 1 }], "lsid": session.clone(), "txnNumber": 1_i64,
                 "startTransaction": true, "autocommit": false,

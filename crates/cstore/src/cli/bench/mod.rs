@@ -6,11 +6,9 @@
 //! per thread and second. Writes carry a session and a number as drivers' do, so an operation
 //! repeated after a fail-over counts, and has its effect, once.
 
-mod connection;
 mod live;
 mod load;
 mod meanwhile;
-mod pace;
 mod plot;
 mod prepared;
 mod processor;
@@ -25,9 +23,10 @@ use std::time::Duration;
 
 use bson::raw::cstr;
 use bson::{RawDocumentBuf, rawdoc};
+use client::{Client, ClientError};
+use load_generator::Limit;
 
 use super::{CliError, ClusterArgs};
-use crate::client::{Client, ClientError};
 use meanwhile::{OpenTransactions, Watchers};
 use storage::{Cost, Counters};
 use transfer::Level;
@@ -269,20 +268,13 @@ impl BenchArgs {
         !self.json_to_output()
     }
 
-    fn measured(&self) -> RunLength {
+    fn measured(&self) -> Limit {
         if self.workload == Workload::BulkDelete {
-            return RunLength::Operations(u64::from(self.documents / self.batch));
+            return Limit::Operations(u64::from(self.documents / self.batch));
         }
         match self.operations {
-            Some(operations) => RunLength::Operations(operations),
-            None => RunLength::For(Duration::from_secs_f64(self.duration.unwrap_or(10.0))),
+            Some(operations) => Limit::Operations(operations),
+            None => Limit::Duration(Duration::from_secs_f64(self.duration.unwrap_or(10.0))),
         }
     }
-}
-
-/// When the measurement ends.
-#[derive(Clone, Copy, Debug)]
-enum RunLength {
-    For(Duration),
-    Operations(u64),
 }

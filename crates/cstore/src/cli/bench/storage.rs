@@ -5,13 +5,13 @@
 //! between has counted anew: then nothing is said.
 
 use bson::Document;
+use client::{Access, ClientError};
 use serde_json::{Value, json};
 
 use super::super::CliError;
 use super::super::status;
 use super::load::Outcome;
 use super::processor;
-use crate::client::{Access, ClientError};
 
 /// A member's counters and sizes at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

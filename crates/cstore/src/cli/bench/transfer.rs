@@ -6,11 +6,13 @@
 
 use bson::raw::cstr;
 use bson::{RawDocumentBuf, rawdoc};
+use client::{Client, integer};
+use load_generator::Template;
+use splitmix::Random;
 
 use super::super::CliError;
 use super::BenchArgs;
-use super::prepared::{ID_MARK, NUMBER_MARK, PreparedMessage, Random};
-use crate::client::{Client, integer};
+use super::prepared::{ID_MARK, template};
 
 /// What reads of a transaction promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -23,8 +25,8 @@ pub(crate) enum Level {
 
 /// The messages of one transfer after another.
 pub(super) struct Transfer {
-    pub statements: [PreparedMessage; 2],
-    pub commit: PreparedMessage,
+    pub statements: [Template; 2],
+    pub commit: Template,
 }
 
 impl Transfer {
@@ -36,7 +38,7 @@ impl Transfer {
         // Single updates change another field.
         let update = |amount: i32| {
             let mut body = rawdoc! {
-                "update": args.collection.as_str(), "ordered": true, "lsid": session.clone(), "txnNumber": NUMBER_MARK,
+                "update": args.collection.as_str(), "ordered": true, "lsid": session.clone(), "txnNumber": Template::NUMBER,
                 "autocommit": false, "$db": args.db.as_str(),
             };
             if amount < 0 {
@@ -45,14 +47,14 @@ impl Transfer {
             }
             let update =
                 rawdoc! { "q": { "_id": ID_MARK }, "u": { "$inc": { "balance": amount } } };
-            PreparedMessage::new(&body, Some(("updates", &[update])))
+            template(&body, Some(("updates", &[update])))
         };
         let commit = rawdoc! {
-            "commitTransaction": 1, "lsid": session.clone(), "txnNumber": NUMBER_MARK, "autocommit": false, "$db": "admin",
+            "commitTransaction": 1, "lsid": session.clone(), "txnNumber": Template::NUMBER, "autocommit": false, "$db": "admin",
         };
         Transfer {
             statements: [update(-1), update(1)],
-            commit: PreparedMessage::new(&commit, None),
+            commit: template(&commit, None),
         }
     }
 }
@@ -100,8 +102,8 @@ mod tests {
     fn only_the_first_statement_begins_the_transaction() {
         let flags = ["bench", "--workload", "transaction", "--level", "strict"];
         let args = Flags::try_parse_from(flags).expect("sound flags").args;
-        let transfer = Transfer::new(&args, &super::super::prepared::session());
-        let holds = |message: &PreparedMessage, text: &str| {
+        let transfer = Transfer::new(&args, &load_generator::new_session());
+        let holds = |message: &Template, text: &str| {
             let mut parts = message.bytes().windows(text.len());
             parts.any(|part| part == text.as_bytes())
         };

@@ -12,10 +12,10 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use bson::rawdoc;
+use client::{ClientError, Connection};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::CliError;
-use crate::client::{ClientError, Connection};
 pub(crate) use processes::stop_with_parent;
 use processes::{Death, Node, Plan};
 

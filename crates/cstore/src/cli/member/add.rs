@@ -10,11 +10,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bson::doc;
+use data_transfer::progress::{TransferProgress, Unit};
 use indicatif::HumanBytes;
 
 use super::super::CliError;
 use super::super::status::MemberStatus;
-use super::super::transfer_progress::{TransferProgress, Unit};
 use super::{ChangeArgs, Cluster, Conversation};
 
 /// Between two looks at the cluster.

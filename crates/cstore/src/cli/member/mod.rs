@@ -14,10 +14,10 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use bson::{Document, RawDocument, RawDocumentBuf, rawdoc};
+use client::{Access, Client, ClientError};
 
 use super::status::{self, MemberStatus};
 use super::{CliError, ClusterArgs};
-use crate::client::{Access, Client, ClientError};
 
 /// What can be done about members.
 #[derive(clap::Subcommand, Debug)]

@@ -1,22 +1,41 @@
 //! `cstore restore`: a backup into a new cluster, or a dump into one that runs.
 
-mod access;
 mod arguments;
-mod deferred_indexes;
-mod into_cluster;
 mod new_cluster;
-mod oplog;
-mod plan;
-mod source;
 
 use std::process::ExitCode;
+use std::time::Instant;
 
-use super::CliError;
+use indicatif::HumanCount;
+
+use super::import_export::{rejected, warn};
+use super::{CliError, print};
 pub(crate) use arguments::RestoreArgs;
 
 pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
-    match &args.data_dir {
-        Some(data_dir) => new_cluster::run(args, data_dir),
-        None => into_cluster::run(args),
+    if let Some(data_dir) = &args.data_dir {
+        return new_cluster::run(args, data_dir);
+    }
+    let started = Instant::now();
+    let connect = || args.connection.access();
+    let done = data_transfer::restore::run(args.from(), &args.dump, args.quiet, &connect, &warn)?;
+    let seconds = started.elapsed().as_secs_f64();
+    let (collections, documents) = (done.collections, HumanCount(done.documents));
+    let mut text = format!("{collections} collections, {documents} documents");
+    if args.dump.dry_run {
+        text = format!("dry run: {text} passed validation; nothing was changed");
+    } else {
+        let rate = done.documents as f64 / seconds.max(1e-9);
+        text += &format!(" restored in {seconds:.1} s ({rate:.0}/s)");
+    }
+    if done.entries > 0 {
+        text += &format!(", {} oplog entries applied", HumanCount(done.entries));
+    }
+    print(&format!("{text}\n"))?;
+    done.refused_indexes.iter().for_each(|why| warn(why));
+    match done.refused {
+        0 if done.refused_indexes.is_empty() => Ok(ExitCode::SUCCESS),
+        0 => Ok(ExitCode::FAILURE),
+        refused => Err(rejected(refused, &done.failures)),
     }
 }

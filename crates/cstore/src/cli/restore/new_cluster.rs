@@ -4,15 +4,14 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use data_transfer::progress::TransferProgress;
 use indicatif::HumanCount;
 use node::{BackupSummary, RestoreStep, RestoreSummary, Until, hex};
 use platform::{Clock, OsClock, OsDisk, OsEntropy};
 
 use super::super::backup::{describe, open, time};
-use super::super::transfer_progress::TransferProgress;
 use super::super::{CliError, print};
 use super::RestoreArgs;
-use super::source::{self, Content};
 
 /// A time as `--to-time` takes it.
 pub(super) fn parse_time(text: &str) -> Result<i64, String> {
@@ -61,11 +60,7 @@ pub(super) fn run(args: &RestoreArgs, data_dir: &Path) -> Result<ExitCode, CliEr
 
 /// Says what to do with a dump, which makes no cluster.
 fn refuse_dump(path: &Path) -> Result<(), CliError> {
-    let is_dump = match path.is_file() {
-        true => matches!(source::kind(path)?, Content::Archive | Content::Documents),
-        false => path.is_dir(),
-    };
-    match is_dump {
+    match data_transfer::restore::is_dump(path)? {
         false => Ok(()),
         true => Err(CliError::File {
             path: path.display().to_string(),

@@ -14,11 +14,11 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bson::{Bson, Document, rawdoc};
+use client::{Access, Client, ClientError, Connection};
 
 use self::activity::Activity;
 use self::layout::Size;
 use super::{CliError, ClusterArgs, status};
-use crate::client::{Access, Client, ClientError, Connection};
 
 /// How long a member has to answer; it asks the others meanwhile.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);

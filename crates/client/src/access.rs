@@ -1,0 +1,136 @@
+//! A cluster as somebody may enter it: where its members are, how connections to them are
+//! encrypted, and who logs in.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tls::{ClientOptions, ClientTls, TlsError};
+
+use super::address::Login;
+use super::log_in::{Credentials, Learned};
+use super::{ClientError, Connection, ConnectionString, Encryption, Password};
+
+/// A cluster and the way in. Clones share what a login has computed.
+#[derive(Clone)]
+pub struct Access {
+    /// `HOST:PORT` of the members that are known beforehand.
+    pub hosts: Vec<String>,
+    /// The replica-set name that every member must bear, when one was asked for.
+    pub replica_set: Option<String>,
+    /// How long to look for a primary, and to repeat commands.
+    pub patience: Duration,
+    credentials: Option<Arc<Credentials>>,
+    tls: Option<ClientTls>,
+}
+
+impl Access {
+    /// The way in that a connection string describes; reads the files it names. `password` is called
+    /// if it names a user without one.
+    pub fn new<E: From<TlsError>>(
+        uri: &ConnectionString,
+        patience: Duration,
+        password: impl FnOnce(&str) -> Result<Password, E>,
+    ) -> Result<Access, E> {
+        let tls = uri.tls.as_ref().map(ClientTls::load).transpose()?;
+        let credentials = match uri.login.clone() {
+            None => None,
+            Some(Login::Certificate { user }) => Some(Credentials::Certificate { user }),
+            Some(Login::Password {
+                user,
+                password: given,
+                source,
+                mechanism,
+            }) => Some(Credentials::Password {
+                password: match given {
+                    Some(given) => given,
+                    None => password(&user)?,
+                },
+                user,
+                source,
+                learned: Mutex::new(Learned::with(mechanism)),
+            }),
+        };
+        Ok(Access {
+            hosts: uri.hosts.clone(),
+            replica_set: uri.replica_set.clone(),
+            patience,
+            credentials: credentials.map(Arc::new),
+            tls,
+        })
+    }
+
+    /// Who logs in, if anybody does.
+    pub fn credentials(&self) -> Option<&Arc<Credentials>> {
+        self.credentials.as_ref()
+    }
+
+    /// The encryption of a new connection to `HOST:PORT`, if there is to be any.
+    pub fn encryption(&self, address: &str) -> Result<Option<Encryption>, ClientError> {
+        let begun = self.tls.as_ref().map(|tls| Encryption::begin(tls, address));
+        begun.transpose().map_err(|error| ClientError::Encryption {
+            address: address.to_owned(),
+            reason: error.to_string(),
+        })
+    }
+
+    /// Connects to a member. Before [`Connection::log_in`] it answers `hello` and little else.
+    pub fn connect(
+        &self,
+        address: &str,
+        connect_timeout: Duration,
+        reply_timeout: Duration,
+    ) -> Result<Connection, ClientError> {
+        Connection::open(
+            address,
+            self.encryption(address)?,
+            connect_timeout,
+            reply_timeout,
+        )
+    }
+
+    /// Detects a member that responds only with the opposite TLS setting. Such a member just closes
+    /// the connection, as does one that is restarting. The probe sends `hello`, never credentials.
+    pub(super) fn tls_mismatch(&self, address: &str, timeout: Duration) -> Option<ClientError> {
+        let (tls, advice) = if self.tls.is_some() {
+            (
+                None,
+                "does not accept TLS; check its --tls-mode, or remove the TLS options from --uri",
+            )
+        } else {
+            let unverified = ClientOptions {
+                allow_invalid_certificates: true,
+                ..ClientOptions::default()
+            };
+            (
+                Some(ClientTls::load(&unverified).ok()?),
+                "requires TLS; add tls=true to --uri, and tlsCAFile=FILE for a private CA",
+            )
+        };
+        let opposite = Access {
+            tls,
+            credentials: None,
+            ..self.clone()
+        };
+        let hello = |access: &Access| access.connect(address, timeout, timeout)?.hello();
+        // Check the original setting again: the member may have just finished starting.
+        let is_mismatch =
+            hello(&opposite).is_ok() && matches!(hello(self), Err(ClientError::Network { .. }));
+        is_mismatch.then(|| ClientError::TlsMismatch {
+            address: address.to_owned(),
+            advice,
+        })
+    }
+
+    /// Connects to a member and logs in.
+    pub fn enter(
+        &self,
+        address: &str,
+        connect_timeout: Duration,
+        reply_timeout: Duration,
+    ) -> Result<Connection, ClientError> {
+        let mut connection = self.connect(address, connect_timeout, reply_timeout)?;
+        connection.log_in(self)?;
+        Ok(connection)
+    }
+}

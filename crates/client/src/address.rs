@@ -1,0 +1,352 @@
+//! Connection strings: `mongodb://[USER[:PASSWORD]@]HOST:PORT[,HOST:PORT…][/database][?options]`,
+//! read as drivers do ("Connection String Spec" and "Driver Authentication" of
+//! mongodb/specifications). Options that mean nothing here are for drivers and are passed over.
+//!
+//! The text may hold a password. So an error repeats nothing of it but hosts and the names of
+//! options.
+
+use std::collections::BTreeMap;
+
+use percent_encoding::percent_decode_str;
+use tls::ClientOptions;
+use wire_protocol::scram::Mechanism as ScramMechanism;
+
+use super::password::Password;
+
+const PORT_DEFAULT: u16 = 27017;
+/// The database of users who belong to none.
+const SOURCE_DEFAULT: &str = "admin";
+/// Where users are looked up whom something else than a password identifies.
+const SOURCE_EXTERNAL: &str = "$external";
+/// Pairs of options that control the same setting, and must agree if both are given.
+const OVERLAPPING: [(&str, &str); 3] = [
+    ("tls", "ssl"),
+    ("tlsInsecure", "tlsAllowInvalidCertificates"),
+    ("tlsInsecure", "tlsAllowInvalidHostnames"),
+];
+
+/// Where a cluster may be found, and how it lets its users in.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConnectionString {
+    /// `HOST:PORT` of each seed.
+    pub hosts: Vec<String>,
+    /// The database named in the path.
+    pub database: Option<String>,
+    /// The replica-set name, when given.
+    pub replica_set: Option<String>,
+    /// Whom to log in as; nobody: no login.
+    pub login: Option<Login>,
+    /// How connections are encrypted, if they are.
+    pub tls: Option<ClientOptions>,
+}
+
+/// Whom to log in as, and what proves it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Login {
+    /// A password, which may have to be asked for.
+    Password {
+        /// The user name.
+        user: String,
+        /// The password, if the connection string contains it.
+        password: Option<Password>,
+        /// The database that the user belongs to.
+        source: String,
+        /// The best that the server offers this user, unless given.
+        mechanism: Option<ScramMechanism>,
+    },
+    /// The certificate of the encrypted connection; the server knows its user's name from it.
+    Certificate {
+        /// The subject, if the connection string names it.
+        user: Option<String>,
+    },
+}
+
+/// Why a connection string cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum ConnectionStringError {
+    #[error("{0:?} is not a connection string; expected mongodb://HOST:PORT[,HOST:PORT]")]
+    Scheme(String),
+    #[error("mongodb+srv:// is not supported; list the hosts as mongodb://HOST:PORT[,HOST:PORT]")]
+    Srv,
+    #[error("{0:?} is not HOST:PORT")]
+    Host(String),
+    #[error(
+        "expected USER or USER:PASSWORD before the @, with special characters \
+         percent-encoded: % as %25, : as %3A, / as %2F, ? as %3F, # as %23, @ as %40"
+    )]
+    UserInfo,
+    #[error("invalid value for option {name}: {expected}")]
+    Option {
+        name: &'static str,
+        expected: &'static str,
+    },
+    #[error("conflicting values for options {0} and {1}")]
+    Conflict(&'static str, &'static str),
+    #[error("option {0} is given more than once with different values")]
+    Repeated(String),
+    #[error("{0}")]
+    Login(&'static str),
+}
+
+impl std::str::FromStr for ConnectionString {
+    type Err = ConnectionStringError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text.starts_with("mongodb+srv://") {
+            return Err(ConnectionStringError::Srv);
+        }
+        let rest = text
+            .strip_prefix("mongodb://")
+            .ok_or_else(|| ConnectionStringError::Scheme(without_secrets(text)))?;
+        let (authority, tail) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let (path, options) = tail.split_once('?').unwrap_or((tail, ""));
+        if path.contains('@') {
+            return Err(ConnectionStringError::UserInfo);
+        }
+        let (user_info, hosts) = match authority.rsplit_once('@') {
+            Some((user_info, hosts)) => (Some(UserInfo::parse(user_info)?), hosts),
+            None => (None, authority),
+        };
+        let hosts = hosts.split(',').map(host).collect::<Result<_, _>>();
+        let hosts = hosts.map_err(|error| match user_info.is_none() && tail.contains('@') {
+            // What looks like a host is the beginning of a password.
+            true => ConnectionStringError::UserInfo,
+            false => error,
+        })?;
+        let database = Some(path.strip_prefix('/').unwrap_or(path)).filter(|it| !it.is_empty());
+        let database = database.map(|it| decoded(it).ok_or(ConnectionStringError::UserInfo));
+        let database = database.transpose()?;
+        let options = Options::parse(options)?;
+        let login = options.login(user_info, database.as_deref())?;
+        let tls = options.tls()?;
+        if matches!(login, Some(Login::Certificate { .. }))
+            && tls
+                .as_ref()
+                .is_none_or(|tls| tls.certificate_key_file.is_none())
+        {
+            return Err(ConnectionStringError::Login(
+                "MONGODB-X509 requires a client certificate; set tlsCertificateKeyFile=FILE",
+            ));
+        }
+        Ok(ConnectionString {
+            hosts,
+            database,
+            replica_set: options.replica_set,
+            login,
+            tls,
+        })
+    }
+}
+
+/// What stands before the `@`.
+struct UserInfo {
+    user: String,
+    password: Option<Password>,
+}
+
+impl UserInfo {
+    fn parse(text: &str) -> Result<UserInfo, ConnectionStringError> {
+        let (user, password) = match text.split_once(':') {
+            Some((user, password)) => (user, Some(password)),
+            None => (text, None),
+        };
+        let part = |part: &str| match part.contains([':', '@']) {
+            true => Err(ConnectionStringError::UserInfo),
+            false => decoded(part).ok_or(ConnectionStringError::UserInfo),
+        };
+        let user = part(user)?;
+        if user.is_empty() {
+            return Err(ConnectionStringError::UserInfo);
+        }
+        let password = password.filter(|it| !it.is_empty()).map(part).transpose()?;
+        Ok(UserInfo {
+            user,
+            password: password.map(Password::new),
+        })
+    }
+}
+
+/// The options that mean something here.
+#[derive(Default)]
+struct Options {
+    replica_set: Option<String>,
+    source: Option<String>,
+    mechanism: Option<Mechanism>,
+    tls: Option<bool>,
+    files: ClientOptions,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mechanism {
+    Scram(ScramMechanism),
+    X509,
+}
+
+impl Options {
+    fn parse(text: &str) -> Result<Options, ConnectionStringError> {
+        let mut options = Options::default();
+        let mut values = BTreeMap::new();
+        for option in text.split('&') {
+            let (name, value) = option.split_once('=').unwrap_or((option, ""));
+            let key = name.to_ascii_lowercase();
+            let is_used = options.take(&key, value)?;
+            let previous = values.insert(key, decoded(value));
+            if is_used && previous.is_some_and(|previous| previous != decoded(value)) {
+                return Err(ConnectionStringError::Repeated(name.to_owned()));
+            }
+        }
+        let value = |name: &str| values.get(&name.to_ascii_lowercase());
+        for (first, second) in OVERLAPPING {
+            if value(first).zip(value(second)).is_some_and(|(a, b)| a != b) {
+                return Err(ConnectionStringError::Conflict(first, second));
+            }
+        }
+        Ok(options)
+    }
+
+    /// Returns whether this client uses the option.
+    fn take(&mut self, name: &str, value: &str) -> Result<bool, ConnectionStringError> {
+        match name {
+            "replicaset" => self.replica_set = Some(text("replicaSet", value)?),
+            "authsource" => self.source = Some(text("authSource", value)?),
+            "authmechanism" => self.mechanism = Some(mechanism(value)?),
+            "tls" | "ssl" => self.tls = Some(truth("tls", value)?),
+            "tlscafile" => self.files.ca_file = Some(text("tlsCAFile", value)?.into()),
+            "tlscertificatekeyfile" => {
+                let file = text("tlsCertificateKeyFile", value)?;
+                self.files.certificate_key_file = Some(file.into());
+            }
+            "tlsallowinvalidcertificates" => {
+                self.files.allow_invalid_certificates =
+                    truth("tlsAllowInvalidCertificates", value)?;
+            }
+            "tlsallowinvalidhostnames" => {
+                self.files.allow_invalid_hostnames = truth("tlsAllowInvalidHostnames", value)?;
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn login(
+        &self,
+        user_info: Option<UserInfo>,
+        database: Option<&str>,
+    ) -> Result<Option<Login>, ConnectionStringError> {
+        let mechanism = match self.mechanism {
+            Some(Mechanism::X509) => return self.certificate(user_info).map(Some),
+            Some(Mechanism::Scram(mechanism)) => Some(mechanism),
+            None => None,
+        };
+        let Some(UserInfo { user, password }) = user_info else {
+            return match mechanism {
+                Some(_) => Err(ConnectionStringError::Login(
+                    "authMechanism requires a user: mongodb://USER@HOST:PORT",
+                )),
+                None => Ok(None),
+            };
+        };
+        let source = self.source.as_deref().or(database);
+        Ok(Some(Login::Password {
+            user,
+            password,
+            source: source.unwrap_or(SOURCE_DEFAULT).to_owned(),
+            mechanism,
+        }))
+    }
+
+    fn certificate(&self, user_info: Option<UserInfo>) -> Result<Login, ConnectionStringError> {
+        if user_info.as_ref().is_some_and(|it| it.password.is_some()) {
+            return Err(ConnectionStringError::Login(
+                "MONGODB-X509 does not accept a password",
+            ));
+        }
+        if self
+            .source
+            .as_deref()
+            .is_some_and(|it| it != SOURCE_EXTERNAL)
+        {
+            return Err(ConnectionStringError::Option {
+                name: "authSource",
+                expected: "MONGODB-X509 requires $external",
+            });
+        }
+        Ok(Login::Certificate {
+            user: user_info.map(|it| it.user),
+        })
+    }
+
+    /// A file means that encryption is wanted, whether `tls` says so or not.
+    fn tls(&self) -> Result<Option<ClientOptions>, ConnectionStringError> {
+        let named = self.files != ClientOptions::default();
+        match self.tls {
+            Some(false) if named => Err(ConnectionStringError::Option {
+                name: "tls",
+                expected: "the other TLS options require tls=true",
+            }),
+            Some(true) => Ok(Some(self.files.clone())),
+            None if named => Ok(Some(self.files.clone())),
+            Some(false) | None => Ok(None),
+        }
+    }
+}
+
+fn text(name: &'static str, value: &str) -> Result<String, ConnectionStringError> {
+    let expected = "the value is empty or contains a % that is not encoded as %25";
+    decoded(value)
+        .filter(|value| !value.is_empty())
+        .ok_or(ConnectionStringError::Option { name, expected })
+}
+
+fn truth(name: &'static str, value: &str) -> Result<bool, ConnectionStringError> {
+    let expected = "expected true or false";
+    value
+        .parse()
+        .map_err(|_| ConnectionStringError::Option { name, expected })
+}
+
+fn mechanism(value: &str) -> Result<Mechanism, ConnectionStringError> {
+    match decoded(value).as_deref().unwrap_or_default() {
+        "SCRAM-SHA-1" => Ok(Mechanism::Scram(ScramMechanism::Sha1)),
+        "SCRAM-SHA-256" => Ok(Mechanism::Scram(ScramMechanism::Sha256)),
+        "MONGODB-X509" => Ok(Mechanism::X509),
+        _ => Err(ConnectionStringError::Option {
+            name: "authMechanism",
+            expected: "expected SCRAM-SHA-256, SCRAM-SHA-1 or MONGODB-X509",
+        }),
+    }
+}
+
+/// Text without its percent signs, if each of them begins a sound code.
+fn decoded(text: &str) -> Option<String> {
+    let sound = text.split('%').skip(1).all(|after| {
+        let code = after.as_bytes().first_chunk::<2>();
+        code.is_some_and(|code| code.iter().all(u8::is_ascii_hexdigit))
+    });
+    let decoded = percent_decode_str(text).decode_utf8().ok()?;
+    sound.then(|| decoded.into_owned())
+}
+
+/// What can be shown of a text that may have been meant as a connection string.
+fn without_secrets(text: &str) -> String {
+    let after_user = text.rsplit('@').next().unwrap_or_default();
+    let shown = after_user.split('?').next().unwrap_or_default();
+    match shown.len() == text.len() {
+        true => text.to_owned(),
+        false => format!("…{shown}…"),
+    }
+}
+
+fn host(text: &str) -> Result<String, ConnectionStringError> {
+    let wrong = || ConnectionStringError::Host(text.to_owned());
+    let without_port = text.ends_with(']') || !text.contains(':');
+    let (name, port) = match text.rsplit_once(':') {
+        Some((name, port)) if !without_port => (name, port.parse().map_err(|_| wrong())?),
+        _ => (text, PORT_DEFAULT),
+    };
+    if name.is_empty() || port == 0 || name.contains(char::is_whitespace) {
+        return Err(wrong());
+    }
+    Ok(format!("{name}:{port}"))
+}

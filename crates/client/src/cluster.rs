@@ -1,0 +1,239 @@
+//! A client of a whole cluster: finds the primary by `hello`, and finds it again when it changes.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use bson::{RawDocument, RawDocumentBuf, rawdoc};
+
+use super::{Access, ClientError, Connection};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Long commands (hashing a large collection, dropping one) answer within this.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
+/// Whether a member leads it knows at once; one that does not say so by then is passed over.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
+/// Between two rounds of asking every known member who is primary.
+const ROUND_PAUSE: Duration = Duration::from_millis(25);
+
+/// Runs commands on the primary.
+pub struct Client {
+    seeds: BTreeSet<String>,
+    known: BTreeSet<String>,
+    primary: Option<Connection>,
+    access: Access,
+    reply_timeout: Duration,
+    session: RawDocumentBuf,
+    transaction_number: i64,
+}
+
+impl Client {
+    /// Looks for the primary among the hosts that are known beforehand and the members they name.
+    pub fn new(access: &Access) -> Self {
+        let seeds: BTreeSet<String> = access.hosts.iter().cloned().collect();
+        Client {
+            known: seeds.clone(),
+            seeds,
+            primary: None,
+            access: access.clone(),
+            reply_timeout: REPLY_TIMEOUT,
+            session: rawdoc! { "id": bson::Binary::from(bson::Uuid::new()) },
+            transaction_number: 0,
+        }
+    }
+
+    /// Waits for the answer to a command at most this long; then the member counts as lost.
+    pub fn with_reply_timeout(mut self, timeout: Duration) -> Self {
+        self.reply_timeout = timeout;
+        self
+    }
+
+    /// The primary's connection, found anew when there is none.
+    pub fn primary(&mut self) -> Result<&mut Connection, ClientError> {
+        if self.primary.is_none() {
+            self.primary = Some(self.find_primary()?);
+        }
+        Ok(self.primary.as_mut().expect("found above"))
+    }
+
+    /// A connection to any member that answers, the primary or not.
+    pub fn any_member(&self) -> Result<Connection, ClientError> {
+        let mut last = None;
+        for host in &self.known {
+            let connected = self.access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT);
+            let entered = connected.and_then(|mut connection| {
+                connection.hello()?;
+                connection.set_reply_timeout(self.reply_timeout)?;
+                connection.log_in(&self.access)?;
+                Ok(connection)
+            });
+            match entered {
+                Err(error) if !error.is_refusal() => last = Some(error),
+                decided => return decided,
+            }
+        }
+        let error = self.tls_mismatch().or(last);
+        Err(error.expect("a connection string names at least one host"))
+    }
+
+    fn tls_mismatch(&self) -> Option<ClientError> {
+        let mut hosts = self.known.iter();
+        hosts.find_map(|host| self.access.tls_mismatch(host, HELLO_TIMEOUT))
+    }
+
+    /// A connection to the first member that calls itself a secondary, if one does.
+    pub fn secondary(&self) -> Result<Option<Connection>, ClientError> {
+        let mut waiting: VecDeque<String> = self.known.iter().cloned().collect();
+        let mut known = self.known.clone();
+        while let Some(host) = waiting.pop_front() {
+            let connected = self.access.connect(&host, CONNECT_TIMEOUT, HELLO_TIMEOUT);
+            let asked = connected.and_then(|mut connection| {
+                let hello = connection.hello()?;
+                connection.set_reply_timeout(self.reply_timeout)?;
+                Ok((connection, hello))
+            });
+            let Ok((mut connection, hello)) = asked else {
+                continue;
+            };
+            if hello.get_bool("secondary").unwrap_or(false) {
+                match connection.log_in(&self.access) {
+                    Ok(()) => return Ok(Some(connection)),
+                    Err(error) if error.is_refusal() => return Err(error),
+                    Err(_) => continue,
+                }
+            }
+            let hosts = hello.get_array("hosts").into_iter().flatten().flatten();
+            for other in hosts.filter_map(|host| host.as_str()) {
+                if known.insert(other.to_owned()) {
+                    waiting.push_back(other.to_owned());
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Runs a command on the primary, repeating it while members change roles. For reads and
+    /// idempotent commands.
+    pub fn run(
+        &mut self,
+        database: &str,
+        command: &RawDocument,
+    ) -> Result<RawDocumentBuf, ClientError> {
+        self.repeat(database, command, None)
+    }
+
+    /// Runs a write with an optional batch; the server knows repetitions of it by their session and
+    /// number.
+    pub fn write(
+        &mut self,
+        database: &str,
+        command: &RawDocument,
+        sequence: Option<(&str, &[RawDocumentBuf])>,
+    ) -> Result<RawDocumentBuf, ClientError> {
+        self.transaction_number += 1;
+        let mut command = command.to_owned();
+        command.append(bson::raw::cstr!("lsid"), self.session.clone());
+        command.append(bson::raw::cstr!("txnNumber"), self.transaction_number);
+        self.repeat(database, &command, sequence)
+    }
+
+    fn repeat(
+        &mut self,
+        database: &str,
+        command: &RawDocument,
+        sequence: Option<(&str, &[RawDocumentBuf])>,
+    ) -> Result<RawDocumentBuf, ClientError> {
+        let deadline = Instant::now() + self.access.patience;
+        loop {
+            let outcome = self
+                .primary()?
+                .run_batch(database, command.to_owned(), sequence);
+            match outcome {
+                Err(error) if error.is_retryable() && Instant::now() < deadline => {
+                    self.primary = None;
+                    // A member that reports overload or an election gets a moment.
+                    std::thread::sleep(ROUND_PAUSE);
+                }
+                decided => return decided,
+            }
+        }
+    }
+
+    fn find_primary(&mut self) -> Result<Connection, ClientError> {
+        let deadline = Instant::now() + self.access.patience;
+        let mut last = "no host was contacted".to_owned();
+        // Probe TLS once, and only if no member has responded.
+        let mut probe_tls = true;
+        loop {
+            let hosts = self.known.clone();
+            let mut untrusted = 0;
+            for host in &hosts {
+                match self.ask(host) {
+                    Ok(Some(connection)) => return Ok(connection),
+                    Ok(None) => {
+                        probe_tls = false;
+                        last = format!("{host} is not primary");
+                    }
+                    Err(error) if error.is_refusal() => return Err(error),
+                    Err(error @ ClientError::Encryption { .. }) => {
+                        untrusted += 1;
+                        // One certificate may be out of date; all of them mean that asking again
+                        // changes nothing.
+                        if untrusted == hosts.len() {
+                            return Err(error);
+                        }
+                        last = error.to_string();
+                    }
+                    Err(error) => last = error.to_string(),
+                }
+            }
+            if std::mem::take(&mut probe_tls)
+                && let Some(error) = self.tls_mismatch()
+            {
+                return Err(error);
+            }
+            if Instant::now() >= deadline {
+                let hosts = self.known.iter().cloned().collect::<Vec<_>>().join(", ");
+                return Err(ClientError::NoPrimary {
+                    hosts,
+                    seconds: self.access.patience.as_secs(),
+                    last,
+                });
+            }
+            std::thread::sleep(ROUND_PAUSE);
+        }
+    }
+
+    /// Asks one member; its connection if it is the primary. What it says of the others is
+    /// remembered.
+    fn ask(&mut self, host: &str) -> Result<Option<Connection>, ClientError> {
+        let mut connection = self.access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT)?;
+        let hello = connection.hello()?;
+        connection.set_reply_timeout(self.reply_timeout)?;
+        let found = hello.get_str("setName").unwrap_or_default();
+        if let Some(expected) = self
+            .access
+            .replica_set
+            .as_deref()
+            .filter(|expected| *expected != found)
+        {
+            let (expected, found) = (expected.to_owned(), found.to_owned());
+            return Err(ClientError::OtherReplicaSet {
+                address: host.to_owned(),
+                found,
+                expected,
+            });
+        }
+        if let Ok(hosts) = hello.get_array("hosts") {
+            let named = hosts
+                .into_iter()
+                .flatten()
+                .filter_map(|host| host.as_str().map(str::to_owned));
+            self.known = self.seeds.iter().cloned().chain(named).collect();
+        }
+        if !hello.get_bool("isWritablePrimary").unwrap_or(false) {
+            return Ok(None);
+        }
+        connection.log_in(&self.access)?;
+        Ok(Some(connection))
+    }
+}

@@ -1,0 +1,205 @@
+//! One blocking connection to one server: send a command, wait for its reply.
+
+use std::io::{self, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+use bson::{RawDocument, RawDocumentBuf, rawdoc};
+use wire_protocol::frame::{self, ReadError};
+
+use super::log_in::LogIn;
+use super::rights::role_for;
+use super::stream::{Encryption, Stream};
+use super::{Access, ClientError, message, reply_error};
+
+/// The code of a refusal for want of a right.
+const UNAUTHORIZED: i32 = 13;
+
+const WANTS_TLS: &str =
+    "the server closed the connection immediately; it may require TLS (tls=true)";
+
+/// A connection and who has logged in on it.
+pub struct Connection {
+    address: String,
+    /// For people; nobody, before [`Connection::log_in`] or without credentials.
+    user: Option<String>,
+    stream: Stream,
+    request_id: i32,
+    buffer: Vec<u8>,
+}
+
+impl Connection {
+    /// Connects to `HOST:PORT`, encrypted if `encryption` is given; a reply that takes longer than
+    /// `reply_timeout` counts as a lost connection.
+    pub fn open(
+        address: &str,
+        encryption: Option<Encryption>,
+        connect_timeout: Duration,
+        reply_timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        let network = |error: io::Error| network_error(address, &error);
+        let mut last = io::Error::new(
+            io::ErrorKind::NotFound,
+            "the host name did not resolve to an address",
+        );
+        for socket_address in address.to_socket_addrs().map_err(network)? {
+            match TcpStream::connect_timeout(&socket_address, connect_timeout) {
+                Ok(socket) => {
+                    socket
+                        .set_nodelay(true)
+                        .and_then(|()| set_timeouts(&socket, reply_timeout))
+                        .map_err(network)?;
+                    return Ok(Connection {
+                        address: address.to_owned(),
+                        user: None,
+                        stream: Stream::new(socket, encryption).map_err(network)?,
+                        request_id: 0,
+                        buffer: Vec::new(),
+                    });
+                }
+                Err(error) => last = error,
+            }
+        }
+        Err(network(last))
+    }
+
+    /// From now on answers have this long to come.
+    pub fn set_reply_timeout(&mut self, timeout: Duration) -> Result<(), ClientError> {
+        set_timeouts(&self.stream.socket, timeout)
+            .map_err(|error| network_error(&self.address, &error))
+    }
+
+    /// Who is at the other end.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Whether nobody on the way can read along: it is encrypted, or does not leave this machine.
+    pub fn is_private(&self) -> bool {
+        let peer = self.stream.socket.peer_addr();
+        let stays_here = peer.is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
+        self.stream.is_encrypted() || stays_here
+    }
+
+    /// The server's own description: role, members, primary.
+    pub fn hello(&mut self) -> Result<RawDocumentBuf, ClientError> {
+        self.run("admin", rawdoc! { "hello": 1 })
+    }
+
+    /// Logs in, if the way into the cluster asks for it.
+    pub fn log_in(&mut self, access: &Access) -> Result<(), ClientError> {
+        let Some(credentials) = access.credentials() else {
+            return Ok(());
+        };
+        let (mut log_in, mut command) = LogIn::begin(credentials.clone());
+        loop {
+            let reply = self.run(credentials.database(), command);
+            let reply = reply.map_err(|error| credentials.refusal(error))?;
+            let next = log_in.next(&reply);
+            match next.map_err(|why| credentials.failure(self.address.clone(), why.to_string()))? {
+                Some(next) => command = next,
+                None => break,
+            }
+        }
+        self.user = Some(credentials.name());
+        Ok(())
+    }
+
+    /// Runs a command in `database`; a failed command is an error.
+    pub fn run(
+        &mut self,
+        database: &str,
+        command: RawDocumentBuf,
+    ) -> Result<RawDocumentBuf, ClientError> {
+        self.run_batch(database, command, None)
+    }
+
+    /// Runs a command with a document sequence (the batch of an insert).
+    pub fn run_batch(
+        &mut self,
+        database: &str,
+        mut command: RawDocumentBuf,
+        sequence: Option<(&str, &[RawDocumentBuf])>,
+    ) -> Result<RawDocumentBuf, ClientError> {
+        command.append(bson::raw::cstr!("$db"), database);
+        self.request_id = self.request_id.wrapping_add(1);
+        let request = message::encode(self.request_id, &command, sequence);
+        let network = |error: io::Error| network_error(&self.address, &error);
+        self.stream.write_all(&request).map_err(network)?;
+        let reply = self.read_reply()?;
+        match reply_error(&self.address, &reply) {
+            Some(ClientError::Command {
+                code: UNAUTHORIZED,
+                address,
+                message,
+                ..
+            }) => Err(ClientError::Unauthorized {
+                address,
+                user: self.user.clone(),
+                role: role_for(&command, database),
+                message,
+            }),
+            Some(error) => Err(error),
+            None => Ok(reply),
+        }
+    }
+
+    fn read_reply(&mut self) -> Result<RawDocumentBuf, ClientError> {
+        // A server that wants TLS has no other way to say so.
+        let hints = self.request_id == 1 && !self.stream.is_encrypted();
+        let network = |error: io::Error| match error.kind() {
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset if hints => {
+                ClientError::Network {
+                    address: self.address.clone(),
+                    reason: WANTS_TLS.to_owned(),
+                }
+            }
+            _ => network_error(&self.address, &error),
+        };
+        let protocol = |reason: String| ClientError::Protocol {
+            address: self.address.clone(),
+            reason,
+        };
+        match frame::read_message(&mut self.stream, &mut self.buffer) {
+            Ok(()) => {}
+            Err(ReadError::Io(error)) => return Err(network(error)),
+            Err(ReadError::Frame(_)) => return Err(protocol("invalid reply length".to_owned())),
+        }
+        let (response_to, body): (i32, &RawDocument) =
+            message::decode(&self.buffer).map_err(protocol)?;
+        if response_to != self.request_id {
+            return Err(protocol(format!(
+                "received a reply to request {response_to}, expected {}",
+                self.request_id
+            )));
+        }
+        Ok(body.to_owned())
+    }
+}
+
+fn set_timeouts(socket: &TcpStream, timeout: Duration) -> io::Result<()> {
+    socket.set_read_timeout(Some(timeout))?;
+    socket.set_write_timeout(Some(timeout))
+}
+
+/// What a failure of a socket, or of its encryption, means.
+pub fn network_error(address: &str, error: &io::Error) -> ClientError {
+    let reason = match error.kind() {
+        io::ErrorKind::InvalidData => {
+            return ClientError::Encryption {
+                address: address.to_owned(),
+                reason: tls::explain(error),
+            };
+        }
+        io::ErrorKind::ConnectionRefused => "connection refused; is the server running?".to_owned(),
+        io::ErrorKind::UnexpectedEof => "the server closed the connection".to_owned(),
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
+            "timed out waiting for a response".to_owned()
+        }
+        _ => error.to_string(),
+    };
+    ClientError::Network {
+        address: address.to_owned(),
+        reason,
+    }
+}

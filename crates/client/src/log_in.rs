@@ -1,0 +1,247 @@
+//! Logging in to one server: which commands are sent, and what their answers mean ("Driver
+//! Authentication" of mongodb/specifications). Knows no connection: whoever has one sends the
+//! commands, be it blocking or not.
+
+use std::sync::Arc;
+
+use bson::raw::{RawBsonRef, cstr};
+use bson::spec::BinarySubtype;
+use bson::{Binary, RawDocument, RawDocumentBuf, rawdoc};
+use parking_lot::Mutex;
+use platform::{Entropy, OsEntropy};
+use wire_protocol::scram::Mechanism;
+use wire_protocol::scram::client::{CachedKeys, FinalMessage, FirstMessage, ScramError};
+
+use super::password::Password;
+use super::{ClientError, integer};
+
+const NONCE_BYTES: usize = 24;
+const AUTHENTICATION_FAILED: i32 = 18;
+const COMMAND_NOT_FOUND: i32 = 59;
+
+/// Whom to log in as, with the proof.
+pub enum Credentials {
+    /// A password, proven with SCRAM.
+    Password {
+        /// The user name.
+        user: String,
+        /// The password.
+        password: Password,
+        /// The database that the user belongs to.
+        source: String,
+        /// What connections have found out; the next ones are spared it.
+        learned: Mutex<Learned>,
+    },
+    /// The connection's certificate.
+    Certificate {
+        /// The subject, if the connection string names it.
+        user: Option<String>,
+    },
+}
+
+/// What one login finds out for the next.
+pub struct Learned {
+    mechanism: Option<Mechanism>,
+    keys: Option<CachedKeys>,
+}
+
+impl Learned {
+    /// Nothing but the mechanism, where the user has chosen one.
+    pub(super) fn with(mechanism: Option<Mechanism>) -> Self {
+        Learned {
+            mechanism,
+            keys: None,
+        }
+    }
+}
+
+impl Credentials {
+    /// The user, for people.
+    pub fn name(&self) -> String {
+        match self {
+            Credentials::Password { user, source, .. } => format!("{user}@{source}"),
+            Credentials::Certificate { user: Some(user) } => format!("{user}@$external"),
+            Credentials::Certificate { user: None } => "the certificate subject".to_owned(),
+        }
+    }
+
+    /// The database that the commands of a login go to.
+    pub fn database(&self) -> &str {
+        match self {
+            Credentials::Password { source, .. } => source,
+            Credentials::Certificate { .. } => "$external",
+        }
+    }
+
+    /// What a failed command of a login means.
+    pub fn refusal(&self, error: ClientError) -> ClientError {
+        let ClientError::Command {
+            address,
+            code,
+            message,
+            retryable: false,
+            ..
+        } = error
+        else {
+            return error;
+        };
+        let reason = match (code, self) {
+            (AUTHENTICATION_FAILED, Credentials::Password { source, .. }) => format!(
+                "wrong user name or password, or the authentication database is not {source} \
+                 (set authSource=DATABASE)"
+            ),
+            (AUTHENTICATION_FAILED, Credentials::Certificate { .. }) => {
+                "no user matches the certificate subject".to_owned()
+            }
+            (COMMAND_NOT_FOUND, _) => {
+                "the server does not support authentication; remove the user from the \
+                 connection string"
+                    .to_owned()
+            }
+            _ => format!("{message} (code {code})"),
+        };
+        self.failure(address, reason)
+    }
+
+    /// A login that cannot succeed.
+    pub fn failure(&self, address: String, reason: String) -> ClientError {
+        ClientError::LogIn {
+            address,
+            user: self.name(),
+            reason,
+        }
+    }
+}
+
+/// A login under way.
+pub struct LogIn {
+    credentials: Arc<Credentials>,
+    stage: Stage,
+}
+
+/// What was sent last.
+enum Stage {
+    /// The question which mechanisms the user has.
+    Offers,
+    First(FirstMessage),
+    Final(FinalMessage),
+    /// An empty message, for servers that want one.
+    Empty,
+    Certificate,
+}
+
+impl LogIn {
+    /// Begins; returns the first command.
+    pub fn begin(credentials: Arc<Credentials>) -> (LogIn, RawDocumentBuf) {
+        let (stage, command) = match &*credentials {
+            Credentials::Certificate { user } => {
+                let mut command = rawdoc! { "authenticate": 1, "mechanism": "MONGODB-X509" };
+                if let Some(user) = user {
+                    command.append(cstr!("user"), user.as_str());
+                }
+                (Stage::Certificate, command)
+            }
+            Credentials::Password {
+                user,
+                source,
+                learned,
+                ..
+            } => match learned.lock().mechanism {
+                Some(mechanism) => first(mechanism, user),
+                None => {
+                    let user = format!("{source}.{user}");
+                    (
+                        Stage::Offers,
+                        rawdoc! { "hello": 1, "saslSupportedMechs": user },
+                    )
+                }
+            },
+        };
+        (LogIn { credentials, stage }, command)
+    }
+
+    /// Takes the answer to the last command; returns the next one, or `None` once logged in.
+    pub fn next(&mut self, reply: &RawDocument) -> Result<Option<RawDocumentBuf>, ScramError> {
+        let Credentials::Password {
+            user,
+            password,
+            learned,
+            ..
+        } = &*self.credentials
+        else {
+            return Ok(None);
+        };
+        let done = reply.get_bool("done").unwrap_or(false);
+        let (stage, command) = match &self.stage {
+            Stage::Offers => {
+                let mechanism = best(reply);
+                learned.lock().mechanism = Some(mechanism);
+                first(mechanism, user)
+            }
+            Stage::First(message) => {
+                let password = message.mechanism().prepare(user, password.reveal());
+                let password = password.ok_or(ScramError::Password)?;
+                let keys = &mut learned.lock().keys;
+                let answer = message.answer(payload(reply)?, &password, keys)?;
+                let command = continued(reply, answer.text())?;
+                (Stage::Final(answer), command)
+            }
+            Stage::Final(message) => {
+                message.check(payload(reply)?)?;
+                if done {
+                    return Ok(None);
+                }
+                (Stage::Empty, continued(reply, "")?)
+            }
+            Stage::Empty if !done => return Err(ScramError::Malformed),
+            Stage::Empty | Stage::Certificate => return Ok(None),
+        };
+        self.stage = stage;
+        Ok(Some(command))
+    }
+}
+
+fn first(mechanism: Mechanism, user: &str) -> (Stage, RawDocumentBuf) {
+    let mut nonce = [0; NONCE_BYTES];
+    OsEntropy.fill(&mut nonce);
+    let nonce: String = nonce.iter().map(|byte| format!("{byte:02x}")).collect();
+    let message = FirstMessage::new(mechanism, user, &nonce);
+    let command = rawdoc! {
+        "saslStart": 1, "mechanism": mechanism.name(), "payload": binary(&message.text()),
+        "options": { "skipEmptyExchange": true },
+    };
+    (Stage::First(message), command)
+}
+
+fn continued(reply: &RawDocument, text: &str) -> Result<RawDocumentBuf, ScramError> {
+    let conversation = integer(reply, "conversationId").ok_or(ScramError::Malformed)?;
+    let conversation = i32::try_from(conversation).map_err(|_| ScramError::Malformed)?;
+    Ok(rawdoc! { "saslContinue": 1, "conversationId": conversation, "payload": binary(text) })
+}
+
+fn binary(text: &str) -> Binary {
+    Binary {
+        subtype: BinarySubtype::Generic,
+        bytes: text.as_bytes().to_vec(),
+    }
+}
+
+fn payload(reply: &RawDocument) -> Result<&[u8], ScramError> {
+    match reply.get("payload") {
+        Ok(Some(RawBsonRef::Binary(payload))) => Ok(payload.bytes),
+        _ => Err(ScramError::Malformed),
+    }
+}
+
+/// The best mechanism that the server names for the user; it names none for one it does not know.
+fn best(hello: &RawDocument) -> Mechanism {
+    let offered = hello.get_array("saslSupportedMechs");
+    let strong = offered.is_ok_and(|offered| {
+        let mut offered = offered.into_iter().flatten();
+        offered.any(|it| it.as_str() == Some(Mechanism::Sha256.name()))
+    });
+    match strong {
+        true => Mechanism::Sha256,
+        false => Mechanism::Sha1,
+    }
+}

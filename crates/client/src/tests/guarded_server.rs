@@ -1,0 +1,196 @@
+//! A stand-in server that lets one user in, by SCRAM as MongoDB has it, and answers nobody else.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bson::raw::RawBsonRef;
+use bson::{Binary, RawDocument, RawDocumentBuf, rawdoc};
+use parking_lot::Mutex;
+use test_certificates::Authority;
+use wire_protocol::scram::Mechanism;
+
+use super::serve_each;
+
+const SALT: &[u8] = b"a salt of any length";
+const ITERATIONS: u32 = 4096;
+
+/// What the server knows and does; the user is `app` of the database `admin`.
+#[derive(Clone)]
+pub(crate) struct GuardedServer {
+    pub password: &'static str,
+    pub mechanism: Mechanism,
+    /// Ends an exchange with an empty message, though the client can do without.
+    pub wants_empty_exchange: bool,
+    /// What it shows of itself on encrypted connections; without it they are not.
+    pub certificates: Option<Arc<tls::Loaded>>,
+    /// Names of the commands that came, each connection's in its order.
+    pub commands: Arc<Mutex<Vec<String>>>,
+}
+
+impl GuardedServer {
+    pub fn new(mechanism: Mechanism) -> GuardedServer {
+        GuardedServer {
+            password: "a secret",
+            mechanism,
+            wants_empty_exchange: false,
+            certificates: None,
+            commands: Arc::default(),
+        }
+    }
+
+    /// Serves from now on; returns the address.
+    pub fn start(&self) -> String {
+        let server = self.clone();
+        serve_each(self.certificates.clone(), move || {
+            let mut session = Session {
+                server: server.clone(),
+                dialogue: Dialogue::default(),
+                logged_in: false,
+            };
+            move |command: &RawDocument| Some(session.answer(command))
+        })
+    }
+}
+
+/// Files of certificates: `ca.pem` signed that of a server at 127.0.0.1 and of the client in
+/// `app.pem`, `other.pem` is somebody else's authority.
+pub(crate) struct Certificates {
+    directory: tempfile::TempDir,
+    pub of_server: Arc<tls::Loaded>,
+}
+
+impl Certificates {
+    pub fn new() -> Certificates {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let write = |name: &str, text: String| {
+            let path = directory.path().join(name);
+            std::fs::write(&path, text).expect("written");
+            path
+        };
+        let authority = Authority::new("ours");
+        let ca = write("ca.pem", authority.pem());
+        let server = write("server.pem", authority.issue("CN=server", &["127.0.0.1"]));
+        write("app.pem", authority.issue("CN=app", &[]));
+        write("other.pem", Authority::new("theirs").pem());
+        let loaded = tls::Credentials::load(&server, &ca, Arc::new(|_| {}));
+        Certificates {
+            of_server: loaded.expect("sound files").current(),
+            directory,
+        }
+    }
+
+    pub fn path(&self, name: &str) -> String {
+        self.directory.path().join(name).display().to_string()
+    }
+}
+
+/// One connection.
+struct Session {
+    server: GuardedServer,
+    dialogue: Dialogue,
+    logged_in: bool,
+}
+
+/// What was said so far, as both sides sign it.
+#[derive(Default)]
+struct Dialogue {
+    client_first: String,
+    server_first: String,
+}
+
+impl Session {
+    fn answer(&mut self, command: &RawDocument) -> RawDocumentBuf {
+        let name = command.into_iter().flatten().next().expect("a command").0;
+        self.server.commands.lock().push(name.to_string());
+        match name.as_str() {
+            "hello" => self.hello(command),
+            "saslStart" => self.begin(command),
+            "saslContinue" => self.go_on(command),
+            "authenticate" => {
+                assert_eq!(command.get_str("$db").ok(), Some("$external"));
+                assert_eq!(command.get_str("mechanism").ok(), Some("MONGODB-X509"));
+                self.logged_in = self.server.certificates.is_some();
+                rawdoc! { "dbname": "$external", "user": "CN=app", "ok": 1.0 }
+            }
+            _ if !self.logged_in => refusal(13, "Command requires authentication"),
+            "cstoreBackup" => refusal(13, "not authorized on admin to execute the command"),
+            _ => rawdoc! { "n": 1, "ok": 1.0 },
+        }
+    }
+
+    fn hello(&self, command: &RawDocument) -> RawDocumentBuf {
+        let mut reply = rawdoc! { "isWritablePrimary": true, "setName": "cstore", "ok": 1.0 };
+        if command.get_str("saslSupportedMechs").ok() == Some("admin.app") {
+            let mechanisms = [self.server.mechanism.name().to_owned()];
+            reply.append(
+                bson::raw::cstr!("saslSupportedMechs"),
+                bson::RawArrayBuf::from_iter(mechanisms),
+            );
+        }
+        reply
+    }
+
+    fn begin(&mut self, command: &RawDocument) -> RawDocumentBuf {
+        assert_eq!(command.get_str("$db").ok(), Some("admin"));
+        let first = payload(command);
+        let bare = first.strip_prefix("n,,").expect("no channel binding");
+        let Some(nonce) = bare.strip_prefix("n=app,r=") else {
+            return refusal(18, "Authentication failed.");
+        };
+        assert_eq!(
+            command.get_str("mechanism").ok(),
+            Some(self.server.mechanism.name())
+        );
+        self.dialogue = Dialogue {
+            client_first: bare.to_owned(),
+            server_first: format!("r={nonce}more,s={},i={ITERATIONS}", BASE64.encode(SALT)),
+        };
+        said(&self.dialogue.server_first, false)
+    }
+
+    fn go_on(&mut self, command: &RawDocument) -> RawDocumentBuf {
+        let text = payload(command);
+        if self.logged_in {
+            assert_eq!(text, "", "the exchange is over");
+            return said("", true);
+        }
+        let (unproven, proof) = text.rsplit_once(",p=").expect("a proof");
+        let Dialogue {
+            client_first,
+            server_first,
+        } = &self.dialogue;
+        let signed = format!("{client_first},{server_first},{unproven}");
+        let mechanism = self.server.mechanism;
+        let password = mechanism.prepare("app", self.server.password);
+        let keys = mechanism.derive_keys(&password.expect("a sound one"), SALT, ITERATIONS);
+        let proof = BASE64.decode(proof).expect("base64");
+        if !mechanism.verify_proof(&keys.stored_key, &signed, &proof) {
+            return refusal(18, "Authentication failed.");
+        }
+        self.logged_in = true;
+        let signature = BASE64.encode(mechanism.hmac(&keys.server_key, signed.as_bytes()));
+        said(&format!("v={signature}"), !self.server.wants_empty_exchange)
+    }
+}
+
+fn payload(command: &RawDocument) -> String {
+    match command.get("payload") {
+        Ok(Some(RawBsonRef::Binary(payload))) => {
+            String::from_utf8(payload.bytes.to_vec()).expect("text")
+        }
+        other => panic!("a payload was expected, not {other:?}"),
+    }
+}
+
+fn said(text: &str, done: bool) -> RawDocumentBuf {
+    let payload = Binary {
+        subtype: bson::spec::BinarySubtype::Generic,
+        bytes: text.as_bytes().to_vec(),
+    };
+    rawdoc! { "conversationId": 1, "done": done, "payload": payload, "ok": 1.0 }
+}
+
+fn refusal(code: i32, message: &str) -> RawDocumentBuf {
+    rawdoc! { "ok": 0.0, "code": code, "errmsg": message }
+}

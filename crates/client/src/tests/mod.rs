@@ -1,0 +1,201 @@
+//! The client against a stand-in server that answers from a script.
+
+use std::io::Write;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bson::{RawDocumentBuf, rawdoc};
+use wire_protocol::frame;
+
+use super::stream::Stream;
+use super::*;
+
+mod addresses;
+mod guarded_server;
+mod logins;
+
+pub(crate) use guarded_server::{Certificates, GuardedServer};
+
+/// Answers every command on every connection with `answer(command)`; `None` closes the connection.
+fn serve(
+    answer: impl Fn(&RawDocument) -> Option<RawDocumentBuf> + Send + Sync + 'static,
+) -> String {
+    let answer = Arc::new(answer);
+    serve_each(None, move || {
+        let answer = answer.clone();
+        move |command: &RawDocument| answer(command)
+    })
+}
+
+/// The same, with a new `answer` for each connection, and encrypted if there are certificates.
+fn serve_each<A: FnMut(&RawDocument) -> Option<RawDocumentBuf> + Send + 'static>(
+    certificates: Option<Arc<tls::Loaded>>,
+    new_answer: impl Fn() -> A + Send + 'static,
+) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("binds");
+    let address = listener.local_addr().expect("has one").to_string();
+    std::thread::spawn(move || {
+        for socket in listener.incoming().flatten() {
+            let mut answer = new_answer();
+            let encryption = certificates.as_deref().map(Encryption::accept);
+            std::thread::spawn(move || {
+                // A client that refuses the certificate ends the conversation before it begins.
+                if let Ok(stream) = Stream::new(socket, encryption) {
+                    converse(stream, &mut answer);
+                }
+            });
+        }
+    });
+    address
+}
+
+fn converse(mut stream: Stream, answer: &mut dyn FnMut(&RawDocument) -> Option<RawDocumentBuf>) {
+    let mut request = Vec::new();
+    while frame::read_message(&mut stream, &mut request).is_ok() {
+        let (header, body) = frame::parse_reply(&request).expect("an OP_MSG");
+        let Some(reply) = answer(RawDocument::from_bytes(body).expect("sound")) else {
+            return;
+        };
+        let mut buffer = Vec::new();
+        frame::write_message(&mut buffer, 1, header.request_id, 0, reply.as_bytes());
+        if stream.write_all(&buffer).is_err() {
+            return;
+        }
+    }
+}
+
+/// The way in that a connection string describes.
+pub(crate) fn access(connection_string: &str, patience: Duration) -> Access {
+    let uri: ConnectionString = connection_string.parse().expect("sound");
+    let nobody = |user: &str| panic!("no password for {user}");
+    Access::new::<tls::TlsError>(&uri, patience, nobody).expect("readable certificates")
+}
+
+fn client_with(address: &str, patience: Duration) -> Client {
+    let connection_string = format!("mongodb://{address}/test?replicaSet=cstore");
+    Client::new(&access(&connection_string, patience))
+}
+
+fn client(address: &str) -> Client {
+    client_with(address, Duration::from_secs(5))
+}
+
+#[test]
+fn commands_follow_the_primary_that_a_member_names() {
+    let primary = serve(|command| {
+        Some(match command.get_i32("hello") {
+            Ok(_) => rawdoc! { "isWritablePrimary": true, "setName": "cstore", "ok": 1.0 },
+            Err(_) => rawdoc! { "n": 1, "db": command.get_str("$db").expect("sent"), "ok": 1.0 },
+        })
+    });
+    let named = primary.clone();
+    let secondary = serve(move |_| {
+        Some(
+            rawdoc! { "isWritablePrimary": false, "setName": "cstore", "hosts": [named.clone()], "primary": named.clone(), "ok": 1.0 },
+        )
+    });
+    let reply = client(&secondary)
+        .run("shop", &rawdoc! { "count": "c" })
+        .expect("answered");
+    assert_eq!(reply.get_str("db").expect("given"), "shop");
+}
+
+#[test]
+fn a_write_is_repeated_with_the_same_number_after_a_lost_connection_and_a_state_change() {
+    let calls = std::sync::Mutex::new(Vec::new());
+    let address = serve(move |command| {
+        if command.get_i32("hello").is_ok() {
+            return Some(rawdoc! { "isWritablePrimary": true, "setName": "cstore", "ok": 1.0 });
+        }
+        let mut calls = calls.lock().expect("no panics");
+        calls.push((
+            command.get_i64("txnNumber").expect("sent"),
+            command.get_document("lsid").expect("sent").to_owned(),
+        ));
+        match calls.len() {
+            1 => None,
+            2 => Some(
+                rawdoc! { "ok": 0.0, "code": 10107, "errmsg": "not primary", "errorLabels": ["RetryableWriteError"] },
+            ),
+            _ => {
+                assert!(calls.iter().all(|call| *call == calls[0]));
+                Some(rawdoc! { "n": 1, "ok": 1.0 })
+            }
+        }
+    });
+    let documents = [rawdoc! { "_id": 1 }];
+    let reply = client(&address)
+        .write(
+            "d",
+            &rawdoc! { "insert": "c" },
+            Some(("documents", &documents)),
+        )
+        .expect("done");
+    assert_eq!(integer(&reply, "n"), Some(1));
+}
+
+#[test]
+fn other_errors_are_not_repeated() {
+    let address = serve(|command| {
+        Some(match command.get_i32("hello") {
+            Ok(_) => rawdoc! { "isWritablePrimary": true, "setName": "cstore", "ok": 1.0 },
+            Err(_) => rawdoc! { "ok": 0.0, "code": 59, "errmsg": "no such command: 'x'" },
+        })
+    });
+    let error = client(&address)
+        .run("d", &rawdoc! { "x": 1 })
+        .expect_err("fails");
+    assert!(
+        error.to_string().contains("no such command: 'x' (code 59)"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_refused_connection_is_said_plainly() {
+    let nobody = loopback_ports::reserve_address();
+    let error = client_with(&nobody, Duration::ZERO)
+        .run("d", &rawdoc! { "ping": 1 })
+        .expect_err("nobody");
+    let text = error.to_string();
+    assert!(
+        text.contains(&nobody) && text.contains("connection refused"),
+        "{text}"
+    );
+}
+
+#[test]
+fn another_protocol_is_said_plainly() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("binds");
+    let address = listener.local_addr().expect("has one").to_string();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
+        }
+    });
+    let error = Connection::open(
+        &address,
+        None,
+        Duration::from_secs(1),
+        Duration::from_secs(1),
+    )
+    .and_then(|mut connection| connection.hello())
+    .expect_err("not MongoDB");
+    assert!(matches!(error, ClientError::Protocol { .. }), "{error}");
+}
+
+#[test]
+fn a_member_of_another_replica_set_is_not_used() {
+    let address =
+        serve(|_| Some(rawdoc! { "isWritablePrimary": true, "setName": "other", "ok": 1.0 }));
+    let error = client_with(&address, Duration::ZERO)
+        .run("d", &rawdoc! { "ping": 1 })
+        .expect_err("not ours");
+    assert!(
+        error
+            .to_string()
+            .contains("replica set \"other\", not \"cstore\""),
+        "{error}"
+    );
+}

@@ -1,0 +1,150 @@
+//! `cstore import`, `export` and `dump`: connection flags and summaries around `data_transfer`.
+
+use std::process::ExitCode;
+use std::time::Instant;
+
+use data_transfer::{dump, export, import};
+use indicatif::{HumanBytes, HumanCount};
+
+use super::import_export::{ConnectionArgs, ForeignFlags, ServerArgs, rejected, warn};
+use super::{CliError, print};
+
+/// The flags of `import` or `export`.
+#[derive(clap::Args, Debug)]
+pub(crate) struct TransferArgs<Options: clap::Args> {
+    #[command(flatten)]
+    server: ServerArgs,
+    #[command(flatten)]
+    options: Options,
+    #[command(flatten)]
+    _foreign: ForeignFlags,
+}
+
+/// The flags of `dump`.
+#[derive(clap::Args, Debug)]
+#[command(
+    long_about = "Dump databases in mongodump format: a directory of DB/COLL.bson and \
+     DB/COLL.metadata.json files, or a single archive. Both mongorestore and cstore restore \
+     can read it. The dump is a consistent snapshot, even under concurrent writes.\n\n\
+     To back up this cluster, prefer cstore backup, which is faster and has more integrity \
+     checks."
+)]
+pub(crate) struct DumpArgs {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    options: dump::DumpOptions,
+    #[command(flatten)]
+    _foreign: ForeignFlags,
+}
+
+pub(crate) fn import(args: &TransferArgs<import::ImportOptions>) -> Result<ExitCode, CliError> {
+    let connect = || args.server.connection.access();
+    let done = import::run(&args.options, &args.server.database(), &connect, &warn)?;
+    let (documents, outcome, seconds) = (done.documents, &done.outcome, done.seconds);
+    let rate = documents as f64 / seconds.max(1e-9);
+    print(&format!(
+        "{documents} documents {outcome} in {seconds:.1} s ({rate:.0}/s)\n"
+    ))?;
+    if done.rejected > 0 {
+        return Err(rejected(done.rejected, &done.errors));
+    }
+    done.interruption
+        .map_or(Ok(ExitCode::SUCCESS), |error| Err(error.into()))
+}
+
+pub(crate) fn export(args: &TransferArgs<export::ExportOptions>) -> Result<ExitCode, CliError> {
+    let (database, collection) = (args.server.database(), &args.options.collection);
+    let count = export::run(&args.options, &database, &|| {
+        args.server.connection.access()
+    })?;
+    if !args.options.quiet {
+        eprintln!("{count} documents exported from {database}.{collection}");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(crate) fn dump(mut args: DumpArgs) -> Result<ExitCode, CliError> {
+    let started = Instant::now();
+    args.options.db = args.options.db.or(args.connection.database());
+    let done = dump::run(&args.options, &|| args.connection.access())?;
+    let text = format!(
+        "{} collections, {} documents ({}) from {} in {:.1} s\n",
+        done.collections,
+        HumanCount(done.documents),
+        HumanBytes(done.bytes),
+        done.address,
+        started.elapsed().as_secs_f64()
+    );
+    match (args.options.quiet, done.used_stdout) {
+        (true, _) => {}
+        (false, true) => eprint!("{text}"),
+        (false, false) => print(&text)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser, Debug)]
+    struct Flags {
+        #[command(flatten)]
+        args: TransferArgs<import::ImportOptions>,
+    }
+
+    fn parse(flags: &[&str]) -> Result<ServerArgs, String> {
+        let parsed = Flags::try_parse_from(["import"].iter().chain(flags));
+        parsed.map(|it| it.args.server).map_err(|it| it.to_string())
+    }
+
+    #[test]
+    fn hosts_are_named_as_mongoimport_has_them_and_foreign_flags_are_rejected() {
+        let taken = parse(&["--host", "rs/a:1,b", "--port", "5", "-d", "shop"]).expect("sound");
+        let uri = taken.connection.cluster().expect("sound").uri;
+        assert_eq!(uri.hosts, ["a:1", "b:5"]);
+        assert_eq!(uri.replica_set.as_deref(), Some("rs"));
+        for refused in [
+            "--password",
+            "--awsSessionToken",
+            "--sslCRLFile",
+            "--sslPEMKeyPassword",
+            "--config",
+        ] {
+            for given in [refused.to_owned(), format!("{refused}=x")] {
+                let reason = parse(&["x.csv", &given]).expect_err("it means nothing here");
+                assert!(
+                    reason.contains(&format!("{refused} (a flag of the MongoDB tools)")),
+                    "{reason}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn the_login_may_be_named_as_mongoimport_has_it() {
+        let named = |flags: &[&str]| {
+            let taken = parse(flags).expect("sound");
+            taken.connection.cluster().expect("sound").uri
+        };
+        let given = named(&[
+            "-u",
+            "a@b",
+            "--authenticationDatabase",
+            "shop",
+            "--authenticationMechanism",
+            "SCRAM-SHA-1",
+            "--ssl",
+            "--sslCAFile",
+            "/a b.pem",
+        ]);
+        let written = "mongodb://a%40b@127.0.0.1:27017,127.0.0.1:27018,127.0.0.1:27019/?authSource=shop&authMechanism=SCRAM-SHA-1&tlsCAFile=/a b.pem";
+        assert_eq!(given, written.parse().expect("sound"));
+        let given = named(&["--host", "h", "--port", "1", "--username", "me"]);
+        assert_eq!(given, "mongodb://me@h:1".parse().expect("sound"));
+        assert!(parse(&["x.csv", "--uri", "mongodb://h", "-u", "me"]).is_err());
+    }
+}

@@ -1,0 +1,198 @@
+//! What there is to dump: collections and views with their options and indexes.
+
+use bson::{Bson, Document, RawDocumentBuf, rawdoc};
+use client::{ClientError, integer};
+
+use super::member::Member;
+use super::options::DumpOptions;
+use crate::TransferError;
+use crate::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION, database_fault};
+
+const ADMIN: &str = "admin";
+const NAMESPACE_NOT_FOUND: i32 = 26;
+
+/// One collection or view.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Collection {
+    pub database: String,
+    /// What the dump calls it.
+    pub name: String,
+    /// None for what `--dumpDbUsersAndRoles` adds.
+    pub metadata: Option<Metadata>,
+    pub source: Option<Source>,
+}
+
+/// Where its documents are read; views have none.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Source {
+    pub database: String,
+    pub collection: String,
+    pub filter: Option<RawDocumentBuf>,
+}
+
+/// Everything that the flags ask for, in order.
+pub(super) fn read(
+    member: &mut Member,
+    args: &DumpOptions,
+) -> Result<Vec<Collection>, TransferError> {
+    let filter = args.filter()?;
+    let mut found = Vec::new();
+    let only = args.database()?;
+    for database in databases(member, only.as_deref())? {
+        let listed = member.all(&database, rawdoc! { "listCollections": 1 })?;
+        for row in listed {
+            let row = decoded(&row)?;
+            let name = row.get_str("name").unwrap_or_default();
+            let is_view = row.get_str("type").is_ok_and(|kind| kind == "view");
+            if is_internal(&database, name, only.is_some())
+                || args.leaves_out(name)
+                || args.views_as_collections && !is_view
+            {
+                continue;
+            }
+            let Some(metadata) = metadata(member, &database, &row, args.views_as_collections)?
+            else {
+                continue;
+            };
+            found.push(Collection {
+                source: (!is_view || args.views_as_collections).then(|| Source {
+                    database: database.clone(),
+                    collection: name.to_owned(),
+                    filter: filter.clone(),
+                }),
+                database: database.clone(),
+                name: name.to_owned(),
+                metadata: Some(metadata),
+            });
+        }
+        if args.dump_db_users_and_roles && database != ADMIN {
+            found.extend([USERS, ROLES, VERSION].map(|name| access_of(&database, name)));
+        }
+    }
+    found.sort_by(|a, b| (&a.database, &a.name).cmp(&(&b.database, &b.name)));
+    Ok(found)
+}
+
+fn databases(member: &mut Member, only: Option<&str>) -> Result<Vec<String>, TransferError> {
+    if let Some(only) = only {
+        return match database_fault(only) {
+            Some(fault) => Err(TransferError::Failed(fault)),
+            None => Ok(vec![only.to_owned()]),
+        };
+    }
+    let reply = member.run(ADMIN, rawdoc! { "listDatabases": 1, "nameOnly": true })?;
+    let listed = decoded(&reply)?;
+    let listed = listed.get_array("databases").cloned().unwrap_or_default();
+    let names = listed
+        .iter()
+        .filter_map(|row| row.as_document()?.get_str("name").ok());
+    // What belongs to one member, or to a cluster itself.
+    let names = names.filter(|name| !matches!(*name, "local" | "config"));
+    Ok(names.map(str::to_owned).collect())
+}
+
+/// Whether a collection is the server's own affair.
+fn is_internal(database: &str, name: &str, is_named: bool) -> bool {
+    match database {
+        ADMIN => name == "system.keys",
+        "local" | "config" => !is_named,
+        _ => name.starts_with("system.") && name != "system.js",
+    }
+}
+
+/// Users, roles or their version, of one database.
+fn access_of(database: &str, name: &str) -> Collection {
+    Collection {
+        database: database.to_owned(),
+        name: format!("{OF_DATABASE}{name}"),
+        metadata: None,
+        source: Some(Source {
+            database: ADMIN.to_owned(),
+            collection: name.to_owned(),
+            filter: (name != VERSION).then(|| rawdoc! { "db": database }),
+        }),
+    }
+}
+
+/// Options and indexes of a row of `listCollections`; `None` if it is gone by now.
+fn metadata(
+    member: &mut Member,
+    database: &str,
+    row: &Document,
+    views_as_collections: bool,
+) -> Result<Option<Metadata>, TransferError> {
+    let name = row.get_str("name").unwrap_or_default();
+    let mut metadata = Metadata {
+        collection: name.to_owned(),
+        kind: row.get_str("type").unwrap_or_default().to_owned(),
+        options: row.get_document("options").cloned().unwrap_or_default(),
+        indexes: Vec::new(),
+        uuid: match row.get_document("info").map(|info| info.get("uuid")) {
+            Ok(Some(Bson::Binary(uuid))) => Some(
+                uuid.bytes
+                    .iter()
+                    .map(|byte| format!("{byte:02x}"))
+                    .collect(),
+            ),
+            _ => None,
+        },
+    };
+    if metadata.is_view() {
+        if views_as_collections {
+            metadata.kind = "collection".to_owned();
+            metadata.options.remove("viewOn");
+            metadata.options.remove("pipeline");
+        }
+        return Ok(Some(metadata));
+    }
+    let indexes = match member.all(database, rawdoc! { "listIndexes": name }) {
+        Ok(indexes) => indexes,
+        Err(TransferError::Client(ClientError::Command {
+            code: NAMESPACE_NOT_FOUND,
+            ..
+        })) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    metadata.indexes = indexes
+        .iter()
+        .map(|it| decoded(it))
+        .collect::<Result<_, _>>()?;
+    metadata.forget_versions();
+    Ok(Some(metadata))
+}
+
+/// Bytes of a collection's documents, about; 0 if nobody knows.
+pub(super) fn bytes(member: &mut Member, source: &Source) -> u64 {
+    let command = rawdoc! { "collStats": &*source.collection };
+    let stats = member.run(&source.database, command).ok();
+    let size = stats.and_then(|stats| integer(&stats, "size"));
+    size.and_then(|size| u64::try_from(size).ok()).unwrap_or(0)
+}
+
+fn decoded(raw: &bson::RawDocument) -> Result<Document, TransferError> {
+    Document::try_from(raw).map_err(|error| {
+        TransferError::Failed(format!(
+            "the server returned invalid BSON for a collection description: {error}"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_the_servers_own_stays_there() {
+        for (database, name, expected) in [
+            ("shop", "people", false),
+            ("shop", "system.js", false),
+            ("shop", "system.profile", true),
+            ("admin", "system.users", false),
+            ("admin", "system.keys", true),
+            ("local", "oplog.rs", true),
+        ] {
+            assert_eq!(is_internal(database, name, false), expected, "{name}");
+        }
+        assert!(!is_internal("config", "settings", true));
+    }
+}

@@ -1,0 +1,145 @@
+//! The flags of `dump`: the program's own, and mongodump's by their names there.
+
+use std::path::PathBuf;
+
+use bson::RawDocumentBuf;
+
+use crate::TransferError;
+use crate::export::{ReadPreference, object};
+
+/// The flags of `dump`.
+#[derive(clap::Args, Debug)]
+pub struct DumpOptions {
+    /// Database to dump [default: the database in the connection string, or all]
+    #[arg(long, short)]
+    pub db: Option<String>,
+    /// Collection to dump
+    #[arg(long, short)]
+    pub(crate) collection: Option<String>,
+    /// Output directory, created only if the dump succeeds; - writes one collection to standard
+    /// output
+    #[arg(
+        long,
+        short,
+        value_name = "DIR",
+        default_value = "dump",
+        conflicts_with = "archive"
+    )]
+    pub(crate) out: PathBuf,
+    /// Write a single archive file, or to standard output if no file is given
+    #[arg(
+        long,
+        value_name = "FILE",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "-"
+    )]
+    pub(crate) archive: Option<PathBuf>,
+    /// Compress with gzip
+    #[arg(long)]
+    pub(crate) gzip: bool,
+    /// Query filter in Extended JSON
+    #[arg(long, short, value_name = "JSON", requires = "collection")]
+    query: Option<String>,
+    /// Read the query filter from a file
+    #[arg(
+        long,
+        alias = "queryFile",
+        value_name = "FILE",
+        conflicts_with = "query",
+        requires = "collection"
+    )]
+    query_file: Option<PathBuf>,
+    /// Exclude this collection
+    #[arg(
+        long,
+        alias = "excludeCollection",
+        value_name = "NAME",
+        conflicts_with = "collection"
+    )]
+    exclude_collection: Vec<String>,
+    /// Exclude collections whose names start with this prefix
+    #[arg(
+        long,
+        alias = "excludeCollectionsWithPrefix",
+        value_name = "TEXT",
+        conflicts_with = "collection"
+    )]
+    exclude_collections_with_prefix: Vec<String>,
+    /// Dump only views, with their results stored as collections
+    #[arg(long, alias = "viewsAsCollections")]
+    pub(crate) views_as_collections: bool,
+    /// Include the users and roles of --db; a full dump always includes all users and roles
+    #[arg(
+        long,
+        alias = "dumpDbUsersAndRoles",
+        requires = "db",
+        conflicts_with = "collection"
+    )]
+    pub(crate) dump_db_users_and_roles: bool,
+    /// Read preference
+    #[arg(
+        long,
+        alias = "readPreference",
+        value_name = "WHICH",
+        default_value = "secondaryPreferred",
+        ignore_case = true
+    )]
+    pub(crate) read_preference: ReadPreference,
+    /// Number of collections to dump in parallel
+    #[arg(
+        long,
+        short = 'j',
+        alias = "numParallelCollections",
+        value_name = "N",
+        default_value_t = 4,
+        value_parser = clap::value_parser!(u8).range(1..=64)
+    )]
+    pub(crate) parallel_collections: u8,
+    /// Add an empty oplog for mongorestore --oplogReplay; the dump is consistent without it
+    #[arg(long, conflicts_with = "db")]
+    pub(crate) oplog: bool,
+    /// Do not show a progress bar
+    #[arg(long)]
+    pub quiet: bool,
+}
+
+impl DumpOptions {
+    /// The database that is asked for, if not all are.
+    pub(crate) fn database(&self) -> Result<Option<String>, TransferError> {
+        let database = self.db.clone();
+        let needs_one = self.collection.is_some()
+            || !self.exclude_collection.is_empty()
+            || !self.exclude_collections_with_prefix.is_empty();
+        match database {
+            None if needs_one => Err(TransferError::Failed(
+                "no database specified; use --db".to_owned(),
+            )),
+            database => Ok(database),
+        }
+    }
+
+    /// Whether a collection is left out by its name.
+    pub(crate) fn leaves_out(&self, collection: &str) -> bool {
+        let prefixes = &self.exclude_collections_with_prefix;
+        self.collection
+            .as_deref()
+            .is_some_and(|only| only != collection)
+            || self
+                .exclude_collection
+                .iter()
+                .any(|name| name == collection)
+            || prefixes.iter().any(|prefix| collection.starts_with(prefix))
+    }
+
+    pub(crate) fn filter(&self) -> Result<Option<RawDocumentBuf>, TransferError> {
+        let text = match &self.query_file {
+            Some(path) => crate::read_text(path)?,
+            None => match &self.query {
+                Some(query) => query.clone(),
+                None => return Ok(None),
+            },
+        };
+        object(&text, "--query").map(Some)
+    }
+}

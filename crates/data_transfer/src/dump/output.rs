@@ -1,0 +1,327 @@
+//! Where a dump goes: a folder, an archive, or the documents of one collection on standard output. What
+//! has a name gets it when all is written and on the disk.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use parking_lot::Mutex;
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::catalog::Collection;
+use super::options::DumpOptions;
+use crate::TransferError;
+use crate::dump_format::{
+    ArchiveEntry, ArchiveWriter, DOCUMENTS, METADATA, OPLOG, PRELUDE, escaped,
+};
+use crate::export;
+
+/// What packing costs and saves: as fast as the documents come.
+const LEVEL: Compression = Compression::new(3);
+
+/// Takes documents of several collections at a time.
+pub(super) enum Output {
+    Folder(Folder),
+    Archive(Box<Archive>),
+    Standard,
+}
+
+/// Which server the documents come from, as the dump says it.
+pub(super) struct Origin {
+    pub server_version: String,
+}
+
+const TOOL_VERSION: &str = concat!("cstore ", env!("CARGO_PKG_VERSION"));
+
+impl Output {
+    pub fn create(
+        args: &DumpOptions,
+        collections: &[Collection],
+        origin: &Origin,
+    ) -> Result<Output, TransferError> {
+        match &args.archive {
+            Some(path) => Archive::create(args, path, collections, origin)
+                .map(|archive| Output::Archive(Box::new(archive))),
+            None if args.out == Path::new("-") => match collections {
+                [_] if args.gzip => Err(TransferError::Failed(
+                    "--gzip applies to directories and archives, not to --out -".to_owned(),
+                )),
+                [_] => Ok(Output::Standard),
+                _ => Err(TransferError::Failed(format!(
+                    "--out - requires exactly one collection, but {} are selected; use --db \
+                     and --collection, or --archive",
+                    collections.len()
+                ))),
+            },
+            None => Folder::create(args, collections, origin).map(Output::Folder),
+        }
+    }
+
+    /// The next documents of the collection at `place`.
+    pub fn documents(&self, place: usize, documents: &[u8]) -> Result<(), TransferError> {
+        match self {
+            Output::Folder(folder) => folder.documents(place, documents),
+            Output::Archive(archive) => {
+                archive.write(|writer, piece| writer.piece(place, documents, piece))
+            }
+            Output::Standard => io::stdout()
+                .lock()
+                .write_all(documents)
+                .map_err(TransferError::Output),
+        }
+    }
+
+    /// All documents of the collection at `place` have come.
+    pub fn end(&self, place: usize) -> Result<(), TransferError> {
+        match self {
+            Output::Folder(folder) => folder.end(place),
+            Output::Archive(archive) => archive.write(|writer, piece| writer.end(place, piece)),
+            Output::Standard => Ok(()),
+        }
+    }
+
+    /// Everything has come.
+    pub fn finish(self) -> Result<(), TransferError> {
+        match self {
+            Output::Folder(folder) => folder.finish(),
+            Output::Archive(archive) => archive.out.into_inner().finish(),
+            Output::Standard => io::stdout().lock().flush().map_err(TransferError::Output),
+        }
+    }
+}
+
+/// Packed by itself: what gzip has packed may be put together.
+fn packed(bytes: &[u8]) -> io::Result<Vec<u8>> {
+    let mut packer = GzEncoder::new(Vec::with_capacity(bytes.len() / 4), LEVEL);
+    packer.write_all(bytes)?;
+    packer.finish()
+}
+
+/// A folder that has another name until it is whole.
+pub(super) struct Folder {
+    temporary: TempDir,
+    path: PathBuf,
+    gzip: bool,
+    /// Of the collections, in their order. Opened for each batch: there may be more than a process may have
+    /// open.
+    files: Vec<PathBuf>,
+}
+
+impl Folder {
+    fn create(
+        args: &DumpOptions,
+        collections: &[Collection],
+        origin: &Origin,
+    ) -> Result<Folder, TransferError> {
+        let path = args.out.clone();
+        if fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_some()) || path.is_file() {
+            return Err(TransferError::Failed(format!(
+                "{} already exists; remove it or choose another name with --out",
+                path.display()
+            )));
+        }
+        let parent = match path.parent() {
+            Some(parent) if !parent.as_os_str().is_empty() => parent.to_owned(),
+            _ => PathBuf::from("."),
+        };
+        fs::create_dir_all(&parent).map_err(|error| named(&parent, &error))?;
+        let temporary = tempfile::Builder::new()
+            .prefix(".dump-")
+            .tempdir_in(&parent)
+            .map_err(|error| named(&parent, &error))?;
+        let mut folder = Folder {
+            temporary,
+            path,
+            gzip: args.gzip,
+            files: Vec::new(),
+        };
+        for collection in collections {
+            folder.add(collection)?;
+        }
+        let prelude = json!({
+            "ServerVersion": origin.server_version, "ToolVersion": TOOL_VERSION,
+        });
+        let within = match args.database()? {
+            Some(database) => PathBuf::from(database),
+            None => PathBuf::new(),
+        };
+        if !collections.is_empty() {
+            folder.whole(&within.join(PRELUDE), prelude.to_string().as_bytes())?;
+        }
+        if args.oplog {
+            // Packed or not, it has this name, as with mongodump.
+            let path = folder.temporary.path().join(format!("{OPLOG}{DOCUMENTS}"));
+            folder.write(&path, &[])?;
+        }
+        Ok(folder)
+    }
+
+    fn add(&mut self, collection: &Collection) -> Result<(), TransferError> {
+        let database = PathBuf::from(&collection.database);
+        let directory = self.temporary.path().join(&database);
+        fs::create_dir_all(&directory).map_err(|error| named(&directory, &error))?;
+        let name = match collection.metadata {
+            Some(_) => escaped(&collection.name),
+            // `$admin.system.users` and the like, which mongorestore looks for as they are.
+            None => collection.name.clone(),
+        };
+        if let Some(metadata) = &collection.metadata {
+            let file = database.join(format!("{name}{METADATA}"));
+            self.whole(&file, metadata.to_json().as_bytes())?;
+        }
+        let path = self.file(&database.join(format!("{name}{DOCUMENTS}")));
+        if collection.source.is_some() {
+            File::create(&path).map_err(|error| named(&path, &error))?;
+        }
+        self.files.push(path);
+        Ok(())
+    }
+
+    fn file(&self, name: &Path) -> PathBuf {
+        let mut path = self.temporary.path().join(name).into_os_string();
+        if self.gzip {
+            path.push(".gz");
+        }
+        PathBuf::from(path)
+    }
+
+    fn whole(&self, name: &Path, text: &[u8]) -> Result<(), TransferError> {
+        self.write(&self.file(name), text)
+    }
+
+    fn write(&self, path: &Path, text: &[u8]) -> Result<(), TransferError> {
+        let written = match self.gzip {
+            true => packed(text).and_then(|text| fs::write(path, text)),
+            false => fs::write(path, text),
+        };
+        written.map_err(|error| named(path, &error))
+    }
+
+    fn documents(&self, place: usize, documents: &[u8]) -> Result<(), TransferError> {
+        let path = &self.files[place];
+        let append = || {
+            let mut file = File::options().append(true).open(path)?;
+            match self.gzip {
+                true => file.write_all(&packed(documents)?),
+                false => file.write_all(documents),
+            }
+        };
+        append().map_err(|error| named(path, &error))
+    }
+
+    fn end(&self, place: usize) -> Result<(), TransferError> {
+        let path = &self.files[place];
+        let sync = || {
+            let mut file = File::options().append(true).open(path)?;
+            if self.gzip && file.metadata()?.len() == 0 {
+                // Readers want a packed nothing.
+                file.write_all(&packed(&[])?)?;
+            }
+            file.sync_all()
+        };
+        sync().map_err(|error| named(path, &error))
+    }
+
+    fn finish(self) -> Result<(), TransferError> {
+        let path = self.path;
+        let mut written = self.temporary;
+        let failed = |error: io::Error| named(&path, &error);
+        sync_tree(written.path()).map_err(failed)?;
+        // An empty one may be there.
+        fs::remove_dir(&path).ok();
+        fs::rename(written.path(), &path).map_err(failed)?;
+        written.disable_cleanup(true);
+        let parent = path
+            .parent()
+            .filter(|parent| !parent.as_os_str().is_empty());
+        let parent = parent.unwrap_or(Path::new("."));
+        File::open(parent)
+            .and_then(|directory| directory.sync_all())
+            .map_err(failed)
+    }
+}
+
+/// Makes files and their names durable: a dump that has lost one looks whole.
+fn sync_tree(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        for entry in fs::read_dir(path)? {
+            sync_tree(&entry?.path())?;
+        }
+    }
+    File::open(path)?.sync_all()
+}
+
+/// An archive, written piece by piece.
+pub(super) struct Archive {
+    writer: Mutex<ArchiveWriter>,
+    out: Mutex<export::Output>,
+    gzip: bool,
+}
+
+impl Archive {
+    fn create(
+        args: &DumpOptions,
+        path: &Path,
+        collections: &[Collection],
+        origin: &Origin,
+    ) -> Result<Archive, TransferError> {
+        let mut entries: Vec<ArchiveEntry> = collections.iter().map(entry).collect();
+        if args.oplog {
+            entries.push(ArchiveEntry {
+                collection: OPLOG.to_owned(),
+                ..ArchiveEntry::default()
+            });
+        }
+        let oplog = args.oplog.then(|| entries.len() - 1);
+        let jobs = usize::from(args.parallel_collections);
+        let writer = ArchiveWriter::new(entries);
+        let head = writer.head(&origin.server_version, TOOL_VERSION, jobs);
+        let archive = Archive {
+            writer: Mutex::new(writer),
+            out: Mutex::new(export::Output::create(Some(path))?),
+            gzip: args.gzip,
+        };
+        archive.put(&head)?;
+        if let Some(oplog) = oplog {
+            archive.write(|writer, piece| writer.end(oplog, piece))?;
+        }
+        Ok(archive)
+    }
+
+    fn write(
+        &self,
+        make: impl FnOnce(&mut ArchiveWriter, &mut Vec<u8>) -> io::Result<()>,
+    ) -> Result<(), TransferError> {
+        let mut piece = Vec::new();
+        make(&mut self.writer.lock(), &mut piece).map_err(TransferError::Output)?;
+        self.put(&piece)
+    }
+
+    fn put(&self, bytes: &[u8]) -> Result<(), TransferError> {
+        let written = match self.gzip {
+            true => packed(bytes).and_then(|bytes| self.out.lock().write_all(&bytes)),
+            false => self.out.lock().write_all(bytes),
+        };
+        written.map_err(TransferError::Output)
+    }
+}
+
+fn entry(collection: &Collection) -> ArchiveEntry {
+    let metadata = collection.metadata.as_ref();
+    ArchiveEntry {
+        database: collection.database.clone(),
+        collection: collection.name.clone(),
+        metadata: metadata.map_or_else(String::new, |metadata| metadata.to_json()),
+        kind: metadata.map_or_else(String::new, |metadata| metadata.kind.clone()),
+    }
+}
+
+fn named(path: &Path, error: &io::Error) -> TransferError {
+    TransferError::File {
+        path: path.display().to_string(),
+        reason: error.to_string(),
+    }
+}

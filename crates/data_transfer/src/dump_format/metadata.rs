@@ -1,0 +1,152 @@
+//! What `COLL.metadata.json` says of a collection or a view.
+
+use bson::{Bson, Document, doc};
+use serde::Deserialize;
+
+use crate::import::Json;
+
+/// Options that no server but this one knows: kept beside the others, where `mongorestore` passes over
+/// them.
+const OWN_OPTIONS: &str = state_machine::OWN_OPTIONS;
+
+/// Options and indexes of a collection.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Metadata {
+    pub collection: String,
+    /// `collection`, `view` or `timeseries`; empty in old dumps.
+    pub kind: String,
+    pub options: Document,
+    pub indexes: Vec<Document>,
+    /// Hexadecimal digits.
+    pub uuid: Option<String>,
+}
+
+impl Metadata {
+    pub fn is_view(&self) -> bool {
+        self.kind == "view" || self.options.contains_key("viewOn")
+    }
+
+    /// Takes the version of their rules out of collations: another server has others, and refuses
+    /// these.
+    pub fn forget_versions(&mut self) {
+        let indexes = self.indexes.iter_mut();
+        for described in indexes.chain([&mut self.options]) {
+            if let Ok(collation) = described.get_document_mut("collation") {
+                collation.remove("version");
+            }
+        }
+    }
+
+    /// The file's text: canonical Extended JSON, in the order in which `mongodump` has the fields.
+    pub fn to_json(&self) -> String {
+        let mut options = self.options.clone();
+        let own = options.remove(OWN_OPTIONS);
+        let indexes = self.indexes.iter().cloned().map(Bson::Document);
+        let mut document = Document::new();
+        if !options.is_empty() {
+            document.insert("options", options);
+        }
+        document.extend(doc! { "indexes": indexes.collect::<Vec<_>>() });
+        if let Some(uuid) = &self.uuid {
+            document.insert("uuid", uuid);
+        }
+        document.insert("collectionName", &self.collection);
+        if !self.kind.is_empty() {
+            document.insert("type", &self.kind);
+        }
+        if let Some(own) = own {
+            document.insert(OWN_OPTIONS, own);
+        }
+        Bson::Document(document)
+            .into_canonical_extjson()
+            .to_string()
+    }
+
+    /// Reads the file's text, also of older versions; `collection` is what the file is called.
+    pub fn parse(text: &str, collection: &str) -> Result<Metadata, String> {
+        let mut reader = serde_json::Deserializer::from_str(text);
+        let document = match Json::deserialize(&mut reader).and_then(|read| {
+            reader.end()?;
+            Ok(read)
+        }) {
+            Ok(Json(Bson::Document(document))) => document,
+            Ok(_) => return Err("expected an object".to_owned()),
+            Err(error) => return Err(error.to_string()),
+        };
+        let mut metadata = Metadata {
+            collection: collection.to_owned(),
+            ..Metadata::default()
+        };
+        for (name, value) in document {
+            match (name.as_str(), value) {
+                ("options", Bson::Document(options)) => metadata.options.extend(options),
+                ("indexes", Bson::Array(indexes)) => {
+                    for index in indexes {
+                        match index {
+                            Bson::Document(index) => metadata.indexes.push(index),
+                            _ => return Err("an index specification is not an object".to_owned()),
+                        }
+                    }
+                }
+                ("uuid", Bson::String(uuid)) => metadata.uuid = Some(uuid),
+                ("collectionName", Bson::String(name)) if !name.is_empty() => {
+                    metadata.collection = name;
+                }
+                ("type", Bson::String(kind)) => metadata.kind = kind,
+                (OWN_OPTIONS, own) => {
+                    metadata.options.insert(OWN_OPTIONS, own);
+                }
+                // An object without fields, in older versions.
+                ("options" | "indexes", Bson::Null) => {}
+                ("options" | "indexes", _) => {
+                    return Err(format!("{name:?} has an unrecognized format"));
+                }
+                _ => {}
+            }
+        }
+        // The command that made it, in dumps of old versions.
+        metadata.options.remove("create");
+        metadata.forget_versions();
+        Ok(metadata)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_reads_what_it_writes() {
+        let metadata = Metadata {
+            collection: "people".to_owned(),
+            kind: "collection".to_owned(),
+            options: doc! {
+                "validator": { "age": { "$gte": 18_i64 }, "since": { "$lt": bson::DateTime::from_millis(5) } },
+                "cstore": { "required": ["name"] },
+            },
+            indexes: vec![doc! { "v": 2, "key": { "b": 1, "a": -1.5 }, "name": "b_1_a_-1" }],
+            uuid: Some("0011".to_owned()),
+        };
+        let text = metadata.to_json();
+        let options = text.split("\"indexes\"").next().expect("there are some");
+        assert!(!options.contains("cstore"), "{text}");
+        assert_eq!(Metadata::parse(&text, "x"), Ok(metadata));
+    }
+
+    #[test]
+    fn old_and_damaged_files() {
+        let old = r#"{"options":{"create":"c","size":{"$numberInt":"5"}},"indexes":[{"v":1,"key":{"_id":1},"name":"_id_","ns":"a.c"}]}"#;
+        let read = Metadata::parse(old, "c").expect("sound");
+        assert_eq!((read.collection.as_str(), read.options.len()), ("c", 1));
+        for damaged in [
+            "",
+            "{",
+            "[]",
+            r#"{"indexes":5}"#,
+            r#"{"indexes":[5]}"#,
+            "{} {}",
+        ] {
+            Metadata::parse(damaged, "c").expect_err(damaged);
+        }
+    }
+}

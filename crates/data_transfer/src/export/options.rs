@@ -1,0 +1,144 @@
+//! The flags of `export`: the program's own, and mongoexport's by their names there.
+
+use std::path::PathBuf;
+
+use crate::TransferError;
+
+/// The flags of `export`.
+#[derive(clap::Args, Debug)]
+pub struct ExportOptions {
+    /// Collection or view to export
+    #[arg(long, short)]
+    pub collection: String,
+    /// Output file, created only if the export succeeds [default: standard output]
+    #[arg(long, short, value_name = "FILE")]
+    pub(crate) out: Option<PathBuf>,
+    /// Output format
+    #[arg(
+        long = "type",
+        value_name = "FORMAT",
+        default_value = "json",
+        ignore_case = true
+    )]
+    pub(crate) format: Format,
+    /// JSON: Extended JSON mode
+    #[arg(
+        long,
+        alias = "jsonFormat",
+        value_name = "FORM",
+        default_value = "relaxed",
+        ignore_case = true
+    )]
+    pub(crate) json_format: JsonFormat,
+    /// JSON: write one array instead of one document per line
+    #[arg(long, alias = "jsonArray")]
+    pub(crate) json_array: bool,
+    /// JSON: indent the output
+    #[arg(long)]
+    pub(crate) pretty: bool,
+    /// Fields to export, in dot notation; required for CSV and TSV
+    #[arg(long, short, value_name = "NAMES", value_delimiter = ',')]
+    fields: Vec<String>,
+    /// Read the field names from a file, one per line
+    #[arg(
+        long,
+        alias = "fieldFile",
+        value_name = "FILE",
+        conflicts_with = "fields"
+    )]
+    field_file: Option<PathBuf>,
+    /// CSV: omit the header line
+    #[arg(long, alias = "noHeaderLine")]
+    pub(crate) no_header_line: bool,
+    /// CSV: field delimiter, a single character or 'tab'
+    #[arg(long, value_name = "CHAR", value_parser = crate::delimiter)]
+    pub(crate) delimiter: Option<char>,
+    /// Query filter in Extended JSON
+    #[arg(long, short, value_name = "JSON")]
+    pub(crate) query: Option<String>,
+    /// Read the query filter from a file
+    #[arg(
+        long,
+        alias = "queryFile",
+        value_name = "FILE",
+        conflicts_with = "query"
+    )]
+    pub(crate) query_file: Option<PathBuf>,
+    /// Sort order, for example {"name": 1}
+    #[arg(long, value_name = "JSON")]
+    pub(crate) sort: Option<String>,
+    /// Number of documents to skip
+    #[arg(long, value_name = "N")]
+    pub(crate) skip: Option<u32>,
+    /// Maximum number of documents to export
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<u32>,
+    /// Force a collection scan instead of using an index
+    #[arg(long, alias = "forceTableScan", hide = true)]
+    pub(crate) force_table_scan: bool,
+    /// Read preference
+    #[arg(
+        long,
+        alias = "readPreference",
+        value_name = "WHICH",
+        default_value = "primary",
+        ignore_case = true
+    )]
+    pub(crate) read_preference: ReadPreference,
+    /// Fail if the collection does not exist
+    #[arg(long, alias = "assertExists")]
+    pub(crate) assert_exists: bool,
+    /// Do not print the number of exported documents
+    #[arg(long)]
+    pub quiet: bool,
+}
+
+/// What is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Format {
+    /// Extended JSON
+    Json,
+    /// Comma-separated values
+    Csv,
+    /// Tab-separated values
+    Tsv,
+}
+
+/// How types are written that JSON lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum JsonFormat {
+    /// Preserves every BSON type
+    Canonical,
+    /// Readable numbers and dates; small 64-bit integers are re-imported as 32-bit
+    Relaxed,
+}
+
+/// Which member answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum ReadPreference {
+    Primary,
+    #[value(alias = "primaryPreferred")]
+    PrimaryPreferred,
+    Secondary,
+    #[value(alias = "secondaryPreferred")]
+    SecondaryPreferred,
+    Nearest,
+}
+
+impl ExportOptions {
+    /// The fields that are asked for.
+    pub(crate) fn field_names(&self) -> Result<Vec<String>, TransferError> {
+        let names: Vec<String> = match &self.field_file {
+            Some(path) => {
+                let text = crate::read_text(path)?;
+                text.lines().map(str::to_owned).collect()
+            }
+            None => self.fields.clone(),
+        };
+        let names = names.iter().map(|name| name.trim());
+        Ok(names
+            .filter(|name| !name.is_empty())
+            .map(str::to_owned)
+            .collect())
+    }
+}

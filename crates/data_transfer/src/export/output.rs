@@ -1,0 +1,87 @@
+//! The file that is written: under a name of its own beside the final one, until it is whole.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, BufWriter, Stdout, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use tempfile::NamedTempFile;
+
+use crate::TransferError;
+
+/// Where an export goes.
+pub(crate) enum Output {
+    Standard(BufWriter<Stdout>),
+    /// A pipe or a device, which has no contents to replace.
+    Special(BufWriter<File>),
+    File(BufWriter<NamedTempFile>, PathBuf),
+}
+
+impl Output {
+    /// None, or `-`, is standard output.
+    pub fn create(path: Option<&Path>) -> Result<Output, TransferError> {
+        let Some(path) = path.filter(|path| *path != Path::new("-")) else {
+            return Ok(Output::Standard(BufWriter::new(io::stdout())));
+        };
+        let failed = |error: io::Error| TransferError::file(path, error);
+        // A link goes on leading where it led.
+        let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        if let Ok(existing) = fs::metadata(&target)
+            && !existing.is_file()
+        {
+            let file = File::options().write(true).open(&target).map_err(failed)?;
+            return Ok(Output::Special(BufWriter::new(file)));
+        }
+        let directory = match target.parent() {
+            Some(parent) if !parent.as_os_str().is_empty() => parent,
+            _ => Path::new("."),
+        };
+        let file = tempfile::Builder::new()
+            .prefix(".export-")
+            // As any new file; the process's mask takes its part away.
+            .permissions(Permissions::from_mode(0o666))
+            .tempfile_in(directory)
+            .map_err(failed)?;
+        Ok(Output::File(BufWriter::new(file), target))
+    }
+
+    pub fn is_standard(&self) -> bool {
+        matches!(self, Output::Standard(_))
+    }
+
+    /// Everything is written: the file gets its name.
+    pub fn finish(self) -> Result<(), TransferError> {
+        let (file, path) = match self {
+            Output::Standard(mut out) => return out.flush().map_err(TransferError::Output),
+            Output::Special(mut out) => return out.flush().map_err(TransferError::Output),
+            Output::File(out, path) => (out, path),
+        };
+        let file = file
+            .into_inner()
+            .map_err(|error| TransferError::file(&path, error.error()))?;
+        file.as_file()
+            .sync_all()
+            .map_err(|error| TransferError::file(&path, error))?;
+        file.persist(&path)
+            .map_err(|error| TransferError::file(&path, error.error))?;
+        Ok(())
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        match self {
+            Output::Standard(out) => out.write(buffer),
+            Output::Special(out) => out.write(buffer),
+            Output::File(out, _) => out.write(buffer),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Output::Standard(out) => out.flush(),
+            Output::Special(out) => out.flush(),
+            Output::File(out, _) => out.flush(),
+        }
+    }
+}

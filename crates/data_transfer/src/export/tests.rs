@@ -1,0 +1,234 @@
+//! What is written is read back: everything from canonical JSON, and from the other forms all but
+//! what they say they lose.
+
+use bson::oid::ObjectId;
+use bson::raw::CString;
+use bson::spec::BinarySubtype;
+use bson::{Binary, Bson, DateTime, Decimal128, JavaScriptCodeWithScope, Regex, Timestamp};
+use clap::Parser;
+use proptest::prelude::*;
+
+use super::*;
+use crate::import;
+
+#[derive(Parser)]
+struct Flags {
+    #[command(flatten)]
+    args: ExportOptions,
+}
+
+fn args(flags: &[&str]) -> ExportOptions {
+    let all = ["export", "-c", "c"].iter().chain(flags);
+    Flags::try_parse_from(all).expect("sound flags").args
+}
+
+/// The text of an export of these documents.
+fn text(documents: &[Document], flags: &[&str]) -> String {
+    let args = args(flags);
+    let mut writer = Writer::new(&args, args.field_names().expect("names"));
+    let mut out = Vec::new();
+    writer.begin(&mut out).expect("memory");
+    for document in documents {
+        writer.write(document.clone(), &mut out).expect("memory");
+    }
+    writer.end(&mut out).expect("memory");
+    String::from_utf8(out).expect("text")
+}
+
+/// Any text, except that strings within regular expressions and names end at a zero byte.
+fn words() -> impl Strategy<Value = String> {
+    "[^\0]{0,8}"
+}
+
+fn name() -> impl Strategy<Value = String> {
+    // An object whose names begin so is a value of the type they name.
+    "[^\0$][^\0]{0,5}"
+}
+
+fn c_string(text: String) -> CString {
+    CString::try_from(text).expect("no zero byte")
+}
+
+fn scalar() -> impl Strategy<Value = Bson> {
+    let subtype = prop_oneof![Just(0_u8), Just(2), 4_u8..=9, 0x80_u8..];
+    let instant = prop_oneof![any::<i64>(), -10_000_000_000_000_i64..300_000_000_000_000];
+    prop_oneof![
+        any::<f64>()
+            .prop_filter("NaN is unequal to itself", |it| !it.is_nan())
+            .prop_map(Bson::Double),
+        any::<String>().prop_map(Bson::String),
+        any::<bool>().prop_map(Bson::Boolean),
+        Just(Bson::Null),
+        Just(Bson::Undefined),
+        Just(Bson::MinKey),
+        Just(Bson::MaxKey),
+        any::<i32>().prop_map(Bson::Int32),
+        any::<i64>().prop_map(Bson::Int64),
+        (-100_i64..100).prop_map(Bson::Int64),
+        any::<[u8; 12]>().prop_map(|bytes| Bson::ObjectId(ObjectId::from_bytes(bytes))),
+        instant.prop_map(|at| Bson::DateTime(DateTime::from_millis(at))),
+        any::<(u32, u32)>()
+            .prop_map(|(time, increment)| Bson::Timestamp(Timestamp { time, increment })),
+        any::<String>().prop_map(Bson::Symbol),
+        any::<String>().prop_map(Bson::JavaScriptCode),
+        (any::<i64>(), -300_i32..300).prop_map(|(digits, exponent)| {
+            let text = format!("{digits}E{exponent}");
+            Bson::Decimal128(text.parse::<Decimal128>().expect("a number"))
+        }),
+        (words(), "i?m?s?x?").prop_map(|(pattern, options)| {
+            let (pattern, options) = (c_string(pattern), c_string(options));
+            Bson::RegularExpression(Regex { pattern, options })
+        }),
+        (subtype, any::<Vec<u8>>()).prop_map(|(subtype, bytes)| {
+            let subtype = BinarySubtype::from(subtype);
+            Bson::Binary(Binary { subtype, bytes })
+        }),
+    ]
+}
+
+fn document_of(value: impl Strategy<Value = Bson>) -> impl Strategy<Value = Document> {
+    proptest::collection::vec((name(), value), 0..5).prop_map(Document::from_iter)
+}
+
+fn value() -> impl Strategy<Value = Bson> {
+    scalar().prop_recursive(3, 24, 5, |inner| {
+        let scope = document_of(inner.clone());
+        prop_oneof![
+            proptest::collection::vec(inner.clone(), 0..5).prop_map(Bson::Array),
+            document_of(inner).prop_map(Bson::Document),
+            (any::<String>(), scope).prop_map(|(code, scope)| {
+                Bson::JavaScriptCodeWithScope(JavaScriptCodeWithScope { code, scope })
+            }),
+        ]
+    })
+}
+
+proptest! {
+    #[test]
+    fn canonical_json_keeps_every_type(documents in proptest::collection::vec(document_of(value()), 0..4)) {
+        for flags in [&[][..], &["--json-array"], &["--pretty"], &["--jsonArray", "--pretty"]] {
+            let flags: Vec<&str> = flags.iter().copied().chain(["--jsonFormat=canonical"]).collect();
+            let text = text(&documents, &flags);
+            let read = import::read_back("json", &text).expect("readable");
+            prop_assert_eq!(&read, &documents, "{}", text);
+        }
+    }
+
+    #[test]
+    fn relaxed_json_keeps_all_but_the_width_of_integers(document in document_of(value())) {
+        let text = text(std::slice::from_ref(&document), &[]);
+        let read = import::read_back("json", &text).expect("readable");
+        let narrowed = narrowed(Bson::Document(document));
+        prop_assert_eq!(read.into_iter().map(Bson::Document).collect::<Vec<_>>(), vec![narrowed], "{}", text);
+    }
+
+    #[test]
+    fn tables_keep_text_and_where_it_stands(cells in proptest::collection::vec(("[a-z \"\n\r\t,;'ä]{0,6}", any::<i32>(), any::<f64>()), 1..5)) {
+        let finite = |number: f64| if number.is_finite() { number } else { 0.5 };
+        let documents: Vec<Document> = cells
+            .into_iter()
+            .map(|(text, integer, double)| doc! { "t": format!("{text}x"), "i": integer, "d": { "d": finite(double) } })
+            .collect();
+        for format in ["csv", "tsv"] {
+            let text = text(&documents, &["--type", format, "--fields", "t,i,d.d"]);
+            let read = import::read_back(format, &text).expect("readable");
+            prop_assert_eq!(&read, &documents, "{}", text);
+        }
+    }
+}
+
+/// With every 64-bit integer that fits as one of 32 bits.
+fn narrowed(value: Bson) -> Bson {
+    let all = |document: Document| {
+        document
+            .into_iter()
+            .map(|(name, value)| (name, narrowed(value)))
+            .collect()
+    };
+    match value {
+        Bson::Int64(number) => i32::try_from(number).map_or(Bson::Int64(number), Bson::Int32),
+        Bson::Array(members) => members.into_iter().map(narrowed).collect::<Vec<_>>().into(),
+        Bson::Document(document) => Bson::Document(all(document)),
+        Bson::JavaScriptCodeWithScope(JavaScriptCodeWithScope { code, scope }) => {
+            let scope = all(scope);
+            Bson::JavaScriptCodeWithScope(JavaScriptCodeWithScope { code, scope })
+        }
+        other => other,
+    }
+}
+
+#[test]
+fn tables_hold_what_their_columns_name() {
+    let id = ObjectId::parse_str("507f1f77bcf86cd799439011").expect("an id");
+    let at = DateTime::from_millis(1_504_339_620_069);
+    let documents = [
+        doc! { "_id": id, "a": { "b": [1, { "c": " x" }] }, "n": 5.0, "at": at, "none": null },
+        doc! {},
+    ];
+    let flags = ["--type", "csv", "--fields", "_id,a.b.1.c,n,at,none,a"];
+    let expected = "_id,a.b.1.c,n,at,none,a\n\
+        507f1f77bcf86cd799439011,\" x\",5.0,2017-09-02T08:07:00.069Z,,\"{\"\"b\"\":[1,{\"\"c\"\":\"\" x\"\"}]}\"\n\
+        \"\",,,,,\n";
+    assert_eq!(text(&documents, &flags), expected);
+    let flags = ["--type=tsv", "-f", "n", "--noHeaderLine"];
+    assert_eq!(text(&documents, &flags), "5.0\n\"\"\n");
+}
+
+#[test]
+fn the_query_is_what_the_flags_say() {
+    let command = |flags: &[&str]| {
+        let args = args(flags);
+        let fields = args.field_names().expect("names");
+        let command = find(&args, &fields).map_err(|error| error.to_string())?;
+        Ok::<_, String>(Document::try_from(command).expect("sound BSON"))
+    };
+    let flags = [
+        "-q",
+        "{\"a\":{\"$gt\":{\"$date\":0}}}",
+        "--sort",
+        "{\"a\":-1}",
+        "--skip=1",
+        "--limit=2",
+        "-f",
+        "a.b,a,c.0",
+    ];
+    let at = DateTime::from_millis(0);
+    let expected = doc! {
+        "find": "c", "filter": { "a": { "$gt": at } }, "sort": { "a": -1 }, "projection": { "a": 1, "c.0": 1 },
+        "skip": 1_i64, "limit": 2_i64,
+    };
+    assert_eq!(command(&flags), Ok(expected));
+    let table = command(&["--type=csv", "--fields=c.0,c.1,d"]).expect("sound");
+    assert_eq!(
+        table,
+        doc! { "find": "c", "projection": { "c": 1, "d": 1, "_id": 0 } }
+    );
+    let refusal = command(&["--query={a: 1}"]).expect_err("no JSON");
+    assert!(
+        refusal.contains("--query") && refusal.contains("quoted"),
+        "{refusal}"
+    );
+}
+
+#[test]
+fn a_file_appears_when_it_is_whole_and_not_before() {
+    use std::io::Write;
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("x.json");
+    std::fs::write(&path, "before").expect("writable");
+    let contents = || std::fs::read_to_string(&path).expect("readable");
+    let begun = |text: &[u8]| {
+        let mut output = Output::create(Some(&path)).expect("created");
+        output.write_all(text).expect("written");
+        output.flush().expect("written");
+        output
+    };
+    drop(begun(b"half"));
+    assert_eq!(contents(), "before");
+    begun(b"whole").finish().expect("finished");
+    assert_eq!(contents(), "whole");
+    let files = std::fs::read_dir(directory.path())
+        .expect("readable")
+        .count();
+    assert_eq!(files, 1, "nothing is left beside it");
+}

@@ -1,0 +1,310 @@
+//! Imports JSON or tables in text, as people, spreadsheets and scripts save them, into a
+//! collection.
+//!
+//! A file is read twice. The first time nothing is sent: whatever cannot be read ends the import
+//! with its line, column and cause, before a collection is dropped or a document written. The
+//! second time one thread parses and a few send batches, each on its own connection. A batch is
+//! repeated after a fail-over and has its effect once. Documents the server refuses are counted and
+//! the first few shown; the others go in.
+
+mod column_types;
+mod csv_records;
+mod csv_source;
+mod date_layout;
+mod delimiter;
+mod extended_json;
+mod inference;
+mod input;
+mod json_source;
+mod options;
+mod position;
+mod statements;
+mod text;
+
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+pub(crate) use tests::read_back;
+
+use std::collections::BTreeSet;
+use std::io::{self, BufRead};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bson::{Document, RawDocumentBuf, rawdoc};
+use client::{Client, ClientError};
+
+use crate::progress::TransferProgress;
+use crate::senders::{Destination, Senders};
+use crate::{Connect, TransferError};
+use csv_source::CsvSource;
+pub(crate) use extended_json::Json;
+use input::Input;
+pub use options::ImportOptions;
+use options::{Format, ParseGrace};
+use statements::{Statement, Statements};
+
+/// A batch is sent when it reaches either bound; the server takes up to 100,000 documents and 48
+/// MB.
+const BATCH_BYTES_MAX: usize = 4 << 20;
+const NAMESPACE_NOT_FOUND: i32 = 26;
+
+/// Takes one document after the other from a file.
+type Take<'a> = &'a mut dyn FnMut(Document) -> Result<(), SourceError>;
+
+/// Why reading ended early.
+#[derive(Debug)]
+pub(crate) enum SourceError {
+    /// The input is not what its format promises.
+    Input(String),
+    /// A batch could not be sent.
+    Sending(TransferError),
+}
+
+/// The result of an import that started writing.
+#[derive(Debug)]
+pub struct Imported {
+    /// Documents inserted, updated or deleted.
+    pub documents: u64,
+    /// What happened to them, such as `imported into shop.orders`.
+    pub outcome: String,
+    /// Time spent writing.
+    pub seconds: f64,
+    /// Documents that the server rejected.
+    pub rejected: u64,
+    /// The errors of the first rejected documents.
+    pub errors: Vec<String>,
+    /// Why the rest of the input was not sent.
+    pub interruption: Option<TransferError>,
+}
+
+/// Imports into `database`. `warn` receives warnings about the input before anything is written.
+pub fn run(
+    args: &ImportOptions,
+    database: &str,
+    connect: Connect<'_>,
+    warn: &dyn Fn(&str),
+) -> Result<Imported, TransferError> {
+    let collection = collection(args)?;
+    let access = connect()?;
+    let statements = Statements::new(args)?;
+    let input = Input::open(args.file())?;
+    let progress = TransferProgress::new(Some(2 * input.length), args.quiet);
+    progress.say("checking");
+    let checked = File::new(args, &input, &progress).and_then(|mut file| {
+        let warnings = file.read(&mut |document| check(&document))?;
+        Ok((file, warnings))
+    });
+    let (mut file, warnings) = named(checked, args.file()).inspect_err(|_| progress.finish())?;
+    for warning in warnings {
+        progress.aside(|| warn(&format!("{}: {warning}", input::name(args.file()))));
+    }
+    progress.say("sending");
+    let started = Instant::now();
+    let mut client = Client::new(&access);
+    client.primary()?;
+    if args.drop {
+        drop_collection(&mut client, database, &collection)?;
+    }
+    let connections = match statements.is_sequential() {
+        true => 1,
+        false => usize::from(args.connections),
+    };
+    let senders = Senders::start(&access, client, connections);
+    let destination = Destination::new(
+        database,
+        statements.command(&collection),
+        statements.ordered,
+    );
+    let mut batcher = Batcher {
+        senders: &senders,
+        destination: &destination,
+        statements: &statements,
+        batch: Vec::new(),
+        keys: BTreeSet::new(),
+        bytes: 0,
+        limit: args.batch_size as usize,
+    };
+    let sent = file.read(&mut |document| batcher.push(document));
+    let flushed = batcher.flush();
+    let finished = senders.finish();
+    progress.finish();
+    let seconds = started.elapsed().as_secs_f64();
+    finished?;
+    let totals = destination.totals();
+    Ok(Imported {
+        documents: totals.written,
+        outcome: format!("{} {database}.{collection}", statements.done()),
+        seconds,
+        rejected: totals.failed,
+        errors: totals.failures,
+        interruption: named(sent, args.file()).and(flushed).err(),
+    })
+}
+
+/// The input with its format: reads its documents as often as asked.
+struct File<'a> {
+    args: &'a ImportOptions,
+    input: &'a Input,
+    progress: &'a TransferProgress,
+    /// For tables; JSON needs nothing remembered.
+    table: Option<CsvSource<'a>>,
+}
+
+impl<'a> File<'a> {
+    fn new(
+        args: &'a ImportOptions,
+        input: &'a Input,
+        progress: &'a TransferProgress,
+    ) -> Result<File<'a>, SourceError> {
+        let unreadable = |error: io::Error| SourceError::Input(error.to_string());
+        let mut text = input
+            .text(args.encoding, &TransferProgress::hidden())
+            .map_err(unreadable)?;
+        let start = text.fill_buf().map_err(unreadable)?;
+        if args.drop && start.trim_ascii().is_empty() {
+            // As a failed export leaves it.
+            let reason = "the input is empty; the collection was not dropped";
+            return Err(SourceError::Input(reason.to_owned()));
+        }
+        let format = args.format.map_or_else(|| format_of(args, start), Ok)?;
+        let table = match format {
+            Format::Json => None,
+            Format::Csv | Format::Tsv => Some(CsvSource::new(args, format == Format::Tsv)?),
+        };
+        Ok(File {
+            args,
+            input,
+            progress,
+            table,
+        })
+    }
+
+    /// Hands over every document; returns what the user should know about the file.
+    fn read(&mut self, take: Take<'_>) -> Result<Vec<String>, SourceError> {
+        let text = self.input.text(self.args.encoding, self.progress);
+        let mut text = text.map_err(|error| SourceError::Input(error.to_string()))?;
+        match &mut self.table {
+            None => json_source::read(&mut text, take),
+            Some(table) => table.read(&mut text, take),
+        }
+    }
+}
+
+/// By the file's name and the flags; else JSON if the text's first character can only begin JSON.
+fn format_of(args: &ImportOptions, start: &[u8]) -> Result<Format, SourceError> {
+    let ending = args.file().and_then(Path::extension);
+    let ending = ending
+        .and_then(|ending| ending.to_str())
+        .map(str::to_ascii_lowercase);
+    match ending.as_deref() {
+        Some("csv") => return Ok(Format::Csv),
+        Some("tsv" | "tab") => return Ok(Format::Tsv),
+        Some("json" | "jsonl" | "ndjson") => return Ok(Format::Json),
+        _ => {}
+    }
+    match start.trim_ascii_start().first() {
+        _ if args.means_table() => Ok(Format::Csv),
+        Some(b'{' | b'[') => Ok(Format::Json),
+        None => Ok(Format::Json),
+        _ if args.json_array => Ok(Format::Json),
+        _ => Err(SourceError::Input(
+            "cannot detect the input format; specify it with --type".to_owned(),
+        )),
+    }
+}
+
+/// Whether a document can be stored anywhere.
+fn check(document: &Document) -> Result<(), SourceError> {
+    let invalid = |reason: String| SourceError::Input(format!("invalid document: {reason}"));
+    let raw = RawDocumentBuf::try_from(document).map_err(|error| invalid(error.to_string()))?;
+    document::validate::document(&raw).map_err(|error| invalid(error.to_string()))
+}
+
+fn drop_collection(
+    client: &mut Client,
+    database: &str,
+    collection: &str,
+) -> Result<(), TransferError> {
+    match client.run(database, &rawdoc! { "drop": collection }) {
+        Ok(_) => Ok(()),
+        Err(ClientError::Command {
+            code: NAMESPACE_NOT_FOUND,
+            ..
+        }) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Errors of the input name the file.
+fn named<T>(read: Result<T, SourceError>, file: Option<&Path>) -> Result<T, TransferError> {
+    read.map_err(|error| match error {
+        SourceError::Input(reason) => TransferError::File {
+            path: input::name(file),
+            reason,
+        },
+        SourceError::Sending(error) => error,
+    })
+}
+
+/// Gathers statements into batches.
+struct Batcher<'a> {
+    senders: &'a Senders,
+    destination: &'a Arc<Destination>,
+    statements: &'a Statements,
+    batch: Vec<RawDocumentBuf>,
+    /// What the statements of the batch select by.
+    keys: BTreeSet<Vec<u8>>,
+    bytes: usize,
+    limit: usize,
+}
+
+impl Batcher<'_> {
+    fn push(&mut self, document: Document) -> Result<(), SourceError> {
+        let statement = self.statements.of(document);
+        let statement = statement.map_err(|error| SourceError::Input(error.to_string()))?;
+        let Some(Statement { raw, key }) = statement else {
+            return Ok(());
+        };
+        if let Some(key) = key
+            && !self.keys.insert(key.clone())
+        {
+            self.flush().map_err(SourceError::Sending)?;
+            self.keys.insert(key);
+        }
+        self.bytes += raw.as_bytes().len();
+        self.batch.push(raw);
+        if self.batch.len() >= self.limit || self.bytes >= BATCH_BYTES_MAX {
+            self.flush().map_err(SourceError::Sending)?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<(), TransferError> {
+        self.bytes = 0;
+        self.keys.clear();
+        let batch = std::mem::take(&mut self.batch);
+        if batch.is_empty() {
+            return Ok(());
+        }
+        self.senders.send(self.destination, batch)
+    }
+}
+
+fn collection(args: &ImportOptions) -> Result<String, TransferError> {
+    if let Some(collection) = &args.collection {
+        return Ok(collection.clone());
+    }
+    let name = args.file().and_then(Path::file_name);
+    let name = name
+        .and_then(|name| name.to_str())
+        .and_then(|name| name.split('.').next());
+    name.filter(|name| !name.is_empty() && *name != "-")
+        .map(str::to_owned)
+        .ok_or_else(|| {
+            TransferError::Failed(
+                "cannot derive a collection name from the input; use --collection NAME".to_owned(),
+            )
+        })
+}

@@ -1,0 +1,190 @@
+//! The flags of `import`: the program's own, and mongoimport's by their names there.
+
+use std::path::{Path, PathBuf};
+
+use encoding_rs::Encoding;
+
+use super::column_types;
+
+/// The flags of `import`.
+#[derive(clap::Args, Debug)]
+pub struct ImportOptions {
+    /// Input file; omit it or use - for standard input
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Input file (mongoimport syntax)
+    #[arg(
+        long = "file",
+        value_name = "FILE",
+        hide = true,
+        conflicts_with = "file"
+    )]
+    named_file: Option<PathBuf>,
+    /// Target collection [default: the file name up to its first dot]
+    #[arg(long, short)]
+    pub(crate) collection: Option<String>,
+    /// Input format [default: detected from the file name or first character]
+    #[arg(long = "type", value_name = "FORMAT", ignore_case = true)]
+    pub(crate) format: Option<Format>,
+    /// JSON: the input is one array (detected automatically)
+    #[arg(long, alias = "jsonArray", hide = true)]
+    pub(crate) json_array: bool,
+    /// Character encoding, for example windows-1252 [default: from the byte order mark, or UTF-8]
+    #[arg(long, value_name = "NAME", value_parser = encoding)]
+    pub(crate) encoding: Option<&'static Encoding>,
+    /// CSV: the first line is a header (the default unless --fields is given)
+    #[arg(long)]
+    pub(crate) headerline: bool,
+    /// CSV: field names; the first line is read as data unless --headerline is given
+    #[arg(long, short, value_name = "NAMES")]
+    fields: Vec<String>,
+    /// CSV: read the field names from a file, one per line
+    #[arg(
+        long,
+        alias = "fieldFile",
+        value_name = "FILE",
+        conflicts_with = "fields"
+    )]
+    field_file: Option<PathBuf>,
+    /// CSV: field names include types, as in zip.string(),age.int32(),born.date(2006-01-02)
+    #[arg(long, alias = "columnsHaveTypes")]
+    pub(crate) columns_have_types: bool,
+    /// CSV: how to handle a value that does not match its column type
+    #[arg(
+        long,
+        alias = "parseGrace",
+        value_name = "GRACE",
+        default_value = "stop",
+        ignore_case = true
+    )]
+    pub(crate) parse_grace: ParseGrace,
+    /// CSV: build arrays from field names such as tags.0 and tags.1
+    #[arg(long, alias = "useArrayIndexFields")]
+    pub(crate) use_array_index_fields: bool,
+    /// CSV: field delimiter, a single character or 'tab' [default: detected from the first lines]
+    #[arg(long, value_name = "CHAR", value_parser = crate::delimiter)]
+    pub(crate) delimiter: Option<char>,
+    /// CSV: treat quotes as ordinary characters
+    #[arg(long)]
+    pub(crate) no_quotes: bool,
+    /// CSV: use the comma as the decimal separator, as in 2,5
+    #[arg(long)]
+    pub(crate) decimal_comma: bool,
+    /// CSV: import every value as a string
+    #[arg(long)]
+    pub(crate) no_type_inference: bool,
+    /// CSV: omit empty fields
+    #[arg(long, alias = "ignoreBlanks")]
+    pub(crate) ignore_blanks: bool,
+    /// Drop the collection before importing, after the input has been validated
+    #[arg(long)]
+    pub(crate) drop: bool,
+    /// Write mode [default: insert, or upsert if --upsert-fields is given]
+    #[arg(long, value_name = "MODE", ignore_case = true)]
+    pub(crate) mode: Option<Mode>,
+    /// Fields that match existing documents in upsert, merge and delete modes [default: _id]
+    #[arg(
+        long,
+        alias = "upsertFields",
+        value_name = "NAMES",
+        value_delimiter = ','
+    )]
+    pub(crate) upsert_fields: Vec<String>,
+    /// Stop at the first document that the server rejects
+    #[arg(long, alias = "stopOnError")]
+    pub(crate) stop_on_error: bool,
+    /// Write in input order over one connection and stop at the first error
+    #[arg(long, alias = "maintainInsertionOrder")]
+    pub(crate) maintain_insertion_order: bool,
+    /// Bypass schema validation
+    #[arg(long, alias = "bypassDocumentValidation")]
+    pub(crate) bypass_document_validation: bool,
+    /// Number of documents per batch
+    #[arg(long, alias = "batchSize", value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(crate) batch_size: u32,
+    /// Number of parallel connections
+    #[arg(long, short = 'j', alias = "numInsertionWorkers", value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(crate) connections: u8,
+    /// Do not show a progress bar
+    #[arg(long, short)]
+    pub quiet: bool,
+}
+
+/// What the file holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Format {
+    /// A sequence of JSON documents, or one JSON array
+    Json,
+    /// Values separated by commas or another delimiter
+    Csv,
+    /// Tab-separated values
+    Tsv,
+}
+
+/// What becomes of a value that is not of its column's type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum ParseGrace {
+    /// Infer the type from the value
+    #[value(alias = "autoCast")]
+    AutoCast,
+    /// Skip the field
+    #[value(alias = "skipField")]
+    SkipField,
+    /// Skip the row
+    #[value(alias = "skipRow")]
+    SkipRow,
+    /// Fail without importing anything
+    Stop,
+}
+
+/// What happens to the stored document that a document of the file means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Mode {
+    /// Insert every document
+    Insert,
+    /// Replace the matching document, or insert if there is none
+    Upsert,
+    /// Merge fields into the matching document, or insert if there is none
+    Merge,
+    /// Delete the matching document
+    Delete,
+}
+
+impl ImportOptions {
+    /// The file, unless it is standard input.
+    pub(crate) fn file(&self) -> Option<&Path> {
+        self.file.as_deref().or(self.named_file.as_deref())
+    }
+
+    /// The columns that the user names, with their types if they have any.
+    pub(crate) fn field_names(&self) -> Result<Vec<String>, String> {
+        if let Some(path) = &self.field_file {
+            let text = std::fs::read_to_string(path);
+            let text = text.map_err(|error| format!("--field-file {}: {error}", path.display()))?;
+            let names = text.lines().map(str::trim).filter(|name| !name.is_empty());
+            return Ok(names.map(str::to_owned).collect());
+        }
+        let cut = |given: &String| match self.columns_have_types {
+            true => column_types::split(given),
+            false => given.split(',').map(str::to_owned).collect(),
+        };
+        let names = self.fields.iter().flat_map(cut);
+        Ok(names.map(|name| name.trim().to_owned()).collect())
+    }
+
+    /// Whether a flag was given that only tables have.
+    pub(crate) fn means_table(&self) -> bool {
+        self.headerline
+            || !self.fields.is_empty()
+            || self.field_file.is_some()
+            || self.columns_have_types
+    }
+}
+
+fn encoding(name: &str) -> Result<&'static Encoding, String> {
+    Encoding::for_label(name.as_bytes()).ok_or_else(|| {
+        "unknown encoding; use a WHATWG label such as utf-8, utf-16le, windows-1252 or \
+         shift_jis"
+            .to_owned()
+    })
+}

@@ -1,0 +1,135 @@
+//! What is sent for each document, by the mode of the import.
+
+use bson::oid::ObjectId;
+use bson::raw::cstr;
+use bson::{Bson, Document, RawDocumentBuf, doc, rawdoc};
+use document::key_encoding::id_key;
+
+use super::options::{ImportOptions, Mode};
+use crate::TransferError;
+
+/// The command that carries batches, and how documents become its statements.
+#[derive(Clone)]
+pub(super) struct Statements {
+    mode: Mode,
+    /// Fields that tell which stored document is meant.
+    fields: Vec<String>,
+    /// Whether the first refusal ends the import.
+    pub ordered: bool,
+    bypass_validation: bool,
+}
+
+/// One document's part of a command.
+pub(super) struct Statement {
+    pub raw: RawDocumentBuf,
+    /// What it selects by. Two statements of one command, which may run side by side, never share
+    /// it.
+    pub key: Option<Vec<u8>>,
+}
+
+impl Statements {
+    pub fn new(args: &ImportOptions) -> Result<Statements, TransferError> {
+        let given = !args.upsert_fields.is_empty();
+        let mode = match args.mode {
+            Some(Mode::Insert) if given => {
+                let reason = "--upsert-fields cannot be used with --mode insert";
+                return Err(TransferError::Failed(reason.to_owned()));
+            }
+            Some(mode) => mode,
+            None if given => Mode::Upsert,
+            None => Mode::Insert,
+        };
+        Ok(Statements {
+            mode,
+            fields: match given {
+                true => args.upsert_fields.clone(),
+                false => vec!["_id".to_owned()],
+            },
+            ordered: args.stop_on_error || args.maintain_insertion_order,
+            bypass_validation: args.bypass_document_validation,
+        })
+    }
+
+    /// Whether documents of the file may concern the same stored one, so that their order counts.
+    pub fn is_sequential(&self) -> bool {
+        self.ordered || self.mode != Mode::Insert
+    }
+
+    /// What to say became of the documents.
+    pub fn done(&self) -> &'static str {
+        match self.mode {
+            Mode::Insert | Mode::Upsert | Mode::Merge => "imported into",
+            Mode::Delete => "deleted from",
+        }
+    }
+
+    /// The command without its statements, and the name of their sequence.
+    pub fn command(&self, collection: &str) -> (RawDocumentBuf, &'static str) {
+        let (name, sequence) = match self.mode {
+            Mode::Insert => (cstr!("insert"), "documents"),
+            Mode::Upsert | Mode::Merge => (cstr!("update"), "updates"),
+            Mode::Delete => (cstr!("delete"), "deletes"),
+        };
+        let mut command = RawDocumentBuf::new();
+        command.append(name, collection);
+        command.append(cstr!("ordered"), self.ordered);
+        if self.bypass_validation && self.mode != Mode::Delete {
+            command.append(cstr!("bypassDocumentValidation"), true);
+        }
+        (command, sequence)
+    }
+
+    /// The statement for one document; none for one that names nothing to delete.
+    pub fn of(&self, document: Document) -> Result<Option<Statement>, bson::error::Error> {
+        if self.mode == Mode::Insert {
+            let raw = RawDocumentBuf::try_from(&with_id(document))?;
+            return Ok(Some(Statement { raw, key: None }));
+        }
+        let mut selector = Document::new();
+        let mut any = false;
+        for field in &self.fields {
+            let value = at(&document, field);
+            any |= value.is_some();
+            selector.insert(field, value.cloned().unwrap_or(Bson::Null));
+        }
+        if !any && self.mode == Mode::Delete {
+            return Ok(None);
+        }
+        let (selector, document) = match any {
+            true => (selector, document),
+            // It means no stored document: this inserts it, once, however often it is sent.
+            false => {
+                let document = with_id(document);
+                (doc! { "_id": document.get("_id").cloned() }, document)
+            }
+        };
+        let key = rawdoc! { "": RawDocumentBuf::try_from(&selector)? };
+        let key = key.iter().flatten().map(|(_, value)| id_key(value)).next();
+        let statement = match self.mode {
+            Mode::Delete => doc! { "q": selector, "limit": 1 },
+            Mode::Merge => doc! { "q": selector, "u": { "$set": document }, "upsert": true },
+            Mode::Insert | Mode::Upsert => doc! { "q": selector, "u": document, "upsert": true },
+        };
+        let raw = RawDocumentBuf::try_from(&statement)?;
+        Ok(Some(Statement { raw, key }))
+    }
+}
+
+fn at<'a>(document: &'a Document, path: &str) -> Option<&'a Bson> {
+    if let Some(value) = document.get(path) {
+        return Some(value);
+    }
+    let (first, rest) = path.split_once('.')?;
+    at(document.get(first)?.as_document()?, rest)
+}
+
+/// With an `_id` in front, made if there is none, so that a repeated batch inserts the same
+/// documents.
+pub(super) fn with_id(document: Document) -> Document {
+    if document.contains_key("_id") {
+        return document;
+    }
+    let mut with_id = doc! { "_id": ObjectId::new() };
+    with_id.extend(document);
+    with_id
+}

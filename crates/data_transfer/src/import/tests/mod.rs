@@ -1,0 +1,192 @@
+//! What the sources make of files, as people, spreadsheets and scripts save them.
+
+mod json;
+mod tables;
+
+use bson::{Document, doc, rawdoc};
+use clap::Parser;
+
+use super::statements::with_id;
+use super::*;
+
+#[derive(Parser)]
+struct Flags {
+    #[command(flatten)]
+    args: ImportOptions,
+}
+
+fn parse(flags: &[&str]) -> Result<ImportOptions, String> {
+    let parsed = Flags::try_parse_from(["import"].iter().chain(flags));
+    parsed
+        .map(|flags| flags.args)
+        .map_err(|error| error.to_string())
+}
+
+fn args(flags: &[&str]) -> ImportOptions {
+    parse(flags).expect("sound flags")
+}
+
+/// Documents and warnings of a file with these bytes, or the error.
+type Outcome = Result<(Vec<Document>, Vec<String>), String>;
+
+/// Reads a file twice, as an import does.
+fn import(name: &str, bytes: &[u8], flags: &[&str]) -> Outcome {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join(name);
+    std::fs::write(&path, bytes).expect("writable");
+    let mut all = vec![path.to_str().expect("UTF-8")];
+    all.extend(flags);
+    let args = args(&all);
+    let read = || {
+        let input = Input::open(args.file()).map_err(SourceError::Sending)?;
+        let hidden = TransferProgress::hidden();
+        let mut file = File::new(&args, &input, &hidden)?;
+        let warnings = file.read(&mut |document| check(&document))?;
+        let mut documents = Vec::new();
+        file.read(&mut |document| {
+            documents.push(document);
+            Ok(())
+        })?;
+        Ok((documents, warnings))
+    };
+    read().map_err(|error| match error {
+        SourceError::Input(reason) => reason,
+        SourceError::Sending(error) => error.to_string(),
+    })
+}
+
+/// The documents of a text whose format its file's ending names.
+pub(crate) fn read_back(ending: &str, text: &str) -> Result<Vec<Document>, String> {
+    let read = import(&format!("x.{ending}"), text.as_bytes(), &[]);
+    read.map(|(documents, _)| documents)
+}
+
+/// The documents of a file that is read without a word.
+fn documents(name: &str, bytes: &[u8], flags: &[&str]) -> Vec<Document> {
+    let (documents, warnings) = import(name, bytes, flags).expect("readable");
+    assert_eq!(warnings, Vec::<String>::new(), "{name}");
+    documents
+}
+
+/// Asserts that a file is refused with all of these words.
+fn refused(name: &str, bytes: &[u8], flags: &[&str], words: &[&str]) {
+    let text = String::from_utf8_lossy(bytes).into_owned();
+    let reason = import(name, bytes, flags).expect_err(&text);
+    for word in words {
+        assert!(
+            reason.contains(word),
+            "{text:?}: {word:?} is not in: {reason}"
+        );
+    }
+}
+
+#[test]
+fn documents_get_an_id_in_front_unless_they_have_one() {
+    let given = with_id(doc! { "a": 1, "_id": 5 });
+    assert_eq!(given, doc! { "a": 1, "_id": 5 });
+    let made = with_id(doc! { "a": 1 });
+    assert_eq!(made.keys().next().map(String::as_str), Some("_id"));
+}
+
+#[test]
+fn an_empty_file_replaces_nothing() {
+    assert!(documents("x.json", b"", &[]).is_empty());
+    assert!(documents("x.json", b"[]", &["--drop"]).is_empty());
+    for empty in [&b""[..], b"\r\n", b"\xef\xbb\xbf"] {
+        refused("x.json", empty, &["--drop"], &["the input is empty"]);
+        refused("x.csv", empty, &["--drop"], &["the input is empty"]);
+    }
+}
+
+#[test]
+fn the_collection_is_named_after_the_file() {
+    let named = |flags: &[&str]| collection(&args(flags)).expect("named");
+    assert_eq!(named(&["file.csv"]), "file");
+    assert_eq!(named(&["--file", "PEOPLE.2024.CSV"]), "PEOPLE");
+    assert_eq!(named(&["file.csv", "-c", "x"]), "x");
+    assert!(collection(&args(&["-"])).is_err());
+    assert!(collection(&args(&[])).is_err());
+}
+
+#[test]
+fn flags_of_mongoimport_are_taken_by_their_names() {
+    let taken = args(&[
+        "-c",
+        "c",
+        "--type",
+        "CSV",
+        "--file",
+        "x",
+        "--headerline",
+        "--ignoreBlanks",
+        "--drop",
+        "--mode",
+        "merge",
+        "--upsertFields",
+        "a,b",
+        "--stopOnError",
+        "--numInsertionWorkers",
+        "4",
+        "--maintainInsertionOrder",
+        "--columnsHaveTypes",
+        "--parseGrace",
+        "skipRow",
+        "--useArrayIndexFields",
+        "--bypassDocumentValidation",
+    ]);
+    assert_eq!(taken.upsert_fields, ["a", "b"]);
+    assert_eq!(
+        (taken.parse_grace, taken.connections),
+        (ParseGrace::SkipRow, 4)
+    );
+}
+
+#[test]
+fn refused_documents_are_counted_and_shown() {
+    let reply = rawdoc! { "n": 3, "writeErrors": [{ "index": 1, "code": 11000, "errmsg": "E11000 duplicate" }], "ok": 1.0 };
+    let expected = crate::senders::Totals {
+        written: 3,
+        failed: 1,
+        failures: vec!["E11000 duplicate".to_owned()],
+    };
+    assert_eq!(crate::senders::judge(&reply), expected);
+}
+
+#[test]
+fn statements_select_by_the_fields_that_are_named() {
+    let of = |flags: &[&str], document: Document| {
+        let mut all = vec!["x.json"];
+        all.extend(flags);
+        let statements = Statements::new(&args(&all)).expect("sound");
+        let statement = statements.of(document).expect("sound BSON")?;
+        Some(Document::try_from(statement.raw).expect("sound BSON"))
+    };
+    let document = doc! { "k": { "a": 1 }, "v": 2 };
+    assert_eq!(
+        of(&["--upsertFields", "k.a,z"], document.clone()),
+        Some(doc! { "q": { "k.a": 1, "z": null }, "u": document.clone(), "upsert": true })
+    );
+    assert_eq!(
+        of(
+            &["--mode", "merge", "--upsert-fields", "v"],
+            document.clone()
+        ),
+        Some(doc! { "q": { "v": 2 }, "u": { "$set": document.clone() }, "upsert": true })
+    );
+    assert_eq!(
+        of(
+            &["--mode", "delete", "--upsertFields", "v"],
+            document.clone()
+        ),
+        Some(doc! { "q": { "v": 2 }, "limit": 1 })
+    );
+    assert_eq!(of(&["--mode", "delete"], document.clone()), None);
+    // Without any of the fields it means no stored document.
+    let inserted = of(&["--mode", "upsert"], document).expect("a statement");
+    let id = inserted.get_document("q").expect("a selector").get("_id");
+    assert_eq!(
+        id,
+        inserted.get_document("u").expect("a document").get("_id")
+    );
+    assert!(id.is_some_and(|id| id.as_object_id().is_some()));
+}

@@ -1,0 +1,77 @@
+//! Moves documents between files and a running cluster, in the formats of MongoDB's tools:
+//! [`import`] and [`export`] for JSON and CSV, [`dump`] and [`restore`] for BSON.
+//!
+//! Each module has a `run` function that takes options and returns a summary. The options derive
+//! `clap::Args`, so that a command line can embed them. The caller supplies the connection and
+//! prints warnings and summaries; this crate draws only the [`progress`] bar.
+#![forbid(unsafe_code)]
+
+pub mod dump;
+mod dump_format;
+pub mod export;
+pub mod import;
+pub mod progress;
+pub mod restore;
+mod senders;
+
+use std::path::Path;
+
+/// Why a transfer failed.
+#[derive(Debug, thiserror::Error)]
+pub enum TransferError {
+    /// A command failed.
+    #[error(transparent)]
+    Client(#[from] client::ClientError),
+    /// The server would reject a collection or an index.
+    #[error(transparent)]
+    DryRun(#[from] server::DryRunError),
+    /// A reply lacks a field.
+    #[error(
+        "the reply from {0} lacks the field {1:?}; it may be running a different version of cstore"
+    )]
+    Reply(String, &'static str),
+    /// A file cannot be read or written, or its contents are invalid.
+    #[error("{path}: {reason}")]
+    File {
+        /// The file's name, for display.
+        path: String,
+        /// What is wrong.
+        reason: String,
+    },
+    /// Writing the output failed, for example because a pipe was closed.
+    #[error("cannot write the output: {0}")]
+    Output(#[source] std::io::Error),
+    /// Any other failure, as a complete message.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl TransferError {
+    fn file(path: &Path, reason: impl ToString) -> TransferError {
+        TransferError::File {
+            path: path.display().to_string(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
+/// Supplies the cluster. Called at most once and only when needed, since it may ask for a password.
+pub type Connect<'a> = &'a dyn Fn() -> Result<client::Access, TransferError>;
+
+fn read_text(path: &Path) -> Result<String, TransferError> {
+    std::fs::read_to_string(path).map_err(|error| TransferError::file(path, error))
+}
+
+/// One ASCII character, or `tab`.
+fn delimiter(text: &str) -> Result<char, String> {
+    match text {
+        "tab" | "\\t" => Ok('\t'),
+        _ => {
+            let mut characters = text.chars();
+            let only = characters
+                .next()
+                .filter(|it| it.is_ascii() && characters.next().is_none());
+            only.ok_or_else(|| "the delimiter must be one ASCII character, or tab".to_owned())
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! The progress of everything that may take longer than a moment: how far it is, how fast it goes and
+//! how long it will still take. On a terminal only.
+
+use std::io::{self, Read};
+use std::time::Duration;
+
+use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
+
+const REDRAW_EVERY: Duration = Duration::from_millis(100);
+
+/// What is counted.
+#[derive(Clone, Copy)]
+pub enum Unit {
+    /// Bytes.
+    Bytes,
+    /// Whatever the message says: entries, documents, members.
+    Pieces,
+    /// Nothing but time.
+    Time,
+}
+
+/// Draws on stderr, and nothing where that is no terminal. Clones are one bar.
+#[derive(Clone)]
+pub struct TransferProgress(ProgressBar);
+
+impl TransferProgress {
+    /// Over `total` bytes, which may be an estimate; a spinner when it is unknown.
+    pub fn new(total: Option<u64>, quiet: bool) -> Self {
+        Self::of(Unit::Bytes, total, quiet)
+    }
+
+    /// Over `total` of a unit.
+    pub fn of(unit: Unit, total: Option<u64>, quiet: bool) -> Self {
+        let bar = match total {
+            Some(total) => ProgressBar::new(total),
+            None => ProgressBar::new_spinner(),
+        };
+        bar.set_style(style(unit, total.is_some()));
+        bar.set_draw_target(match quiet {
+            true => ProgressDrawTarget::hidden(),
+            false => ProgressDrawTarget::stderr(),
+        });
+        bar.enable_steady_tick(REDRAW_EVERY);
+        TransferProgress(bar)
+    }
+
+    /// One that draws nothing.
+    pub fn hidden() -> Self {
+        TransferProgress(ProgressBar::hidden())
+    }
+
+    /// Whether nobody sees it.
+    pub fn is_hidden(&self) -> bool {
+        self.0.is_hidden()
+    }
+
+    /// So far.
+    pub fn at(&self, bytes: u64, documents: u64) {
+        self.0.set_position(bytes);
+        self.say(&format!("{} documents", HumanCount(documents)));
+    }
+
+    /// So far, of a total that was an estimate.
+    pub fn at_least(&self, done: u64) {
+        if self.0.length().is_some_and(|total| total < done) {
+            self.0.set_length(done);
+        }
+        self.0.set_position(done);
+    }
+
+    /// So far, of a total that may have changed.
+    pub fn at_of(&self, done: u64, total: u64) {
+        self.0.set_length(total);
+        self.0.set_position(done);
+    }
+
+    /// Goes on with another unit.
+    pub fn count(&self, unit: Unit) {
+        self.0.set_style(style(unit, true));
+    }
+
+    /// So much more.
+    pub fn add(&self, amount: u64) {
+        self.0.inc(amount);
+    }
+
+    /// What is being done.
+    pub fn say(&self, what: &str) {
+        self.0.set_message(what.to_owned());
+    }
+
+    /// Does something that writes to the terminal itself.
+    pub fn aside<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.0.suspend(work)
+    }
+
+    /// Takes the bar away.
+    pub fn finish(&self) {
+        self.0.finish_and_clear();
+    }
+}
+
+fn style(unit: Unit, has_total: bool) -> ProgressStyle {
+    let template = match (unit, has_total) {
+        (Unit::Bytes, true) => {
+            "{bar:32} {percent:>3}%  {bytes}/{total_bytes}  {bytes_per_sec}  {msg}  {elapsed}, {eta} left"
+        }
+        (Unit::Bytes, false) => "{spinner} {bytes}  {bytes_per_sec}  {msg}  {elapsed}",
+        (Unit::Pieces, true) => {
+            "{bar:32} {percent:>3}%  {human_pos}/{human_len}  {per_sec:0}  {msg}  {elapsed}, {eta} left"
+        }
+        (Unit::Time, _) => "{spinner} {msg}  {elapsed}",
+        (Unit::Pieces, false) => "{spinner} {human_pos} {msg}  {per_sec:0}  {elapsed}",
+    };
+    ProgressStyle::with_template(template).expect("a fixed template")
+}
+
+/// A reader that moves the bar.
+pub(super) struct CountingReader<R> {
+    inner: R,
+    progress: TransferProgress,
+}
+
+impl<R: Read> CountingReader<R> {
+    pub fn new(inner: R, progress: TransferProgress) -> Self {
+        CountingReader { inner, progress }
+    }
+}
+
+impl<R: Read> Read for CountingReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.inner.read(buffer)?;
+        self.progress.add(count as u64);
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_bar_has_a_sound_template() {
+        for unit in [Unit::Bytes, Unit::Pieces, Unit::Time] {
+            for total in [None, Some(10)] {
+                let progress = TransferProgress::of(unit, total, true);
+                assert!(progress.is_hidden());
+                progress.at_of(3, 5);
+                progress.add(5);
+                progress.finish();
+            }
+        }
+    }
+}

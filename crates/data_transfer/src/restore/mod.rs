@@ -1,0 +1,356 @@
+//! A dump into a running cluster.
+//!
+//! What can be known beforehand is found out before anything is changed: whether all of the dump can
+//! be read, and whether the server has everything that its collections need. Then collections are made
+//! with their indexes, which they keep while they are filled, unless an oplog is to be applied first;
+//! documents go out in batches over a few connections, those of several collections side by side.
+//! Documents that the server refuses are counted, and the others go in.
+
+mod access;
+mod deferred_indexes;
+mod oplog;
+mod options;
+mod plan;
+mod source;
+
+use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bson::raw::cstr;
+use bson::{RawArrayBuf, RawDocumentBuf, doc, rawdoc};
+use client::{Access, Client, ClientError};
+
+use crate::progress::{TransferProgress, Unit};
+use crate::senders::{Destination, Senders};
+use crate::{Connect, TransferError};
+use deferred_indexes::DeferredIndexes;
+pub use options::RestoreOptions;
+use plan::{Plan, Target, raw};
+use source::{Content, Source};
+
+/// A batch is sent when it reaches either bound.
+const BATCH_BYTES_MAX: usize = 4 << 20;
+const BATCH_DOCUMENTS_MAX: usize = 5_000;
+const NAMESPACE_EXISTS: i32 = 48;
+const FAILURES_SHOWN: usize = 5;
+
+/// Restores the dump at `from`. `warn` receives one line for each part that was skipped.
+pub fn run(
+    from: &Path,
+    dump: &RestoreOptions,
+    quiet: bool,
+    connect: Connect<'_>,
+    warn: &dyn Fn(&str),
+) -> Result<Restored, TransferError> {
+    let into = (dump.db.as_deref(), dump.collection.as_deref());
+    let mut source = Source::open(from, into)?;
+    let plan = Plan::new(&source.entries, dump)?;
+    if plan.targets.is_empty() && (plan.oplog.is_none() || !dump.oplog_replay) {
+        return Err(TransferError::file(
+            from,
+            "no collection in the dump matches the selection",
+        ));
+    }
+    if dump.oplog_replay && plan.oplog.is_none() {
+        return Err(TransferError::file(
+            from,
+            "the dump has no oplog; mongodump --oplog adds one, and cstore dump is \
+             consistent without one",
+        ));
+    }
+    let total = match source.is_stream() {
+        true => None,
+        false => Some(2 * source.bytes),
+    };
+    let progress = TransferProgress::new(total, quiet);
+    let restored = restore(dump, connect, &mut source, &plan, &progress);
+    progress.finish();
+    for what in &plan.left_out {
+        warn(&format!("skipped {what}"));
+    }
+    if plan.oplog.is_some() && !dump.oplog_replay {
+        warn("skipped the oplog (writes made during the dump); use --oplog-replay to apply it");
+    }
+    restored
+}
+
+/// The result of a restore or a dry run.
+#[derive(Debug, Default)]
+pub struct Restored {
+    /// Collections and views.
+    pub collections: usize,
+    /// Documents written, or validated by a dry run.
+    pub documents: u64,
+    /// Oplog entries applied.
+    pub entries: u64,
+    /// Documents that were rejected.
+    pub refused: u64,
+    /// The errors of the first rejected documents.
+    pub failures: Vec<String>,
+    /// One error for each index that could not be built.
+    pub refused_indexes: Vec<String>,
+}
+
+/// Whether the path is a dump: a directory, an archive or a file of documents.
+pub fn is_dump(path: &Path) -> Result<bool, TransferError> {
+    if !path.is_file() {
+        return Ok(path.is_dir());
+    }
+    Ok(matches!(
+        source::kind(path)?,
+        Content::Archive | Content::Documents
+    ))
+}
+
+impl Restored {
+    /// Counts one document of a dry run.
+    fn count(&mut self, target: &Target, verdict: Result<(), server::DryRunError>) {
+        let Err(error) = verdict else {
+            self.documents += 1;
+            return;
+        };
+        self.refused += 1;
+        if self.failures.len() < FAILURES_SHOWN {
+            self.failures.push(format!("{}: {error}", target.name()));
+        }
+    }
+}
+
+fn restore(
+    dump: &RestoreOptions,
+    connect: Connect<'_>,
+    source: &mut Source,
+    plan: &Plan,
+    progress: &TransferProgress,
+) -> Result<Restored, TransferError> {
+    let oplog = plan.oplog.filter(|_| dump.oplog_replay);
+    let mut places = vec![None; source.entries.len()];
+    for (number, target) in plan.targets.iter().enumerate() {
+        places[target.place] = Some(number);
+    }
+    let is_wanted = |place: usize| places[place].is_some() || oplog == Some(place);
+    let mut restored = Restored {
+        collections: plan.targets.len(),
+        ..Restored::default()
+    };
+    progress.say("checking");
+    if dump.dry_run {
+        let collections = plan.targets.iter().map(Target::dry_run);
+        let collections = collections.collect::<Result<Vec<_>, _>>()?;
+        source.read(&is_wanted, progress, &mut |place, document| {
+            if let (Some(target), Some(document)) = (places[place], document) {
+                let verdict =
+                    collections[target].check_insert(document, dump.bypass_document_validation);
+                restored.count(&plan.targets[target], verdict);
+            }
+            Ok(())
+        })?;
+        return Ok(restored);
+    }
+    if !source.is_stream() {
+        source.read(&is_wanted, progress, &mut |_, _| Ok(()))?;
+    }
+    let access = connect()?;
+    let mut client = Client::new(&access);
+    client.primary()?;
+    progress.say("creating collections");
+    if plan.targets.iter().any(Target::is_about_access) {
+        access::remove(&mut client)?;
+    }
+    make_collections(&access, plan, dump)?;
+    progress.say("restoring");
+    let connections = match dump.maintain_insertion_order || dump.stop_on_error {
+        true => 1,
+        false => usize::from(dump.connections),
+    };
+    let destinations: Vec<_> = plan
+        .targets
+        .iter()
+        .map(|target| destination(target, dump))
+        .collect();
+    let senders = Senders::start(&access, Client::new(&access), connections);
+    let mut batches = Batches::new(&senders, &destinations);
+    let mut entries = tempfile::tempfile().map_err(TransferError::Output)?;
+    let sent = source.read(&is_wanted, progress, &mut |place, document| match (
+        places[place],
+        document,
+    ) {
+        (Some(target), Some(document)) => batches.push(target, document),
+        (Some(target), None) => batches.flush(target),
+        (None, Some(entry)) => entries
+            .write_all(entry.as_bytes())
+            .map_err(TransferError::Output),
+        (None, None) => Ok(()),
+    });
+    senders.finish()?;
+    sent?;
+    let mut filled = Vec::new();
+    for (target, destination) in plan.targets.iter().zip(&destinations) {
+        let totals = destination.totals();
+        if totals.written > 0 {
+            filled.push(target);
+        }
+        restored.documents += totals.written;
+        restored.refused += totals.failed;
+        let room = FAILURES_SHOWN.saturating_sub(restored.failures.len());
+        let failures = totals.failures.into_iter().take(room);
+        restored
+            .failures
+            .extend(failures.map(|why| format!("{}: {why}", target.name())));
+    }
+    let of_database = match dump.restore_db_users_and_roles {
+        true => dump.db.as_deref().unwrap_or_default(),
+        false => "",
+    };
+    access::take_over(&mut client, &filled, of_database, dump.drop)?;
+    if oplog.is_some() {
+        let mut indexes = DeferredIndexes::default();
+        for target in &plan.targets {
+            for index in &target.indexes {
+                indexes.add(&target.database, &target.collection, index.clone());
+            }
+        }
+        progress.say("applying the oplog");
+        restored.entries = oplog::replay(&mut client, entries, &mut indexes, progress)?;
+        if !dump.no_index_restore {
+            restored.refused_indexes = build(&mut client, &indexes, progress)?;
+        }
+    }
+    Ok(restored)
+}
+
+/// Builds one index after the other; returns why those are missing that the server refuses.
+fn build(
+    client: &mut Client,
+    indexes: &DeferredIndexes,
+    progress: &TransferProgress,
+) -> Result<Vec<String>, TransferError> {
+    progress.say("building indexes");
+    progress.count(Unit::Pieces);
+    progress.at_of(0, indexes.iter().count() as u64);
+    let mut refused = Vec::new();
+    for (database, collection, index) in indexes.iter() {
+        let command = doc! { "createIndexes": collection, "indexes": [index] };
+        match client.run(database, &raw(&command)?) {
+            Ok(_) => {}
+            Err(error @ ClientError::Command { .. }) => {
+                let name = index.get_str("name").unwrap_or_default();
+                refused.push(format!(
+                    "{database}.{collection}: the index {name} was not built: {error}"
+                ));
+            }
+            Err(error) => return Err(error.into()),
+        }
+        progress.add(1);
+    }
+    Ok(refused)
+}
+
+/// Makes all collections and views with their indexes, several at a time.
+fn make_collections(
+    access: &Access,
+    plan: &Plan,
+    dump: &RestoreOptions,
+) -> Result<(), TransferError> {
+    // Views may be about each other, and about collections: the server checks that none is about itself.
+    let (views, collections): (Vec<_>, Vec<_>) = plan.targets.iter().partition(|it| it.is_view);
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let mut client = Client::new(access);
+        while let Some(target) = collections.get(next.fetch_add(1, Ordering::Relaxed)) {
+            make(&mut client, target, dump)?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let jobs = usize::from(dump.connections).min(collections.len());
+        let threads: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
+        threads.into_iter().try_for_each(|thread| {
+            let broke = |_| Err(TransferError::Failed("a worker thread panicked".to_owned()));
+            thread.join().unwrap_or_else(broke)
+        })
+    })?;
+    let mut client = Client::new(access);
+    views
+        .into_iter()
+        .try_for_each(|view| make(&mut client, view, dump))
+}
+
+fn make(client: &mut Client, target: &Target, dump: &RestoreOptions) -> Result<(), TransferError> {
+    let failed = |error: ClientError| TransferError::Failed(format!("{}: {error}", target.name()));
+    if dump.drop && !target.is_about_access() {
+        let command = rawdoc! { "drop": &*target.collection };
+        client.run(&target.database, &command).map_err(failed)?;
+    }
+    let mut create = doc! { "create": &target.collection };
+    create.extend(target.options.clone());
+    match client.run(&target.database, &raw(&create)?) {
+        Ok(_) => {}
+        // It is filled up. A view has nothing to be filled with.
+        Err(ClientError::Command {
+            code: NAMESPACE_EXISTS,
+            ..
+        }) if !target.is_view => {}
+        Err(error) => return Err(failed(error)),
+    }
+    if target.indexes.is_empty() || dump.oplog_replay {
+        return Ok(());
+    }
+    let mut indexes = RawArrayBuf::new();
+    for index in &target.indexes {
+        indexes.push(raw(index)?);
+    }
+    let command = rawdoc! { "createIndexes": &*target.collection, "indexes": indexes };
+    client.run(&target.database, &command).map_err(failed)?;
+    Ok(())
+}
+
+fn destination(target: &Target, dump: &RestoreOptions) -> Arc<Destination> {
+    let mut command = rawdoc! {
+        "insert": &*target.collection,
+        "ordered": dump.stop_on_error || dump.maintain_insertion_order,
+        // As it was stored.
+        "bypassEmptyTsReplacement": true,
+    };
+    if dump.bypass_document_validation {
+        command.append(cstr!("bypassDocumentValidation"), true);
+    }
+    Destination::new(&target.database, (command, "documents"), dump.stop_on_error)
+}
+
+/// Documents on their way, by their collection.
+struct Batches<'a> {
+    senders: &'a Senders,
+    destinations: &'a [Arc<Destination>],
+    waiting: Vec<(Vec<RawDocumentBuf>, usize)>,
+}
+
+impl<'a> Batches<'a> {
+    fn new(senders: &'a Senders, destinations: &'a [Arc<Destination>]) -> Self {
+        Batches {
+            senders,
+            destinations,
+            waiting: destinations.iter().map(|_| Default::default()).collect(),
+        }
+    }
+
+    fn push(&mut self, target: usize, document: RawDocumentBuf) -> Result<(), TransferError> {
+        let (documents, bytes) = &mut self.waiting[target];
+        *bytes += document.as_bytes().len();
+        documents.push(document);
+        match documents.len() >= BATCH_DOCUMENTS_MAX || *bytes >= BATCH_BYTES_MAX {
+            true => self.flush(target),
+            false => Ok(()),
+        }
+    }
+
+    fn flush(&mut self, target: usize) -> Result<(), TransferError> {
+        let (documents, _) = std::mem::take(&mut self.waiting[target]);
+        match documents.is_empty() {
+            true => Ok(()),
+            false => self.senders.send(&self.destinations[target], documents),
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! What to restore from a dump, and how. The aliases are mongorestore's names.
+
+use crate::TransferError;
+use crate::dump_format::{Pattern, Renaming, Selection};
+
+/// The flags of `restore` that apply to a dump.
+#[derive(clap::Args, Debug)]
+pub struct RestoreOptions {
+    /// Restore only this database; for a single-database directory or file, the target database
+    #[arg(long, short)]
+    pub(crate) db: Option<String>,
+    /// Restore only this collection; for a single file, the target collection
+    #[arg(long, short)]
+    pub(crate) collection: Option<String>,
+    /// Include only namespaces that match this pattern, for example shop.*
+    #[arg(long, alias = "nsInclude", value_name = "DB.COLL")]
+    ns_include: Vec<Pattern>,
+    /// Exclude namespaces that match this pattern
+    #[arg(long, alias = "nsExclude", value_name = "DB.COLL")]
+    ns_exclude: Vec<Pattern>,
+    /// Rename namespaces that match this pattern; * and $name$ capture text for --ns-to
+    #[arg(long, alias = "nsFrom", value_name = "DB.COLL", requires = "ns_to")]
+    ns_from: Vec<Pattern>,
+    /// New name for the namespaces matched by --ns-from, for example new_shop.*
+    #[arg(long, alias = "nsTo", value_name = "DB.COLL", requires = "ns_from")]
+    ns_to: Vec<Pattern>,
+    /// Drop each target collection before restoring it
+    #[arg(long)]
+    pub(crate) drop: bool,
+    /// Validate the dump without connecting to the cluster; does not check privileges, duplicate
+    /// keys, conflicts with existing data or the effects of the oplog
+    #[arg(long, alias = "dryRun")]
+    pub dry_run: bool,
+    /// Replay the oplog captured by mongodump --oplog; requires a full restore without renaming
+    #[arg(
+        long,
+        alias = "oplogReplay",
+        conflicts_with_all = ["db", "collection", "ns_include", "ns_exclude", "ns_from"]
+    )]
+    pub(crate) oplog_replay: bool,
+    /// Skip and report unsupported collection options, indexes and views
+    #[arg(long)]
+    pub(crate) skip_unsupported: bool,
+    /// Do not restore indexes
+    #[arg(long, alias = "noIndexRestore")]
+    pub(crate) no_index_restore: bool,
+    /// Do not restore collection options
+    #[arg(long, alias = "noOptionsRestore")]
+    pub(crate) no_options_restore: bool,
+    /// Stop at the first document that the server rejects
+    #[arg(long, alias = "stopOnError")]
+    pub(crate) stop_on_error: bool,
+    /// Insert documents in dump order
+    #[arg(long, alias = "maintainInsertionOrder")]
+    pub(crate) maintain_insertion_order: bool,
+    /// Bypass schema validation
+    #[arg(long, alias = "bypassDocumentValidation")]
+    pub(crate) bypass_document_validation: bool,
+    /// Restore the users and roles of --db; a full restore always includes all users and roles
+    #[arg(long, alias = "restoreDbUsersAndRoles", requires = "db")]
+    pub(crate) restore_db_users_and_roles: bool,
+    /// Number of parallel connections
+    #[arg(
+        long,
+        short = 'j',
+        alias = "numParallelCollections",
+        alias = "numInsertionWorkersPerCollection",
+        value_name = "N",
+        default_value_t = 4,
+        value_parser = clap::value_parser!(u8).range(1..=64)
+    )]
+    pub(crate) connections: u8,
+    /// No effect: compression is detected automatically
+    #[arg(long, hide = true)]
+    gzip: bool,
+    /// No effect: documents are always validated
+    #[arg(long, hide = true)]
+    objcheck: bool,
+}
+
+impl RestoreOptions {
+    pub(crate) fn selection(&self) -> Selection {
+        Selection {
+            included: self.ns_include.clone(),
+            excluded: self.ns_exclude.clone(),
+        }
+    }
+
+    pub(crate) fn renaming(&self) -> Result<Renaming, TransferError> {
+        Renaming::new(&self.ns_from, &self.ns_to).map_err(TransferError::Failed)
+    }
+}

@@ -1,0 +1,223 @@
+//! What becomes of each part of a dump: decided before anything is changed.
+
+use bson::{Document, RawDocumentBuf};
+use server::DryRunCollection;
+use state_machine::Namespace;
+use state_machine::catalog::validate_namespace;
+
+use super::options::RestoreOptions;
+use super::source::Entry;
+use crate::TransferError;
+use crate::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION};
+
+const ADMIN: &str = "admin";
+/// Where users and roles are put before the server takes them over, by mongorestore's names.
+pub(super) const NEW_USERS: &str = "tempusers";
+pub(super) const NEW_ROLES: &str = "temproles";
+
+/// A collection or view to be made and filled.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Target {
+    /// The place of its entry in the dump.
+    pub place: usize,
+    pub database: String,
+    pub collection: String,
+    pub options: Document,
+    pub indexes: Vec<Document>,
+    pub is_view: bool,
+}
+
+impl Target {
+    pub fn name(&self) -> String {
+        format!("{}.{}", self.database, self.collection)
+    }
+
+    /// Creates the collection and its indexes in memory; fails where the server would.
+    pub fn dry_run(&self) -> Result<DryRunCollection, TransferError> {
+        let mut collection =
+            DryRunCollection::create(&self.database, &self.collection, &raw(&self.options)?)?;
+        for index in &self.indexes {
+            collection.create_index(&raw(index)?)?;
+        }
+        Ok(collection)
+    }
+
+    /// Whether these are users or roles on their way.
+    pub fn is_about_access(&self) -> bool {
+        self.database == ADMIN && [NEW_USERS, NEW_ROLES].contains(&&*self.collection)
+    }
+}
+
+/// Everything that is to be done.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub targets: Vec<Target>,
+    pub oplog: Option<usize>,
+    /// What is left out, and why.
+    pub left_out: Vec<String>,
+}
+
+impl Plan {
+    /// Decides on every entry; whatever the server could not take is an error, all of it at once.
+    pub fn new(entries: &[Entry], args: &RestoreOptions) -> Result<Plan, TransferError> {
+        let (selection, renaming) = (args.selection(), args.renaming()?);
+        let mut plan = Plan::default();
+        let mut problems = Vec::new();
+        for (place, entry) in entries.iter().enumerate() {
+            if entry.is_oplog() {
+                plan.oplog = Some(place);
+                continue;
+            }
+            let name = entry.name();
+            let is_meant = |given: &Option<String>, found: &str| {
+                given.as_ref().is_none_or(|given| given == found)
+            };
+            if !is_meant(&args.db, &entry.database) || !selection.has(&name) {
+                continue;
+            }
+            if let Some(target) = access_target(entry, place, args) {
+                plan.targets.extend(target);
+                continue;
+            }
+            if !is_meant(&args.collection, &entry.collection) {
+                continue;
+            }
+            if let Some(reason) = not_restored(entry) {
+                plan.left_out.push(format!("{name}: {reason}"));
+                continue;
+            }
+            let renamed = renaming.of(&name).unwrap_or_else(|| name.clone());
+            let Some((database, collection)) = renamed.split_once('.') else {
+                return Err(TransferError::Failed(format!(
+                    "cannot rename {name} to {renamed}: expected DATABASE.COLLECTION"
+                )));
+            };
+            let mut target = Target {
+                place,
+                database: database.to_owned(),
+                collection: collection.to_owned(),
+                options: Document::new(),
+                indexes: Vec::new(),
+                is_view: entry.is_view(),
+            };
+            if let Err(fault) = validate_namespace(&Namespace::new(database, collection)) {
+                problems.push(fault.to_string());
+                continue;
+            }
+            let mut unsupported = Vec::new();
+            match describe(&mut target, entry.metadata.as_ref(), args, &mut unsupported) {
+                Ok(()) => plan.targets.push(target),
+                Err(error) => unsupported.push(error.to_string()),
+            }
+            let unsupported = unsupported
+                .into_iter()
+                .map(|what| format!("{name}: {what}"));
+            match args.skip_unsupported {
+                true => plan.left_out.extend(unsupported),
+                false => problems.extend(unsupported),
+            }
+        }
+        match problems.is_empty() {
+            true => Ok(plan),
+            false => Err(TransferError::Failed(format!(
+                "the dump uses unsupported features; nothing was changed. Use \
+                 --skip-unsupported to restore the rest, or --ns-exclude to skip whole \
+                 collections:\n  \
+                 {}",
+                problems.join("\n  ")
+            ))),
+        }
+    }
+}
+
+/// Users and roles: as an ordinary collection at first. `None` for other entries.
+fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<Option<Target>> {
+    let name = match entry.collection.strip_prefix(OF_DATABASE) {
+        Some(name) => name,
+        None if entry.database == ADMIN => &entry.collection,
+        None => return None,
+    };
+    let is_of_database = entry.collection.starts_with(OF_DATABASE);
+    let collection = match name {
+        USERS => NEW_USERS,
+        ROLES => NEW_ROLES,
+        // How they are kept: as in every dump of today.
+        VERSION => return Some(None),
+        _ => return None,
+    };
+    let is_wanted = args.collection.is_none() && is_of_database == args.restore_db_users_and_roles;
+    Some(is_wanted.then(|| Target {
+        place,
+        database: ADMIN.to_owned(),
+        collection: collection.to_owned(),
+        options: Document::new(),
+        indexes: Vec::new(),
+        is_view: false,
+    }))
+}
+
+/// Why an entry stays where it is.
+fn not_restored(entry: &Entry) -> Option<&'static str> {
+    match (entry.database.as_str(), entry.collection.as_str()) {
+        ("config" | "local", _) => Some("internal to the source cluster"),
+        (_, "system.js") => Some("server-side JavaScript is not supported"),
+        (_, name) if name.starts_with("system.buckets.") => {
+            Some("time series collections are not supported")
+        }
+        (_, name) if name.starts_with("system.") => Some("internal to the source server"),
+        _ => None,
+    }
+}
+
+/// Fills in the supported options and indexes, and adds the others to `unsupported`. Fails if the
+/// target cannot be created at all, such as a view with an unsupported stage.
+fn describe(
+    target: &mut Target,
+    metadata: Option<&Metadata>,
+    args: &RestoreOptions,
+    unsupported: &mut Vec<String>,
+) -> Result<(), TransferError> {
+    let Some(metadata) = metadata else {
+        return Ok(());
+    };
+    if !args.no_options_restore || metadata.is_view() {
+        target.options = metadata.options.clone();
+        for refused in server::refused_options(&raw(&metadata.options)?) {
+            target.options.remove(&refused.option);
+            unsupported.extend(Some(refused.reason).filter(|reason| !reason.is_empty()));
+        }
+    }
+    if !target.is_view && target.dry_run().is_err() {
+        // Add the options one at a time to find those with an unsupported value.
+        for (name, value) in std::mem::take(&mut target.options) {
+            target.options.insert(&name, value);
+            if let Err(error) = target.dry_run() {
+                target.options.remove(&name);
+                unsupported.push(format!("the option {name}: {error}"));
+            }
+        }
+    }
+    let mut collection = target.dry_run()?;
+    if args.no_index_restore {
+        return Ok(());
+    }
+    for index in &metadata.indexes {
+        let mut index = index.clone();
+        // Old dumps have the collection's name in them.
+        index.remove("ns");
+        let name = index.get_str("name").unwrap_or_default().to_owned();
+        if name == "_id_" {
+            continue;
+        }
+        match collection.create_index(&raw(&index)?) {
+            Ok(()) => target.indexes.push(index),
+            Err(error) => unsupported.push(format!("the index {name}: {error}")),
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn raw(document: &Document) -> Result<RawDocumentBuf, TransferError> {
+    RawDocumentBuf::try_from(document)
+        .map_err(|error| TransferError::Failed(format!("invalid options or indexes: {error}")))
+}

@@ -1,0 +1,509 @@
+//! What was given to restore from: found out by what is in it, not by its name.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::{Path, PathBuf};
+
+use bson::RawDocumentBuf;
+use flate2::bufread::MultiGzDecoder;
+
+use crate::TransferError;
+use crate::dump_format::{
+    ArchiveItem, ArchiveReader, DOCUMENTS, Damage, Documents, GZIP_MAGIC, MAGIC, METADATA,
+    Metadata, OF_DATABASE, OPLOG, unescaped,
+};
+use crate::progress::{CountingReader, TransferProgress};
+
+const BUFFER_BYTES: usize = 1 << 20;
+/// Enough to tell formats apart.
+const LOOK_BYTES: usize = 512;
+const BACKUP_MAGIC: &[u8] = b"CSTOREBK";
+
+/// One collection or view of a dump.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Entry {
+    /// Empty for the oplog.
+    pub database: String,
+    pub collection: String,
+    /// None if the dump has none.
+    pub metadata: Option<Metadata>,
+    /// Its documents' file, in a folder.
+    file: Option<PathBuf>,
+    pub has_documents: bool,
+}
+
+impl Entry {
+    pub fn is_oplog(&self) -> bool {
+        self.database.is_empty() && self.collection == OPLOG
+    }
+
+    pub fn is_view(&self) -> bool {
+        self.metadata.as_ref().is_some_and(Metadata::is_view)
+    }
+
+    pub fn name(&self) -> String {
+        format!("{}.{}", self.database, self.collection)
+    }
+}
+
+/// A dump, whose documents are read from its beginning as often as asked.
+pub(super) struct Source {
+    path: PathBuf,
+    pub entries: Vec<Entry>,
+    kind: Kind,
+    /// Of all files with documents, as they lie on the disk.
+    pub bytes: u64,
+}
+
+enum Kind {
+    Folder,
+    Archive,
+    /// An archive from a pipe: its head was read, and the rest comes once.
+    Stream(Box<ArchiveReader<Box<dyn Read>>>),
+}
+
+/// What is done with each document: the place of its entry, and itself; none when all of that entry have
+/// come.
+pub(super) type Take<'a> =
+    &'a mut dyn FnMut(usize, Option<RawDocumentBuf>) -> Result<(), TransferError>;
+
+impl Source {
+    /// Opens what is there. `into` names the database and the collection of a folder or file of one.
+    pub fn open(path: &Path, into: (Option<&str>, Option<&str>)) -> Result<Source, TransferError> {
+        if path == Path::new("-") {
+            return stream(path);
+        }
+        let metadata = fs::metadata(path).map_err(|error| named(path, error.to_string()))?;
+        if metadata.is_dir() {
+            return folder(path, into);
+        }
+        if !metadata.is_file() {
+            return stream(path);
+        }
+        let mut source = match kind(path)? {
+            Content::Archive => {
+                let archive = ArchiveReader::new(reader(path, &TransferProgress::hidden())?)
+                    .map_err(|damage| named(path, damage.to_string()))?;
+                Source {
+                    path: path.to_owned(),
+                    entries: entries_of(&archive).map_err(|reason| named(path, reason))?,
+                    kind: Kind::Archive,
+                    bytes: 0,
+                }
+            }
+            Content::Documents => one_file(path, into)?,
+            Content::Backup => {
+                return Err(named(
+                    path,
+                    "this is a cluster backup, not a dump; restore it as a new cluster with \
+                     cstore restore --from FILE --data-dir DIR"
+                        .to_owned(),
+                ));
+            }
+            Content::Other(what) => return Err(named(path, what)),
+        };
+        source.bytes = metadata.len();
+        Ok(source)
+    }
+
+    /// Whether it can be read only once.
+    pub fn is_stream(&self) -> bool {
+        matches!(self.kind, Kind::Stream(_))
+    }
+
+    /// Hands over every document of the entries that are wanted.
+    pub fn read(
+        &mut self,
+        is_wanted: &dyn Fn(usize) -> bool,
+        progress: &TransferProgress,
+        take: Take<'_>,
+    ) -> Result<(), TransferError> {
+        match &mut self.kind {
+            Kind::Folder => {
+                for (place, entry) in self.entries.iter().enumerate() {
+                    if let Some(file) = entry.file.as_ref().filter(|_| is_wanted(place)) {
+                        read_file(file, place, progress, take)?;
+                    }
+                }
+                Ok(())
+            }
+            Kind::Archive => {
+                let input = reader(&self.path, progress)?;
+                let mut archive = ArchiveReader::new(input)
+                    .map_err(|damage| named(&self.path, damage.to_string()))?;
+                read_archive(&mut archive, &self.path, &self.entries, is_wanted, take)
+            }
+            Kind::Stream(archive) => {
+                read_archive(archive, &self.path, &self.entries, is_wanted, take)
+            }
+        }
+    }
+}
+
+fn read_file(
+    path: &Path,
+    place: usize,
+    progress: &TransferProgress,
+    take: Take<'_>,
+) -> Result<(), TransferError> {
+    let mut documents = Documents::new(reader(path, progress)?);
+    while let Some(document) = documents
+        .next()
+        .map_err(|damage| named(path, damage.to_string()))?
+    {
+        take(place, Some(document))?;
+    }
+    take(place, None)
+}
+
+fn read_archive<R: Read>(
+    archive: &mut ArchiveReader<R>,
+    path: &Path,
+    entries: &[Entry],
+    is_wanted: &dyn Fn(usize) -> bool,
+    take: Take<'_>,
+) -> Result<(), TransferError> {
+    let places: BTreeMap<(&str, &str), usize> = entries
+        .iter()
+        .enumerate()
+        .map(|(place, entry)| ((&*entry.database, &*entry.collection), place))
+        .collect();
+    while let Some(item) = archive
+        .next()
+        .map_err(|damage| named(path, damage.to_string()))?
+    {
+        let document = match item {
+            ArchiveItem::Document(document) => Some(document),
+            ArchiveItem::End => None,
+        };
+        match places.get(&archive.current()) {
+            Some(place) if is_wanted(*place) => take(*place, document)?,
+            Some(_) => {}
+            // What MongoDB keeps a time series in; its entry is refused by name.
+            None if archive.current().1.starts_with("system.buckets.") => {}
+            None => {
+                let (database, collection) = archive.current();
+                let reason = format!(
+                    "the archive contains {database}.{collection}, which its header does not \
+                     list"
+                );
+                return Err(named(path, reason));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The contents of a file, unpacked.
+fn reader(path: &Path, progress: &TransferProgress) -> Result<Box<dyn Read>, TransferError> {
+    let file = File::open(path).map_err(|error| named(path, error.to_string()))?;
+    let counted = CountingReader::new(file, progress.clone());
+    unpacked(Box::new(counted)).map_err(|error| named(path, error.to_string()))
+}
+
+fn unpacked(input: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
+    Ok(match input.fill_buf()?.starts_with(&GZIP_MAGIC) {
+        true => Box::new(BufReader::with_capacity(
+            BUFFER_BYTES,
+            MultiGzDecoder::new(input),
+        )),
+        false => Box::new(input),
+    })
+}
+
+/// Standard input or a pipe: only an archive says at its beginning what it holds.
+fn stream(path: &Path) -> Result<Source, TransferError> {
+    let input: Box<dyn Read> = match path == Path::new("-") {
+        true => Box::new(io::stdin()),
+        false => Box::new(File::open(path).map_err(|error| named(path, error.to_string()))?),
+    };
+    let name = match path == Path::new("-") {
+        true => Path::new("standard input"),
+        false => path,
+    };
+    let archive = unpacked(input)
+        .map_err(Damage::from)
+        .and_then(ArchiveReader::new)
+        .map_err(|damage| named(name, damage.to_string()))?;
+    Ok(Source {
+        path: name.to_owned(),
+        entries: entries_of(&archive).map_err(|reason| named(name, reason))?,
+        kind: Kind::Stream(Box::new(archive)),
+        bytes: 0,
+    })
+}
+
+fn entries_of<R: Read>(archive: &ArchiveReader<R>) -> Result<Vec<Entry>, String> {
+    let mut entries = Vec::new();
+    for listed in &archive.entries {
+        let metadata = match listed.metadata.as_str() {
+            "" => None,
+            text => {
+                let mut metadata = Metadata::parse(text, &listed.collection).map_err(|reason| {
+                    let (database, collection) = (&listed.database, &listed.collection);
+                    format!("invalid metadata for {database}.{collection}: {reason}")
+                })?;
+                if !listed.kind.is_empty() {
+                    metadata.kind.clone_from(&listed.kind);
+                }
+                Some(metadata)
+            }
+        };
+        entries.push(Entry {
+            database: listed.database.clone(),
+            collection: listed.collection.clone(),
+            has_documents: !metadata.as_ref().is_some_and(Metadata::is_view),
+            metadata,
+            file: None,
+        });
+    }
+    Ok(entries)
+}
+
+/// A folder: of databases, or one database.
+fn folder(path: &Path, into: (Option<&str>, Option<&str>)) -> Result<Source, TransferError> {
+    let mut source = Source {
+        path: path.to_owned(),
+        entries: Vec::new(),
+        kind: Kind::Folder,
+        bytes: 0,
+    };
+    let listed = listed(path)?;
+    let has = |name: &str| listed.iter().any(|(found, _)| found == name);
+    if has("WiredTiger") {
+        let reason = "this is a mongod data directory; start mongod on it and run mongodump";
+        return Err(named(path, reason.to_owned()));
+    }
+    if has("identity") && has("wal") {
+        let reason = "this is a cstore data directory; start it with cstore serve --data-dir";
+        return Err(named(path, reason.to_owned()));
+    }
+    let is_oplog = |name: &str| without_gz(name) == format!("{OPLOG}{DOCUMENTS}");
+    let is_database = listed
+        .iter()
+        .any(|(name, is_folder)| !is_folder && !is_oplog(name) && is_of_collection(name));
+    if is_database {
+        let absolute = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        let own = absolute
+            .file_name()
+            .map(|name| name.to_string_lossy().into_owned());
+        let database = into.0.map(str::to_owned).or(own).unwrap_or_default();
+        add_database(&mut source, path, &database)?;
+        return Ok(source);
+    }
+    for (name, is_folder) in &listed {
+        if *is_folder {
+            add_database(&mut source, &path.join(name), name)?;
+        } else if is_oplog(name) {
+            let file = path.join(name);
+            source.bytes += fs::metadata(&file).map_or(0, |metadata| metadata.len());
+            source.entries.push(Entry {
+                collection: OPLOG.to_owned(),
+                file: Some(file),
+                has_documents: true,
+                ..Entry::default()
+            });
+        }
+    }
+    match source.entries.is_empty() {
+        false => Ok(source),
+        true => Err(named(
+            path,
+            "no dump found: expected files named DATABASE/COLLECTION.bson".to_owned(),
+        )),
+    }
+}
+
+/// Names in a folder, in order, and whether each is a folder.
+fn listed(path: &Path) -> Result<Vec<(String, bool)>, TransferError> {
+    let failed = |error: io::Error| named(path, error.to_string());
+    let mut names = Vec::new();
+    for entry in fs::read_dir(path).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        let is_folder = entry.path().is_dir();
+        names.push((entry.file_name().to_string_lossy().into_owned(), is_folder));
+    }
+    names.sort();
+    Ok(names)
+}
+
+fn without_gz(name: &str) -> &str {
+    name.strip_suffix(".gz").unwrap_or(name)
+}
+
+fn is_of_collection(name: &str) -> bool {
+    let name = without_gz(name);
+    name.ends_with(DOCUMENTS) || name.ends_with(METADATA)
+}
+
+fn add_database(source: &mut Source, path: &Path, database: &str) -> Result<(), TransferError> {
+    let mut found: BTreeMap<String, Entry> = BTreeMap::new();
+    for (name, is_folder) in listed(path)? {
+        let plain = without_gz(&name);
+        let file = path.join(&name);
+        let (stem, is_metadata) = match plain.strip_suffix(METADATA) {
+            Some(stem) => (stem, true),
+            None => match plain.strip_suffix(DOCUMENTS) {
+                Some(stem) => (stem, false),
+                None => continue,
+            },
+        };
+        if is_folder {
+            continue;
+        }
+        let entry = found.entry(stem.to_owned()).or_insert_with(|| Entry {
+            database: database.to_owned(),
+            collection: match stem.starts_with(OF_DATABASE) {
+                true => stem.to_owned(),
+                false => unescaped(stem).into_owned(),
+            },
+            ..Entry::default()
+        });
+        if is_metadata {
+            let metadata = metadata_of(&file, &entry.collection)?;
+            entry.collection.clone_from(&metadata.collection);
+            entry.metadata = Some(metadata);
+        } else {
+            source.bytes += fs::metadata(&file).map_or(0, |metadata| metadata.len());
+            entry.file = Some(file);
+            entry.has_documents = true;
+        }
+    }
+    source.entries.extend(found.into_values());
+    Ok(())
+}
+
+fn metadata_of(file: &Path, collection: &str) -> Result<Metadata, TransferError> {
+    let mut text = String::new();
+    let read = reader(file, &TransferProgress::hidden())?.read_to_string(&mut text);
+    read.map_err(|error| named(file, error.to_string()))?;
+    Metadata::parse(&text, collection)
+        .map_err(|reason| named(file, format!("the file is corrupt: {reason}")))
+}
+
+/// One file of documents, with the metadata that lie beside it.
+fn one_file(
+    path: &Path,
+    (database, collection): (Option<&str>, Option<&str>),
+) -> Result<Source, TransferError> {
+    let file_name = path
+        .file_name()
+        .map(|name| name.to_string_lossy().into_owned());
+    let file_name = file_name.unwrap_or_default();
+    let stem = without_gz(&file_name);
+    let stem = stem.strip_suffix(DOCUMENTS).unwrap_or(stem);
+    let Some(database) = database else {
+        let reason = "the file contains a single collection; specify the target database with --db";
+        return Err(named(path, reason.to_owned()));
+    };
+    let own = unescaped(stem).into_owned();
+    let mut metadata = None;
+    for ending in ["", ".gz"] {
+        let beside = path.with_file_name(format!("{stem}{METADATA}{ending}"));
+        if beside.is_file() {
+            metadata = Some(metadata_of(&beside, &own)?);
+        }
+    }
+    Ok(Source {
+        path: path.to_owned(),
+        entries: vec![Entry {
+            database: database.to_owned(),
+            collection: collection.map_or(own, str::to_owned),
+            metadata,
+            file: Some(path.to_owned()),
+            has_documents: true,
+        }],
+        kind: Kind::Folder,
+        bytes: 0,
+    })
+}
+
+/// What a file holds.
+pub(super) enum Content {
+    Archive,
+    Documents,
+    Backup,
+    /// Something else, with a word on what to do.
+    Other(String),
+}
+
+/// Looks into a file.
+pub(super) fn kind(path: &Path) -> Result<Content, TransferError> {
+    let mut start = Vec::new();
+    let mut input = reader(path, &TransferProgress::hidden())?.take(LOOK_BYTES as u64);
+    if let Err(error) = input.read_to_end(&mut start) {
+        return Err(named(path, format!("the file is corrupt: {error}")));
+    }
+    Ok(kind_of(&start))
+}
+
+fn kind_of(start: &[u8]) -> Content {
+    let other = |what: &str| Content::Other(what.to_owned());
+    let length = start
+        .first_chunk::<4>()
+        .map(|length| u32::from_le_bytes(*length));
+    match length {
+        _ if start.starts_with(BACKUP_MAGIC) => Content::Backup,
+        Some(MAGIC) => Content::Archive,
+        // A document: its length, and then the type of a field or its end.
+        Some(5..=0x0100_4000)
+            if start
+                .get(4)
+                .is_some_and(|kind| *kind <= 0x13 || *kind == 0x7f || *kind == 0xff) =>
+        {
+            Content::Documents
+        }
+        None if start.is_empty() => {
+            other("the file is empty; to restore an empty collection, specify its directory")
+        }
+        _ if start.trim_ascii_start().starts_with(b"{")
+            || start.trim_ascii_start().starts_with(b"[") =>
+        {
+            other("this is a JSON file; use cstore import")
+        }
+        _ if start.starts_with(b"PK\x03\x04") => other("this is a ZIP file; extract it first"),
+        _ if start.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) => {
+            other("the file is compressed with zstd; decompress it first")
+        }
+        _ if start.get(257..262) == Some(b"ustar") => other("this is a tar file; extract it first"),
+        _ => other(
+            "not a dump: expected an archive or BSON file written by cstore dump or mongodump",
+        ),
+    }
+}
+
+fn named(path: &Path, reason: String) -> TransferError {
+    TransferError::File {
+        path: path.display().to_string(),
+        reason,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_known_by_their_contents() {
+        let word = |start: &[u8]| match kind_of(start) {
+            Content::Archive => "archive".to_owned(),
+            Content::Documents => "documents".to_owned(),
+            Content::Backup => "backup".to_owned(),
+            Content::Other(what) => what,
+        };
+        for (start, expected) in [
+            (&[0x6d, 0xe2, 0x99, 0x81, 9, 9][..], "archive"),
+            (&[5, 0, 0, 0, 0], "documents"),
+            (&[22, 0, 0, 0, 7, b'_'], "documents"),
+            (b"CSTOREBK and so on", "backup"),
+            (b" {\"a\": 1}", "JSON"),
+            (b"PK\x03\x04....", "ZIP"),
+            (b"", "empty"),
+            (b"a,b,c\n1,2,3", "not a dump"),
+        ] {
+            assert!(word(start).contains(expected), "{expected}");
+        }
+    }
+}

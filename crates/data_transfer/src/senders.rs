@@ -1,0 +1,180 @@
+//! Threads that send batches of writes, each on its own connection; a bounded queue between them and
+//! whoever reads the documents.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread::JoinHandle;
+
+use bson::{RawDocument, RawDocumentBuf};
+use client::{Access, Client, integer};
+use parking_lot::Mutex;
+
+use crate::TransferError;
+
+/// Batches that wait per connection; the reader waits when they are full.
+const WAITING_PER_CONNECTION: usize = 2;
+const FAILURES_KEPT: usize = 5;
+
+/// What became of documents that were sent.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub(super) struct Totals {
+    /// Documents inserted, found and changed, or deleted.
+    pub written: u64,
+    pub failed: u64,
+    /// The first few refusals, in the server's words.
+    pub failures: Vec<String>,
+}
+
+/// Where batches go.
+pub(super) struct Destination {
+    database: String,
+    /// Without its statements.
+    command: RawDocumentBuf,
+    /// What the command calls them.
+    sequence: &'static str,
+    /// The first refusal ends everything.
+    stops: bool,
+    totals: Mutex<Totals>,
+}
+
+impl Destination {
+    pub fn new(
+        database: &str,
+        (command, sequence): (RawDocumentBuf, &'static str),
+        stops: bool,
+    ) -> Arc<Destination> {
+        Arc::new(Destination {
+            database: database.to_owned(),
+            command,
+            sequence,
+            stops,
+            totals: Mutex::default(),
+        })
+    }
+
+    /// What has become of the batches so far.
+    pub fn totals(&self) -> Totals {
+        self.totals.lock().clone()
+    }
+}
+
+/// Writes that go out in one command.
+struct Batch {
+    to: Arc<Destination>,
+    statements: Vec<RawDocumentBuf>,
+}
+
+/// The sending side.
+pub(super) struct Senders {
+    queue: Option<SyncSender<Batch>>,
+    threads: Vec<JoinHandle<Result<(), TransferError>>>,
+    /// Why a thread has given up; the queue then closes once all have.
+    failure: Arc<Mutex<Option<TransferError>>>,
+}
+
+impl Senders {
+    /// Starts `count` threads, the first with a client that has found the primary.
+    pub fn start(access: &Access, first: Client, count: usize) -> Senders {
+        let (queue, waiting) = sync_channel(WAITING_PER_CONNECTION * count);
+        let waiting = Arc::new(Mutex::new(waiting));
+        let failure = Arc::new(Mutex::new(None));
+        let clients = std::iter::once(first).chain((1..count).map(|_| Client::new(access)));
+        let threads = clients
+            .map(|client| {
+                let (waiting, failure) = (Arc::clone(&waiting), Arc::clone(&failure));
+                std::thread::spawn(move || {
+                    send_all(client, &waiting).map_err(|error| {
+                        let text = error.to_string();
+                        failure.lock().get_or_insert(error);
+                        TransferError::Failed(text)
+                    })
+                })
+            })
+            .collect();
+        Senders {
+            queue: Some(queue),
+            threads,
+            failure,
+        }
+    }
+
+    /// Queues a batch; waits while the queue is full.
+    pub fn send(
+        &self,
+        to: &Arc<Destination>,
+        statements: Vec<RawDocumentBuf>,
+    ) -> Result<(), TransferError> {
+        let queue = self.queue.as_ref().expect("open until finish");
+        if let Some(error) = self.failure.lock().take() {
+            return Err(error);
+        }
+        let to = Arc::clone(to);
+        queue
+            .send(Batch { to, statements })
+            .map_err(|_| TransferError::Failed("all connections have failed".to_owned()))
+    }
+
+    /// Waits until everything queued is in.
+    pub fn finish(mut self) -> Result<(), TransferError> {
+        self.queue = None;
+        let mut outcome = Ok(());
+        for thread in self.threads.drain(..) {
+            let broke = |_| Err(TransferError::Failed("a worker thread panicked".to_owned()));
+            let done = thread.join().unwrap_or_else(broke);
+            if done.is_err() {
+                outcome = done;
+            }
+        }
+        outcome
+    }
+}
+
+fn send_all(mut client: Client, waiting: &Mutex<Receiver<Batch>>) -> Result<(), TransferError> {
+    loop {
+        let next = waiting.lock().recv();
+        let Ok(Batch { to, statements }) = next else {
+            return Ok(());
+        };
+        let sequence = Some((to.sequence, statements.as_slice()));
+        let reply = client.write(&to.database, &to.command, sequence)?;
+        let totals = judge(&reply);
+        let ends = to.stops && totals.failed > 0;
+        to.totals.lock().add(totals);
+        if ends {
+            return Ok(());
+        }
+    }
+}
+
+/// Counts what one reply says.
+pub(super) fn judge(reply: &RawDocument) -> Totals {
+    let mut totals = Totals {
+        written: integer(reply, "n")
+            .and_then(|n| u64::try_from(n).ok())
+            .unwrap_or(0),
+        ..Totals::default()
+    };
+    if let Ok(errors) = reply.get_array("writeErrors") {
+        for error in errors
+            .into_iter()
+            .flatten()
+            .filter_map(|error| error.as_document())
+        {
+            totals.failed += 1;
+            if totals.failures.len() < FAILURES_KEPT {
+                let message = error.get_str("errmsg").unwrap_or("no message");
+                totals.failures.push(message.to_owned());
+            }
+        }
+    }
+    totals
+}
+
+impl Totals {
+    fn add(&mut self, other: Totals) {
+        self.written += other.written;
+        self.failed += other.failed;
+        let more = FAILURES_KEPT.saturating_sub(self.failures.len());
+        self.failures.extend(other.failures.into_iter().take(more));
+    }
+}

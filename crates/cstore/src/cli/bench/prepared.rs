@@ -147,7 +147,7 @@ mod tests {
         let bytes = fill(&mut messages[0], 77, 1000).to_vec();
         assert_eq!(bytes[4..8], 77_i32.to_le_bytes());
         for number in [77_i64, 1000, 1001, 1002] {
-            assert_eq!(places(&bytes, number).len(), 1, "{number}");
+            assert_eq!(places(&bytes[8..], number).len(), 1, "{number}");
         }
         assert!(places(&bytes, Template::NUMBER).is_empty() && places(&bytes, ID_MARK).is_empty());
         assert_eq!(messages[0].bytes(), bytes);

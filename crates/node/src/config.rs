@@ -7,8 +7,8 @@ use consensus::{DEFAULT_PRIORITY, Payload};
 use peer_transport::Security;
 
 use crate::change_history::HistoryLimits;
-use crate::memory::{MemoryBudget, QueueLimits};
-use crate::notices::Notices;
+use crate::flow_control::memory::{MemoryBudget, QueueLimits};
+use crate::monitoring::notices::Notices;
 
 /// Settings of one replica.
 #[derive(Debug, Clone)]
@@ -182,7 +182,7 @@ impl MemberContext {
     pub fn encode(&self) -> Payload {
         let mut text = format!(
             "directory={}\nclient={}\npeer={}\nadmin={}\n",
-            crate::identity::hex(&self.directory),
+            crate::directory::identity::hex(&self.directory),
             self.addresses.client,
             self.addresses.peer,
             self.addresses.admin
@@ -206,7 +206,7 @@ impl MemberContext {
         for (key, value) in text.lines().filter_map(|line| line.split_once('=')) {
             match key {
                 "directory" => {
-                    context.directory = crate::identity::unhex(value).unwrap_or_default()
+                    context.directory = crate::directory::identity::unhex(value).unwrap_or_default()
                 }
                 "client" => context.addresses.client = value.to_owned(),
                 "peer" => context.addresses.peer = value.to_owned(),

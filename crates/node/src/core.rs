@@ -33,11 +33,11 @@ use disk_space::DiskSpace;
 use entry_waiters::EntryWaiters;
 use transactions::{BlockedWrites, Transactions};
 
-use crate::backlog::Backlog;
 use crate::events::{Event, ProposeOutcome, ReadDone, ReadError, StagedSnapshot};
-use crate::metrics::QueueBytes;
-use crate::rounds::{Hold, Rounds};
-use crate::waiter::Waiter;
+use crate::flow_control::backlog::Backlog;
+use crate::flow_control::rounds::{Hold, Rounds};
+use crate::monitoring::metrics::QueueBytes;
+use crate::workers::waiter::Waiter;
 
 pub(crate) use log_retention::LogSizes;
 pub(crate) use outputs::Outputs;

@@ -11,10 +11,10 @@ use crossbeam_channel::Sender;
 use peer_transport::{JoinReply, JoinRequest, PeerAddress};
 use state_machine::{NoOp, Reply, TransactionReads, WriteSet};
 
-use crate::background::RetiredEngine;
 use crate::error::{ExitReason, Fault};
-use crate::mailbox::Mailbox;
-use crate::waiter::Waiter;
+use crate::workers::background::RetiredEngine;
+use crate::workers::mailbox::Mailbox;
+use crate::workers::waiter::Waiter;
 
 /// How a proposal ended.
 #[derive(Debug)]

@@ -10,26 +10,26 @@ use parking_lot::{Mutex, RwLock};
 use peer_transport::{PeerAddress, PeerHealth, Security};
 use state_machine::{Reader, WriteSet};
 
-use crate::applied_waiters::AppliedWaiters;
 use crate::archive::ArchiveStatus;
 use crate::change_history::{
     ChangeBatch, HistoryError, HistoryPart, HistoryPosition, HistorySize, Listener, ReadChanges,
 };
+use crate::cluster::inbound::RequestHandler;
+use crate::cluster::peers::Peers;
 use crate::config::MemberContext;
-use crate::core_worker::{Exit, Inboxes};
+use crate::directory::space::Space;
 use crate::error::ExitReason;
 use crate::events::{
     BeginDone, BlockedWrite, Event, HoldDone, HoldOutcome, MembershipDone, MembershipOutcome,
     ProposeDone, ProposeOutcome, ReadCondition, ReadDone, ReadError, TransactionId,
     TransactionStart,
 };
-use crate::housekeeping::ClientDrivesBuild;
-use crate::inbound::RequestHandler;
-use crate::metrics::Metrics;
-use crate::peers::Peers;
-use crate::space::Space;
-use crate::status::{Gauges, Indices, NodeStatus, Observer, StatusBoard};
-use crate::throttle::Throttle;
+use crate::flow_control::throttle::Throttle;
+use crate::monitoring::metrics::Metrics;
+use crate::monitoring::status::{Gauges, Indices, NodeStatus, Observer, StatusBoard};
+use crate::workers::applied_waiters::AppliedWaiters;
+use crate::workers::core_worker::{Exit, Inboxes};
+use crate::workers::housekeeping::ClientDrivesBuild;
 
 /// How long a clean stop waits for another member to take over the lead.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -16,60 +16,24 @@
 //! Not in here: MongoDB, HTTP, operating-system calls (they are `platform`'s), test hooks.
 #![forbid(unsafe_code)]
 
-mod announce;
-mod applied_waiters;
-mod apply_worker;
 mod archive;
-mod background;
-mod backlog;
 mod backup;
 mod change_history;
-mod chronicle;
+mod cluster;
 mod config;
 mod core;
-mod core_worker;
-mod engine_dirs;
-mod entry_codec;
+mod directory;
 mod error;
 mod events;
-mod files;
-mod founding;
+mod flow_control;
 mod handle;
-mod housekeeping;
-mod identity;
-mod inbound;
-mod last_resort;
-mod layout;
-mod log_worker;
-mod mailbox;
-mod memory;
-mod metrics;
-mod new_history;
-mod notices;
-mod opened_directory;
-mod parts;
-mod peers;
-mod peers_file;
-mod pins;
-mod prefetch;
-mod recovery;
-mod repair;
-mod replay;
-mod rounds;
-mod small_file;
-mod space;
-mod staging;
-mod start;
-mod status;
-mod stepped;
-mod threads;
-mod throttle;
-mod waiter;
+mod monitoring;
+mod startup;
+mod workers;
 
 #[cfg(test)]
 mod tests;
 
-pub use announce::Announcement;
 pub use archive::{ArchiveError, ArchiveStatus, Until};
 pub use backup::{
     BackupError, BackupHead, BackupReader, BackupSummary, BackupWriter, RestoreError, RestoreStep,
@@ -78,36 +42,37 @@ pub use backup::{
 pub use change_history::{
     ChangeBatch, HistoryError, HistoryLimits, HistoryPart, HistoryPosition, HistorySize, Listener,
 };
+pub use cluster::announce::Announcement;
+pub use cluster::inbound::RequestHandler;
+pub use cluster::peers::{GROUP, Peers, SnapshotDone};
 pub use config::{Addresses, FEATURE_LEVEL, FEATURE_LEVEL_HOLD_MIN, MemberContext, NodeConfig};
 pub use consensus::{
     Member, Membership, MembershipChange, MembershipRefusal, NodeId, RoleName, Term, VOTERS_MAX,
 };
 pub use core::removed_text;
+pub use directory::identity::{Identity, hex, unhex};
+pub use directory::layout::{SPILL as SPILL_DIRECTORY, is_foreign, is_ours};
+pub use directory::space::Space;
 pub use error::{ExitReason, StartError};
 pub use events::{
     BeginDone, BlockedWrite, HoldDone, HoldOutcome, MembershipDone, MembershipOutcome, ProposeDone,
     ProposeOutcome, ReadCondition, ReadDone, ReadError, TransactionId, TransactionStart,
 };
-pub use founding::{Founding, found};
+pub use flow_control::memory::{MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MemoryBudget, QueueLimits};
 pub use handle::Node;
-pub use housekeeping::ClientDrivesBuild;
-pub use identity::{Identity, hex, unhex};
-pub use inbound::RequestHandler;
-pub use last_resort::{
-    AcceptedLosses, DirectoryReport, LastResort, examine_directory, examine_directory_with,
-};
-pub use layout::{SPILL as SPILL_DIRECTORY, is_foreign, is_ours};
-pub use memory::{MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MemoryBudget, QueueLimits};
-pub use metrics::{
+pub use monitoring::metrics::{
     BATCH_ENTRIES_BOUNDS, LogMetrics, Metrics, QueueBytes, REPLICATION_MICROS_BOUNDS,
     ReplicationMetrics,
 };
-pub use new_history::terms_begin_at_s;
-pub use notices::{Detail, Notice, Notices, Part, Severity};
-pub use parts::Joiner;
+pub use monitoring::notices::{Detail, Notice, Notices, Part, Severity};
+pub use monitoring::status::{Indices, NodeStatus, Observer};
 pub use peer_transport::{KeyFile, KeyFileError, NothingTellsMembers, Security};
-pub use peers::{GROUP, Peers, SnapshotDone};
-pub use space::Space;
-pub use start::Platform;
-pub use status::{Indices, NodeStatus, Observer};
-pub use stepped::{JoinAnswer, SteppedNode, SteppedPlatform};
+pub use startup::founding::{Founding, found};
+pub use startup::last_resort::{
+    AcceptedLosses, DirectoryReport, LastResort, examine_directory, examine_directory_with,
+};
+pub use startup::new_history::terms_begin_at_s;
+pub use startup::parts::Joiner;
+pub use startup::start::Platform;
+pub use workers::housekeeping::ClientDrivesBuild;
+pub use workers::stepped::{JoinAnswer, SteppedNode, SteppedPlatform};

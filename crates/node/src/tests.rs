@@ -16,8 +16,8 @@ use state_machine::{
     Command, Namespace, Operation, Reply, Statement, StatementResult, WriteCommand,
 };
 
-use crate::entry_codec::*;
-use crate::identity::Identity;
+use crate::directory::entry_codec::*;
+use crate::directory::identity::Identity;
 use crate::{
     Addresses, ExitReason, Node, NodeConfig, Platform, ProposeOutcome, RoleName, StartError,
 };
@@ -370,7 +370,8 @@ fn a_feature_floor_holds_once_either_identity_file_has_it() {
         feature_level: level - 1,
         ..config(data_dir, &[])
     };
-    let mut identity = crate::start::found_cluster(&OsDisk, &held(), &OsEntropy).expect("founded");
+    let mut identity =
+        crate::startup::start::found_cluster(&OsDisk, &held(), &OsEntropy).expect("founded");
     let before = std::fs::read(data_dir.join("identity")).expect("readable");
     identity
         .raise_floor(&OsDisk, data_dir, level)
@@ -441,7 +442,7 @@ fn entries_memberships_and_hard_state_survive_their_encoding() {
 
 #[test]
 fn log_and_engine_must_fit_together() {
-    use crate::recovery::{Fit, reconcile};
+    use crate::startup::recovery::{Fit, reconcile};
     let position = |index, term| LogPosition {
         index: LogIndex(index),
         term: Term(term),

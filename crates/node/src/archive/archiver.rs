@@ -23,14 +23,14 @@ use super::format::{
     ArchivedEntry, BLOCK_HEAD_BYTES, BlockHead, FileHead, FoundHead, HEAD_BYTES, encode_block,
     file_name, parse_name, term_of,
 };
-use crate::core_worker::Exit;
-use crate::entry_codec::HEADER_BYTES;
+use crate::cluster::peers::GROUP;
+use crate::directory::entry_codec::HEADER_BYTES;
+use crate::directory::identity::hex;
 use crate::events::Event;
-use crate::identity::hex;
-use crate::mailbox::Mailbox;
-use crate::notices::{Notices, Part};
-use crate::peers::GROUP;
-use crate::status::Gauges;
+use crate::monitoring::notices::{Notices, Part};
+use crate::monitoring::status::Gauges;
+use crate::workers::core_worker::Exit;
+use crate::workers::mailbox::Mailbox;
 
 /// Between two blocks while little is written: so much the archive may lack.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -377,7 +377,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
 /// The entry with its own time, or with the time it is archived at.
 fn stamped(record: RecoveredEntry, now_ms: i64) -> ArchivedEntry {
     let body = record.payload.get(HEADER_BYTES..).unwrap_or_default();
-    let own = crate::entry_codec::is_command(&record.payload)
+    let own = crate::directory::entry_codec::is_command(&record.payload)
         .then(|| Command::planned_ms(body))
         .flatten();
     ArchivedEntry {

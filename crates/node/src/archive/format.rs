@@ -1,7 +1,7 @@
 //! Archive files as bytes: a head, then blocks of entries, each block checked by itself and
 //! compressed where that pays.
 
-use crate::entry_codec::CodecError;
+use crate::directory::entry_codec::CodecError;
 
 pub(super) const MAGIC: &[u8; 8] = b"CSTOREAR";
 pub(super) const VERSION: u32 = 1;
@@ -198,7 +198,7 @@ pub(super) fn encode_block(first: u64, entries: &[ArchivedEntry]) -> Vec<u8> {
 
 /// The term of an archived entry.
 pub(super) fn term_of(payload: &[u8]) -> Result<u64, CodecError> {
-    crate::entry_codec::decode_entry(0, payload).map(|entry| entry.term.0)
+    crate::directory::entry_codec::decode_entry(0, payload).map(|entry| entry.term.0)
 }
 
 fn length(bytes: usize) -> u32 {

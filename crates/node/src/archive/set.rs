@@ -13,7 +13,7 @@ use super::format::{
     ArchivedEntry, BLOCK_HEAD_BYTES, BlockHead, FileHead, FoundHead, HEAD_BYTES, VERSION,
     parse_name,
 };
-use crate::identity::hex;
+use crate::directory::identity::hex;
 
 /// Up to where the archive is to be replayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

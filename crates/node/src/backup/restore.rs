@@ -16,18 +16,18 @@ use write_ahead_log::{WalError, WriteAheadLog};
 
 use super::{BackupError, BackupReader, BackupSummary};
 use crate::archive::{Archive, ArchiveError, Plan, Until};
+use crate::cluster::peers::GROUP;
 use crate::config::FEATURE_LEVEL_FLOOR;
-use crate::engine_dirs;
-use crate::entry_codec::{decode_entry, encode_hard_state};
+use crate::directory::engine_dirs;
+use crate::directory::entry_codec::{decode_entry, encode_hard_state};
+use crate::directory::identity::{Identity, hex};
+use crate::directory::layout;
+use crate::directory::small_file;
 use crate::error::StartError;
-use crate::identity::{Identity, hex};
-use crate::last_resort::engines;
-use crate::layout;
-use crate::new_history::first_term;
-use crate::peers::GROUP;
-use crate::recovery::{engine_root, log_dir, start_of};
-use crate::small_file;
-use crate::start::{random_id, take_directory};
+use crate::startup::last_resort::engines;
+use crate::startup::new_history::first_term;
+use crate::startup::recovery::{engine_root, log_dir, start_of};
+use crate::startup::start::{random_id, take_directory};
 
 /// Stands in a directory while it is being restored.
 pub(crate) const RESTORING: &str = "restoring";

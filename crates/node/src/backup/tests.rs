@@ -12,7 +12,7 @@ use storage_engine::MemoryEngine;
 
 use super::*;
 use crate::archive::Until;
-use crate::identity::Identity;
+use crate::directory::identity::Identity;
 
 fn insert(id: i32) -> Command {
     let text = "some words that a table would hold ".repeat(20);
@@ -246,7 +246,7 @@ fn a_restored_cluster_begins_above_all_earlier_terms() {
         term
     };
     // As the first version left it: in the backup's own term.
-    let wal = crate::recovery::log_dir(&config.data_dir);
+    let wal = crate::startup::recovery::log_dir(&config.data_dir);
     let options = write_ahead_log::Options::default();
     let (mut log, _) = write_ahead_log::WriteAheadLog::open(OsDisk, &wal, options).expect("sound");
     let before = consensus::HardState {
@@ -254,8 +254,9 @@ fn a_restored_cluster_begins_above_all_earlier_terms() {
         vote: None,
         commit: consensus::LogIndex(restored.index),
     };
-    let state = crate::entry_codec::encode_hard_state(&before);
-    log.set_state(crate::peers::GROUP.0, &state).expect("taken");
+    let state = crate::directory::entry_codec::encode_hard_state(&before);
+    log.set_state(crate::cluster::peers::GROUP.0, &state)
+        .expect("taken");
     log.sync().expect("synced");
     drop(log);
     let first = lead();

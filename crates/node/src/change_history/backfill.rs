@@ -14,7 +14,7 @@ use state_machine::ChangedEntry;
 use super::block::{Block, RECORD_BYTES_MAX};
 use super::segment::{RecordWriter, Segment};
 use super::{ChangeHistory, HistoryPart, HistoryPosition, State};
-use crate::notices::Part;
+use crate::monitoring::notices::Part;
 
 pub(super) const MARKER: &str = "backfill";
 

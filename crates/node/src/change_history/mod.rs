@@ -29,7 +29,7 @@ use backfill::Backfill;
 use block::{Block, damaged};
 use segment::{RecordWriter, Segment, SegmentName};
 
-use crate::notices::{Notices, Part};
+use crate::monitoring::notices::{Notices, Part};
 
 /// Bytes of records after which a block is written, at most.
 const BLOCK_BYTES_MAX: u64 = 256 << 10;
@@ -510,7 +510,7 @@ impl<D: Disk> ReadChanges for ChangeHistory<D> {
 
 /// Where the files are.
 pub(crate) fn directory(data_dir: &Path) -> PathBuf {
-    data_dir.join(crate::layout::CHANGES)
+    data_dir.join(crate::directory::layout::CHANGES)
 }
 
 #[cfg(test)]

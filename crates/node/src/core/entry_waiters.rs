@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use consensus::LogPosition;
 
-use crate::waiter::Waiter;
+use crate::workers::waiter::Waiter;
 
 /// How long those who wait stay in suspense after leadership was lost. Drivers wait meanwhile; a
 /// successor is elected and heard within an election timeout where there is a majority.

@@ -6,7 +6,7 @@ use consensus::{
 
 use super::{Answer, Core, Outputs};
 use crate::events::{Event, HoldOutcome, MembershipOutcome, ProposeOutcome, ReadDone, ReadError};
-use crate::waiter::Waiter;
+use crate::workers::waiter::Waiter;
 
 impl Core {
     /// Adds the inputs that an event comes to; some wait for the next round, some are answered at

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use consensus::{Entry, LogIndex, LogPosition, NodeId, RoleName};
 use write_ahead_log::WalReader;
 
-use crate::backlog::Backlog;
+use crate::cluster::peers::GROUP;
 use crate::config::{LOG_HELD_BYTES_MAX, LOG_HELD_ENTRIES_MAX};
 use crate::core::{Core, Outputs};
 use crate::events::{BackgroundWork, LogWork};
-use crate::memory::QueueLimits;
-use crate::peers::GROUP;
+use crate::flow_control::backlog::Backlog;
+use crate::flow_control::memory::QueueLimits;
 
 /// Bytes between two marks.
 const MARK_BYTES: u64 = 1 << 20;

@@ -18,8 +18,8 @@ use crate::config::{
     FEATURE_LEVEL_FLOOR, FEATURE_LEVEL_MEMBERSHIP, LEARNER_LAG_MAX, MemberContext,
 };
 use crate::events::{MembershipDone, MembershipOutcome, ProposeOutcome};
-use crate::status::feature_level_of;
-use crate::waiter::Waiter;
+use crate::monitoring::status::feature_level_of;
+use crate::workers::waiter::Waiter;
 
 /// Most peers whose own word about their address is kept.
 const INTRODUCED_MAX: usize = 64;
@@ -318,7 +318,7 @@ impl Core {
     }
 
     fn accepted(&self, id: NodeId) -> JoinReply {
-        let context = crate::entry_codec::encode_membership(self.replica.membership());
+        let context = crate::directory::entry_codec::encode_membership(self.replica.membership());
         JoinReply::Accepted {
             cluster_id: self.cluster_id,
             node_id: id,

@@ -9,7 +9,7 @@ use super::{Answer, Core, LogSizes};
 use crate::events::{
     ApplyWork, BackgroundWork, LogWork, ProposeOutcome, ReadDone, ReadError, StagedSnapshot,
 };
-use crate::waiter::Waiter;
+use crate::workers::waiter::Waiter;
 
 /// What one round of events asks of the other threads; to be handed out in the order of the fields.
 #[derive(Default)]

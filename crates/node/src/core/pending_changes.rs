@@ -10,7 +10,7 @@ use consensus::{Input, MembershipChange, NodeId};
 
 use super::{Core, Outputs};
 use crate::events::MembershipOutcome;
-use crate::waiter::Waiter;
+use crate::workers::waiter::Waiter;
 
 /// Changes that wait at once.
 const PENDING_CHANGES_MAX: usize = 16;

@@ -12,7 +12,7 @@ use super::*;
 use crate::config::{FEATURE_LEVEL, LOG_HELD_ENTRIES_MAX};
 use crate::error::ExitReason;
 use crate::events::{ApplyWork, BackgroundWork, LogWork, ProposeDone};
-use crate::memory::QueueLimits;
+use crate::flow_control::memory::QueueLimits;
 
 pub(super) const OWN: NodeId = NodeId(1);
 pub(super) const OTHER: NodeId = NodeId(2);

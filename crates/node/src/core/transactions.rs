@@ -26,7 +26,7 @@ use crate::events::{
     BeginDone, HoldDone, HoldOutcome, ProposeDone, ProposeOutcome, ReadCondition, ReadError,
     TransactionId, TransactionStart,
 };
-use crate::waiter::Waiter;
+use crate::workers::waiter::Waiter;
 
 pub(super) use blocked_writes::BlockedWrites;
 use pending_writes::PendingWrites;

@@ -181,7 +181,7 @@ fn a_crash_between_the_swap_of_a_snapshot_and_the_reset_of_the_log_is_mended() {
     let machine = state_machine::StateMachine::open(engine).expect("opens");
     let export = state_machine::Export::new(machine.reader().snapshot()).expect("the latest");
     let root = paths[2].join("engine");
-    let staged = crate::engine_dirs::stage(&OsDisk, &root).expect("stages");
+    let staged = crate::directory::engine_dirs::stage(&OsDisk, &root).expect("stages");
     let mut import = {
         let loader = storage_engine::BulkLoader::create(&staged).expect("begins");
         state_machine::SnapshotImport::new(Box::new(loader), export.applied().index)
@@ -191,7 +191,7 @@ fn a_crash_between_the_swap_of_a_snapshot_and_the_reset_of_the_log_is_mended() {
     }
     import.finish().expect("is whole");
     let index = LogIndex(machine.applied().index);
-    crate::engine_dirs::make_current(&OsDisk, &root, &staged, index).expect("swaps");
+    crate::directory::engine_dirs::make_current(&OsDisk, &root, &staged, index).expect("swaps");
     drop(machine);
     for _ in 0..2 {
         let nodes: Vec<Node> = configs
@@ -354,7 +354,7 @@ fn a_joiner_that_never_heard_of_its_cluster_finds_it_from_another_address() {
         founder: false,
         feature_floor: None,
     };
-    crate::start::begin_log(&OsDisk, &old, &directory).expect("writable");
+    crate::startup::start::begin_log(&OsDisk, &old, &directory).expect("writable");
     identity.store(&OsDisk, data_dir).expect("writable");
     let moved = start(config(data_dir, &join)).expect("starts");
     let votes = founder.wait_until(PATIENCE, |status| status.membership.voters.len() == 2);

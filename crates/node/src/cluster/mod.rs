@@ -1,0 +1,7 @@
+//! Communication with other members: messages, announcements and snapshot transfer.
+
+pub(crate) mod announce;
+pub(crate) mod inbound;
+pub(crate) mod peers;
+pub(crate) mod pins;
+pub(crate) mod staging;

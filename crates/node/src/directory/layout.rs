@@ -1,0 +1,91 @@
+//! What the program makes in a data directory: the one list of its names, for all who must tell
+//! them from a stranger's.
+
+use crate::backup;
+use crate::directory::{identity, peers_file};
+use crate::startup::repair;
+
+/// What change streams read.
+pub(crate) const CHANGES: &str = "changes";
+/// Held by the process that has the directory open.
+pub(crate) const LOCK: &str = "LOCK";
+/// The log. May be a link to a directory on another disk.
+pub(crate) const LOG: &str = "wal";
+/// The engine's generations. May be a link, too.
+pub(crate) const ENGINE: &str = "engine";
+/// Holds the directory's identity while it is not admitted yet, so that a repeated join is the same
+/// join.
+pub(crate) const JOINING: &str = "joining";
+/// What queries have on disk that do not fit in memory.
+pub const SPILL: &str = "spill";
+/// Made by file systems, not by us: a directory may be the root of one.
+pub(crate) const LOST_AND_FOUND: &str = "lost+found";
+
+/// The parts of a directory that make it the member it is.
+pub(crate) const MEMBER: [&str; 5] = [
+    identity::FILE,
+    identity::COPY,
+    peers_file::FILE,
+    LOG,
+    ENGINE,
+];
+/// What may stand beside them.
+const BESIDE: [&str; 8] = [
+    CHANGES,
+    LOCK,
+    JOINING,
+    SPILL,
+    LOST_AND_FOUND,
+    backup::RESTORING,
+    repair::REPAIRING,
+    repair::DAMAGED,
+];
+
+/// Whether a data directory may hold something of this name.
+pub fn is_ours(name: &str) -> bool {
+    let name = name.strip_suffix(".new").unwrap_or(name);
+    MEMBER.contains(&name) || BESIDE.contains(&name) || name.starts_with(repair::ASIDE_PREFIX)
+}
+
+/// Whether a directory that holds this has been a member's.
+pub(crate) fn tells_of_member(name: &str) -> bool {
+    [identity::FILE, identity::COPY, repair::REPAIRING].contains(&name)
+}
+
+/// Whether a directory with these names in it is somebody else's.
+pub fn is_foreign<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> bool {
+    !names.clone().any(tells_of_member) && !names.all(is_ours)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{config, start};
+
+    #[test]
+    fn the_program_knows_its_own_names_and_no_others() {
+        for name in [
+            SPILL,
+            "peers.new",
+            "damaged-3",
+            "restoring",
+            "identity.copy",
+            LOST_AND_FOUND,
+        ] {
+            assert!(is_ours(name), "{name}");
+        }
+        for name in ["notes.txt", "spill.txt", "wal2", "mongod.lock", ".new"] {
+            assert!(!is_ours(name), "{name}");
+        }
+    }
+
+    /// Who empties a member's directory may leave what is there while it runs.
+    #[test]
+    fn a_directory_with_nothing_but_what_a_member_leaves_is_begun_anew() {
+        let directory = tempfile::tempdir().expect("temporary directory");
+        std::fs::create_dir(directory.path().join(SPILL)).expect("writable");
+        std::fs::write(directory.path().join(LOCK), "").expect("writable");
+        let node = start(config(directory.path(), &[])).expect("it is its own");
+        node.stop();
+    }
+}

@@ -1,0 +1,10 @@
+//! The data directory: its layout, its small files, and the encoding of WAL records.
+
+pub(crate) mod engine_dirs;
+pub(crate) mod entry_codec;
+pub(crate) mod files;
+pub(crate) mod identity;
+pub(crate) mod layout;
+pub(crate) mod peers_file;
+pub(crate) mod small_file;
+pub(crate) mod space;

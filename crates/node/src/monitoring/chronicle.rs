@@ -1,0 +1,291 @@
+//! Tells the log what becomes of the cluster, as this member sees it: who leads and why somebody
+//! else does, members that come, go, fall silent and come back. One line each, with what programs
+//! want to know of it as details: `term`, `from`, `to`, `member`, `durationMillis`, `cause`.
+//!
+//! Looks at the status when it changes, and at the connections ten times a second. Decides nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use consensus::{LeadEnd, NodeId, RoleName, Term};
+use peer_transport::{PeerHealth, PeerState};
+
+use crate::monitoring::notices::{Notice, Notices, Part, Severity};
+use crate::monitoring::status::NodeStatus;
+
+/// A cluster without a leader for so long is worth a warning of its own.
+const LONG_WITHOUT_LEADER: Duration = Duration::from_secs(5);
+
+/// What was told so far, and what the next line will need.
+pub(crate) struct Chronicle {
+    notices: Notices,
+    /// The last leader that was told of.
+    led: Option<(NodeId, Term)>,
+    /// Since when nobody leads, as far as this member knows.
+    leaderless: Option<Leaderless>,
+    /// The latest term that began with a leadership transfer.
+    transfer_term: Option<Term>,
+    /// Members that do not answer, since when.
+    lost: BTreeMap<NodeId, Duration>,
+    /// Members that have answered once: others have not been lost yet.
+    met: BTreeSet<NodeId>,
+}
+
+struct Leaderless {
+    since: Duration,
+    cause: Option<String>,
+    is_told: bool,
+}
+
+impl Chronicle {
+    pub fn new(notices: Notices) -> Self {
+        Chronicle {
+            notices,
+            led: None,
+            leaderless: None,
+            transfer_term: None,
+            lost: BTreeMap::new(),
+            met: BTreeSet::new(),
+        }
+    }
+
+    /// Records that the leader requested the election of `term`, so it is not logged as a failover.
+    pub fn note_transfer(&mut self, term: Term) {
+        self.transfer_term = Some(term);
+    }
+
+    /// The status has changed; `lead_ended` says why this member leads no more, if it did.
+    pub fn status_changed(
+        &mut self,
+        old: &NodeStatus,
+        new: &NodeStatus,
+        lead_ended: Option<LeadEnd>,
+        now: Duration,
+    ) {
+        if let Some(end) = lead_ended {
+            self.tell_lead_ended(old, end, now);
+        }
+        self.tell_lost_vote(old, new);
+        self.note_leader(old, new, now);
+        self.tell_members(old, new);
+    }
+
+    fn tell_lead_ended(&mut self, old: &NodeStatus, end: LeadEnd, now: Duration) {
+        let (severity, cause) = match end {
+            LeadEnd::HandedOver(to) => (
+                Severity::Info,
+                format!("leadership transferred to {}", name(old, to)),
+            ),
+            LeadEnd::NewerTerm => (
+                Severity::Info,
+                "another member started a newer term".to_owned(),
+            ),
+            LeadEnd::NoQuorum => (
+                Severity::Warning,
+                "lost contact with a majority of the voters".to_owned(),
+            ),
+            LeadEnd::DiskStalled => (Severity::Warning, "WAL fsync stalled".to_owned()),
+            LeadEnd::Removed => (
+                Severity::Info,
+                "the leader was removed from the cluster".to_owned(),
+            ),
+        };
+        let sentence = format!("{} stepped down: {cause}", name(old, old.id));
+        let notice = Notice::new(severity, Part::Election, sentence)
+            .with("term", old.term.0)
+            .with("from", old.id.0)
+            .with("cause", cause.as_str());
+        self.notices.tell(&notice);
+        self.leaderless = Some(Leaderless {
+            since: now,
+            cause: Some(cause),
+            is_told: false,
+        });
+    }
+
+    /// A term that this member began for nothing.
+    fn tell_lost_vote(&self, old: &NodeStatus, new: &NodeStatus) {
+        let gave_up = old.role == RoleName::Candidate
+            && new.role != RoleName::Leader
+            && (new.role != RoleName::Candidate || new.term > old.term);
+        if gave_up && new.leader.is_none() {
+            let sentence = format!("election in term {} failed: no majority", old.term.0);
+            let notice =
+                Notice::new(Severity::Info, Part::Election, sentence).with("term", old.term.0);
+            self.notices.tell(&notice);
+        }
+    }
+
+    fn note_leader(&mut self, old: &NodeStatus, new: &NodeStatus, now: Duration) {
+        let Some(leader) = new.leader else {
+            let was = old.leader;
+            self.leaderless.get_or_insert_with(|| Leaderless {
+                since: now,
+                cause: was.map(|was| format!("lost contact with {}", name(old, was))),
+                is_told: false,
+            });
+            return;
+        };
+        let before = self.led.replace((leader, new.term));
+        if before == Some((leader, new.term)) {
+            self.leaderless = None;
+            return;
+        }
+        let gap = self.leaderless.take();
+        let mut sentence = format!(
+            "{} elected leader in term {}",
+            name(new, leader),
+            new.term.0
+        );
+        let mut notice = Notice::new(Severity::Info, Part::Election, "").with("term", new.term.0);
+        if let Some((before, _)) = before {
+            sentence += &format!("; previous leader {}", before.0);
+            notice = notice.with("from", before.0);
+        }
+        notice = notice.with("to", leader.0);
+        // At the start nobody has led before.
+        if before.is_some() {
+            let gap = gap.unwrap_or(Leaderless {
+                since: now,
+                cause: None,
+                is_told: false,
+            });
+            let milliseconds = now.saturating_sub(gap.since).as_millis();
+            let (kind, cause) = if self.transfer_term == Some(new.term) {
+                (
+                    "leadership transfer",
+                    Some("the leader stepped down".to_owned()),
+                )
+            } else if gap.cause.is_some() {
+                ("failover", gap.cause)
+            } else {
+                // A learner takes no part in the election, so it does not know the cause.
+                ("leader change", None)
+            };
+            sentence += &format!(", {kind} {milliseconds} ms");
+            notice = notice.with(
+                "durationMillis",
+                u64::try_from(milliseconds).unwrap_or(u64::MAX),
+            );
+            if let Some(cause) = cause {
+                sentence += &format!(": {cause}");
+                notice = notice.with("cause", cause);
+            }
+        }
+        notice.sentence = sentence;
+        self.notices.tell(&notice);
+    }
+
+    fn tell_members(&self, old: &NodeStatus, new: &NodeStatus) {
+        let (before, after) = (&old.membership, &new.membership);
+        // What a member finds at its start is no change.
+        if before.members.is_empty() || before == after {
+            return;
+        }
+        let tell = |of: &NodeStatus, id: NodeId, what: &str| {
+            let sentence = format!("{} {what}", name(of, id));
+            let notice = Notice::new(Severity::Info, Part::Replication, sentence);
+            self.notices.tell(&notice.with("member", id.0));
+        };
+        for id in after.members.keys() {
+            let (voted, votes) = (before.voters.contains(id), after.voters.contains(id));
+            match before.members.contains_key(id) {
+                false if votes => tell(new, *id, "joined as a voter"),
+                false => tell(new, *id, "joined as a learner"),
+                true if votes && !voted => tell(new, *id, "promoted to voter"),
+                true => {}
+            }
+        }
+        for id in before.members.keys() {
+            if !after.members.contains_key(id) {
+                tell(old, *id, "removed from the cluster");
+            }
+        }
+    }
+
+    /// Looks at the connections, and at how long nobody has led.
+    pub fn look(
+        &mut self,
+        status: &NodeStatus,
+        peers: &BTreeMap<NodeId, PeerHealth>,
+        now: Duration,
+    ) {
+        self.lost.retain(|id, _| peers.contains_key(id));
+        self.met.retain(|id| peers.contains_key(id));
+        for (id, health) in peers {
+            match health.state {
+                PeerState::Connected => self.answers(status, *id, now),
+                PeerState::Silent | PeerState::Unreachable => {
+                    self.is_lost(status, *id, health, now)
+                }
+                PeerState::Connecting => {}
+            }
+        }
+        let voters = status.membership.voters.len();
+        if let Some(gap) = &mut self.leaderless
+            && !gap.is_told
+            && voters > 1
+            && now.saturating_sub(gap.since) >= LONG_WITHOUT_LEADER
+        {
+            gap.is_told = true;
+            let heard = status.membership.voters.iter().filter(|id| {
+                **id == status.id
+                    || peers
+                        .get(id)
+                        .is_some_and(|it| it.state == PeerState::Connected)
+            });
+            let heard = heard.count();
+            let sentence = format!(
+                "no leader for {} s: {heard} of {voters} voters reachable (including this member), quorum is {}",
+                LONG_WITHOUT_LEADER.as_secs(),
+                voters / 2 + 1
+            );
+            self.notices.warn(Part::Election, sentence);
+        }
+    }
+
+    fn answers(&mut self, status: &NodeStatus, id: NodeId, now: Duration) {
+        self.met.insert(id);
+        if let Some(since) = self.lost.remove(&id) {
+            let away = now.saturating_sub(since);
+            let sentence = format!(
+                "{} is reachable again; down for {:.1} s",
+                name(status, id),
+                away.as_secs_f64()
+            );
+            let milliseconds = u64::try_from(away.as_millis()).unwrap_or(u64::MAX);
+            let notice = Notice::new(Severity::Info, Part::Replication, sentence)
+                .with("member", id.0)
+                .with("durationMillis", milliseconds);
+            self.notices.tell(&notice);
+        }
+    }
+
+    fn is_lost(&mut self, status: &NodeStatus, id: NodeId, health: &PeerHealth, now: Duration) {
+        if !self.met.contains(&id) || self.lost.contains_key(&id) {
+            return;
+        }
+        self.lost.insert(id, now);
+        let cause = match (&health.last_error, health.state) {
+            (Some(error), PeerState::Unreachable) => error.clone(),
+            _ => "connected but not responding".to_owned(),
+        };
+        let sentence = format!("{} is unreachable: {cause}", name(status, id));
+        let notice = Notice::new(Severity::Warning, Part::Replication, sentence)
+            .with("member", id.0)
+            .with("cause", cause);
+        self.notices.tell(&notice);
+    }
+}
+
+/// A member by its id and, if that is known, the address that clients have.
+fn name(status: &NodeStatus, id: NodeId) -> String {
+    let address = status.member(id).map(|member| member.addresses.client);
+    match address.filter(|address| !address.is_empty()) {
+        Some(address) => format!("member {} ({address})", id.0),
+        None => format!("member {}", id.0),
+    }
+}
+
+#[cfg(test)]
+mod tests;

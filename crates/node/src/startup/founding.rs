@@ -1,0 +1,126 @@
+//! Founding a cluster without running it.
+//!
+//! Where every node is started with addresses to join, none of them ever founds a cluster by
+//! itself: a first member that comes back with an empty disk asks to be taken in again, and does
+//! not begin a second history. Somebody has to begin the first one, once, and this is how.
+
+use platform::{Disk, Entropy};
+
+use crate::config::NodeConfig;
+use crate::directory::identity::Identity;
+use crate::error::StartError;
+use crate::handle::Node;
+use crate::monitoring::notices::Part;
+use crate::startup::repair;
+use crate::startup::start::{found_cluster, others_to_join, take_directory};
+
+/// The member that a directory is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Founding {
+    /// Its cluster.
+    pub cluster_id: [u8; 16],
+    /// False if the directory was a member's before; then nothing was changed.
+    pub is_new: bool,
+}
+
+/// Makes an empty `config.data_dir` the first member of a new cluster, whatever `config.join` says.
+/// Leaves a member's directory as it is, so that it may be done again.
+pub fn found<D: Disk>(
+    disk: &D,
+    entropy: &dyn Entropy,
+    config: &NodeConfig,
+) -> Result<Founding, StartError> {
+    let _lock = take_directory(disk, &config.data_dir)?;
+    if let Some(identity) = Identity::load(disk, &config.data_dir, &config.notices)? {
+        return Ok(Founding {
+            cluster_id: identity.cluster_id,
+            is_new: false,
+        });
+    }
+    let repairing = config.data_dir.join(repair::REPAIRING);
+    let under_way = disk
+        .exists(&repairing)
+        .map_err(|source| StartError::io("look for", &repairing, source))?;
+    if under_way {
+        return Err(StartError::Inconsistent {
+            path: config.data_dir.clone(),
+            what: "a repair is pending; start the member to resync from the others".to_owned(),
+        });
+    }
+    let identity = found_cluster(disk, config, entropy)?;
+    Ok(Founding {
+        cluster_id: identity.cluster_id,
+        is_new: true,
+    })
+}
+
+/// Tells of a member that has a cluster to itself although it was told of others: a founder that
+/// waits for them, or one that was started too early and will never join theirs.
+pub(crate) fn say_if_alone(node: &Node, config: &NodeConfig) {
+    let others: Vec<&str> = others_to_join(config).map(String::as_str).collect();
+    let status = node.status();
+    let is_alone = status.membership.members.keys().eq([&status.id]);
+    if is_alone && !others.is_empty() {
+        config.notices.warn(
+            Part::Replication,
+            format!(
+                "this is a single-member cluster. {} can join it. To join their existing cluster \
+                 instead, stop this member, delete {} and restart it",
+                others.join(", "),
+                config.data_dir.display()
+            ),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
+    use platform::{OsDisk, OsEntropy};
+
+    use super::*;
+    use crate::monitoring::notices::Notices;
+    use crate::tests::{PATIENCE, config, start};
+
+    #[test]
+    fn a_founded_directory_leads_although_it_is_told_to_join() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let nobody = [loopback_ports::reserve_address()];
+        let config = config(directory.path(), &nobody);
+        let founded = found(&OsDisk, &OsEntropy, &config).expect("an empty directory");
+        assert!(founded.is_new);
+        let again = found(&OsDisk, &OsEntropy, &config).expect("nothing to do");
+        let unchanged = Founding {
+            is_new: false,
+            ..founded
+        };
+        assert_eq!(again, unchanged);
+
+        let told = Arc::new(Mutex::new(String::new()));
+        let hears = Arc::clone(&told);
+        let notices = Notices::new(move |notice| hears.lock().push_str(&notice.sentence));
+        let node = start(NodeConfig {
+            notices,
+            ..config.clone()
+        });
+        let node = node.expect("a member's directory");
+        assert!(node.wait_until(PATIENCE, |status| status.writable));
+        let expected = format!("{} can join it", nobody[0]);
+        assert!(told.lock().contains(&expected), "{}", told.lock());
+        let taken = found(&OsDisk, &OsEntropy, &config).expect_err("a node runs on it");
+        assert!(matches!(taken, StartError::Locked { .. }), "{taken}");
+        node.stop();
+        assert_eq!(found(&OsDisk, &OsEntropy, &config).ok(), Some(unchanged));
+    }
+
+    #[test]
+    fn what_others_are_about_to_repair_founds_nothing() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        std::fs::write(directory.path().join(repair::REPAIRING), "").expect("written");
+        let refused = found(&OsDisk, &OsEntropy, &config(directory.path(), &[]));
+        let error = refused.expect_err("a member's directory").to_string();
+        assert!(error.contains("repair is pending"), "{error}");
+    }
+}

@@ -1,0 +1,11 @@
+//! From a data directory to a node: bootstrap, crash recovery, repair and disaster recovery.
+
+pub(crate) mod founding;
+pub(crate) mod last_resort;
+pub(crate) mod new_history;
+pub(crate) mod opened_directory;
+pub(crate) mod parts;
+pub(crate) mod recovery;
+pub(crate) mod repair;
+pub(crate) mod replay;
+pub(crate) mod start;

@@ -1,0 +1,209 @@
+//! A data directory, from its files to a state machine and a log that fit together.
+//!
+//! What is damaged is repaired first: a damaged engine from the log, if that holds everything, and
+//! all else from the other members (`repair`).
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use consensus::{LogIndex, Recovered};
+use platform::{Clock, Disk};
+use state_machine::StateMachine;
+use storage_engine::{Callbacks, Engine, Engines};
+use write_ahead_log::WriteAheadLog;
+
+use crate::change_history::ChangeHistory;
+use crate::config::{INBOX_ITEMS_MAX, NodeConfig};
+use crate::directory::identity::Identity;
+use crate::directory::{engine_dirs, layout};
+use crate::error::StartError;
+use crate::events::{Event, StoragePart};
+use crate::monitoring::notices::Part;
+use crate::startup::parts::Machine;
+use crate::startup::recovery::{self, engine_root, last_index, recover};
+use crate::startup::repair;
+use crate::startup::start::identity_of;
+use crate::workers::apply_worker::OpenEngine;
+use crate::workers::core_worker::Inboxes;
+use crate::workers::mailbox::Mailbox;
+
+/// An opening that takes longer says what took how long.
+const LONG_OPENING: Duration = Duration::from_millis(50);
+
+/// What a directory holds.
+pub(crate) struct OpenedDirectory<D: Disk> {
+    pub identity: Identity,
+    /// The engine reports to the core's.
+    pub inboxes: Inboxes,
+    pub state: OpenedState<D>,
+    pub log: WriteAheadLog<D>,
+    pub recovered: Recovered,
+}
+
+/// The state machine, and the engine that holds it.
+pub(crate) struct OpenedState<D: Disk> {
+    pub machine: StateMachine,
+    pub engine: Arc<dyn Engine>,
+    /// Where that is.
+    pub directory: PathBuf,
+    /// Opens the engine of a snapshot that takes its place.
+    pub open_engine: OpenEngine,
+    /// To be told who keeps what the engine's entries have changed.
+    pub history: HistorySlot<D>,
+}
+
+/// The engine is open before its history is, and must wait for that with each flush.
+pub(crate) type HistorySlot<D> = Arc<OnceLock<Arc<ChangeHistory<D>>>>;
+
+/// Opens a directory; one that is damaged is repaired first, if the others let it.
+pub(crate) fn open<D: Disk, C: Clock>(
+    config: &NodeConfig,
+    machine: &Machine<D, C>,
+) -> Result<OpenedDirectory<D>, StartError> {
+    let (disk, joiner) = (&machine.disk, &machine.joiner);
+    repair::resume(disk, config, joiner)?;
+    let mut identity = None;
+    let error = match open_once(config, machine, &mut identity) {
+        Ok(opened) => return Ok(opened),
+        Err(error) => error,
+    };
+    let Some(cause) = error.damage() else {
+        return Err(error);
+    };
+    if !rebuild_engine(disk, config, &error)? {
+        let was = identity.as_ref();
+        repair::run(disk, config, &*machine.entropy, joiner, was, cause)?;
+    }
+    open_once(config, machine, &mut identity)
+}
+
+/// Opens a directory; leaves in `known` who it is, as soon as that is known.
+fn open_once<D: Disk, C: Clock>(
+    config: &NodeConfig,
+    machine: &Machine<D, C>,
+    known: &mut Option<Identity>,
+) -> Result<OpenedDirectory<D>, StartError> {
+    let (disk, clock) = (&machine.disk, &machine.clock);
+    let identity = identity_of(disk, config, &*machine.entropy, &machine.joiner)?;
+    *known = Some(identity.clone());
+    let inboxes = Inboxes::with_capacity(INBOX_ITEMS_MAX);
+
+    let began = clock.monotonic();
+    let directory = engine_dirs::open(disk, &engine_root(&config.data_dir))?;
+    let damage_met = repair::marked(disk, &config.data_dir)?;
+    if damage_met.is_some() {
+        machine.engines.verify(&directory)?;
+    }
+    let state = open_state(machine.engines.clone(), directory, &inboxes.core)?;
+    let state_opened = clock.monotonic();
+    let (log, recovered) = recover(disk, config, &state.machine, &identity, clock.wall_ms())?;
+    let log_read = clock.monotonic();
+    if log_read.saturating_sub(began) >= LONG_OPENING {
+        config.notices.say(
+            Part::Storage,
+            format!(
+                "opened the storage engine at entry {} in {} ms; read the WAL up to entry {} in {} ms",
+                recovered.applied.0,
+                state_opened.saturating_sub(began).as_millis(),
+                last_index(&recovered).0,
+                log_read.saturating_sub(state_opened).as_millis()
+            ),
+        );
+    }
+
+    if let Some(cause) = damage_met {
+        repair::clear_mark(disk, &config.data_dir)?;
+        config.notices.warn(
+            Part::Storage,
+            format!(
+                "{}: corruption was detected earlier ({cause}), but the WAL and storage engine \
+                 are intact: this machine's disk or memory may be failing",
+                config.data_dir.display()
+            ),
+        );
+    }
+    Ok(OpenedDirectory {
+        identity,
+        inboxes,
+        state,
+        log,
+        recovered,
+    })
+}
+
+/// Opens the engine in `directory`, and the state machine on it.
+fn open_state<D: Disk>(
+    engines: Arc<dyn Engines>,
+    directory: PathBuf,
+    core: &Arc<Mailbox<Event>>,
+) -> Result<OpenedState<D>, StartError> {
+    let history = HistorySlot::default();
+    let open_engine = engine_opener(engines, core.clone(), history.clone());
+    let engine = open_engine(&directory)?;
+    Ok(OpenedState {
+        machine: StateMachine::open(engine.clone())?,
+        engine,
+        directory,
+        open_engine,
+        history,
+    })
+}
+
+/// Engines that tell the core what becomes of them.
+fn engine_opener<D: Disk>(
+    engines: Arc<dyn Engines>,
+    core: Arc<Mailbox<Event>>,
+    history: HistorySlot<D>,
+) -> OpenEngine {
+    Box::new(move |directory: &Path| {
+        let (flushed, fault, full) = (core.clone(), core.clone(), core.clone());
+        let history = history.clone();
+        let callbacks = Callbacks {
+            on_flushing: Box::new(move |version| {
+                if let Some(history) = history.get() {
+                    history.sync(version);
+                }
+            }),
+            on_flushed: Box::new(move |version| flushed.push(Event::Flushed(LogIndex(version)))),
+            on_fault: Box::new(move |what| fault.push(Event::fault(what))),
+            on_full: Box::new(move |what| {
+                let what = what.map(str::to_owned);
+                let part = StoragePart::Engine;
+                full.push(Event::DiskFull { part, what });
+            }),
+        };
+        engines.open(directory, callbacks)
+    })
+}
+
+/// Puts a damaged engine aside if the log holds everything that was ever in it, so that the start
+/// makes it anew. Returns whether that was so.
+fn rebuild_engine<D: Disk>(
+    disk: &D,
+    config: &NodeConfig,
+    error: &StartError,
+) -> Result<bool, StartError> {
+    let root = engine_root(&config.data_dir);
+    let of_engine = match error {
+        StartError::Engine(_) => true,
+        StartError::Inconsistent { path, .. } => path.starts_with(&root),
+        _ => false,
+    };
+    if !of_engine || !recovery::log_holds_everything(disk, config)? {
+        return Ok(false);
+    }
+    let aside = config
+        .data_dir
+        .join(repair::free_aside(disk, &config.data_dir)?);
+    repair::move_aside(disk, &config.data_dir, &aside, &[layout::ENGINE])?;
+    config.notices.warn(
+        Part::Storage,
+        format!(
+            "{error}. The WAL is complete, so the storage engine is rebuilt from it; the corrupt \
+             files are quarantined in {}",
+            aside.display()
+        ),
+    );
+    Ok(true)
+}

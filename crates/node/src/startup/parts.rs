@@ -1,0 +1,438 @@
+//! A node's parts, put together: what production and simulation share. Threads, sockets and the
+//! engine's files come in from outside.
+//!
+//! [`build`] has the order; [`Wiring`] builds each part from what all of them share.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
+
+use consensus::{Config, Effects, LogIndex, Recovered, Replica};
+use parking_lot::{Mutex, RwLock};
+use peer_transport::{JoinReply, JoinRequest, PeerAddress, TransportError};
+use platform::{Clock, Disk, Entropy, ProcessorWait};
+use state_machine::Reader;
+use storage_engine::Engines;
+use write_ahead_log::{WalReader, WriteAheadLog};
+
+use crate::archive::{Archiver, ArchiverParts};
+use crate::change_history::{self, ChangeHistory};
+use crate::cluster::announce::seeds;
+use crate::cluster::inbound::{Inbound, RequestHandler};
+use crate::cluster::peers::{GROUP, Peers};
+use crate::cluster::pins::Pins;
+use crate::cluster::staging::Staging;
+use crate::config::{INFLIGHT_MESSAGES_MAX, MemberContext, NodeConfig};
+use crate::core::{Core, LogSizes};
+use crate::directory::identity::Identity;
+use crate::directory::space::Space;
+use crate::directory::{engine_dirs, peers_file};
+use crate::error::StartError;
+use crate::events::StoragePart;
+use crate::flow_control::memory::APPEND_BYTES_MAX;
+use crate::flow_control::throttle::Throttle;
+use crate::handle::{Node, NodeParts};
+use crate::monitoring::chronicle::Chronicle;
+use crate::monitoring::metrics::ReplicationClock;
+use crate::monitoring::notices::Part;
+use crate::monitoring::status::{Gauges, NodeStatus, StatusBoard, feature_level_of};
+use crate::startup::opened_directory::{OpenedDirectory, OpenedState, open};
+use crate::startup::recovery::{engine_root, last_index, written_ms};
+use crate::startup::repair;
+use crate::startup::replay::Replay;
+use crate::workers::applied_waiters::AppliedWaiters;
+use crate::workers::apply_worker::{ApplySide, ApplyWorker};
+use crate::workers::background::BackgroundWorker;
+use crate::workers::core_worker::{CoreWorker, Exit, Inboxes};
+use crate::workers::housekeeping::Housekeeping;
+use crate::workers::log_worker::{FullDiskReporter, LogWorker, PendingSync};
+
+/// Asks the members at these addresses, for at most this long, to be admitted.
+pub type Joiner = Box<
+    dyn Fn(&[PeerAddress], &JoinRequest, Duration) -> Result<JoinReply, TransportError>
+        + Send
+        + Sync,
+>;
+
+/// The machine under a node.
+pub(crate) struct Machine<D, C> {
+    pub disk: D,
+    pub clock: C,
+    pub entropy: Arc<dyn Entropy + Send + Sync>,
+    pub engines: Arc<dyn Engines>,
+    pub joiner: Joiner,
+}
+
+/// What works a node's inboxes off.
+pub(crate) struct Workers<D: Disk, C: Clock> {
+    pub core: CoreWorker<C>,
+    pub log: LogWorker<D>,
+    pub apply: ApplySide<D>,
+    pub background: BackgroundWorker<D>,
+    /// Where the log is archived.
+    pub archiver: Option<Archiver<D, C>>,
+}
+
+/// Recovers the directory, which `lock` keeps others out of, and builds the node on it. `connect`
+/// is called once everything else has gone well.
+pub(crate) fn build<D: Disk, C: Clock>(
+    config: &NodeConfig,
+    machine: Machine<D, C>,
+    lock: D::Lock,
+    connect: impl FnOnce(&Identity, Inbound<D>) -> Result<Arc<dyn Peers>, StartError>,
+) -> Result<(Node, Workers<D, C>), StartError> {
+    // Files: state and log, and what other members still need of them.
+    let OpenedDirectory {
+        identity,
+        inboxes,
+        mut state,
+        log,
+        recovered,
+    } = open(config, &machine)?;
+    let engine_root = engine_root(&config.data_dir);
+    let pins = Pins::open(machine.disk.clone(), engine_root.clone(), &state.machine)?;
+
+    // Consensus, from where the log ends.
+    let gauges = initial_gauges(&recovered);
+    let written_ms = written_ms(&log.reader(), recovered.applied);
+    gauges.applied_command_of(written_ms);
+    state.machine.planned_before(written_ms.unwrap_or_default());
+    let last = last_index(&recovered);
+    let replay = Replay::new(recovered.applied, last, config.notices.clone());
+    let log_sizes = LogSizes::found(&log.reader());
+    let consensus = consensus_config(config, &identity, machine.entropy.next_u64());
+    let (replica, first_effects) = Replica::new(consensus, recovered);
+    let flushed = LogIndex(state.machine.applied().index);
+    let core = core(config, &identity, replica, flushed, log_sizes, &pins);
+
+    // The way to the other members.
+    // What an earlier run left over is looked at soon.
+    let upkeep = Arc::new(AtomicBool::new(true));
+    let staging = Staging::new(
+        machine.disk.clone(),
+        machine.engines,
+        engine_root.clone(),
+        inboxes.core.clone(),
+        upkeep.clone(),
+    );
+    let requests = Arc::new(RwLock::new(None));
+    let inbound = Inbound {
+        core: inboxes.core.clone(),
+        requests: requests.clone(),
+        staging: staging.clone(),
+    };
+    let peers = connect(&identity, inbound)?;
+
+    // What has changed, for those who watch.
+    let history = Arc::new(ChangeHistory::open(
+        machine.disk.clone(),
+        change_history::directory(&config.data_dir),
+        identity.cluster_id,
+        config.history,
+        config.notices.clone(),
+        state.machine.applied().index,
+    ));
+    // Nobody else has the slot.
+    drop(state.history.set(history.clone()));
+
+    // The workers, and the handle.
+    let wiring = Wiring {
+        config,
+        disk: machine.disk,
+        clock: machine.clock,
+        engine_root,
+        board: Arc::new(StatusBoard::new(initial_status(&identity, core.replica()))),
+        identity,
+        inboxes,
+        peers,
+        reader: Arc::new(RwLock::new(state.machine.reader())),
+        waiters: Arc::new(AppliedWaiters::new(gauges.clone())),
+        gauges,
+        exit: Arc::default(),
+        upkeep,
+        builds_driven_by_clients: Arc::default(),
+    };
+    let log_reader = log.reader();
+    let workers = Workers {
+        archiver: wiring.archiver(log_reader.clone()),
+        log: wiring.log_worker(log),
+        background: wiring.background_worker(log_reader, staging.clone(), pins),
+        apply: wiring.apply_side(state, history.clone(), replay),
+        core: wiring.core_worker(core, first_effects),
+    };
+    let node = wiring.node(requests, staging, workers.archiver.as_ref(), history, lock);
+    Ok((node, workers))
+}
+
+/// The core, with its bounds.
+fn core<D: Disk>(
+    config: &NodeConfig,
+    identity: &Identity,
+    replica: Replica,
+    flushed: LogIndex,
+    log_sizes: LogSizes,
+    pins: &Pins<D>,
+) -> Core {
+    let mut core = Core::new(
+        replica,
+        identity.cluster_id,
+        config.feature_level,
+        config.log_retained_entries,
+        flushed,
+    );
+    core.watch_disk_space(
+        config.data_dir.display().to_string(),
+        config.log_segment_bytes,
+    );
+    core.bound_log(log_sizes, config.log_retained_bytes);
+    core.bound_queues(config.queues);
+    core.hold_log_for(pins.positions());
+    if config.archive_dir.is_some() {
+        core.hold_log_for_archive();
+    }
+    core
+}
+
+/// What the parts of one node share.
+struct Wiring<'a, D, C> {
+    config: &'a NodeConfig,
+    disk: D,
+    clock: C,
+    engine_root: PathBuf,
+    identity: Identity,
+    inboxes: Inboxes,
+    peers: Arc<dyn Peers>,
+    /// The state machine's reading side.
+    reader: Arc<RwLock<Reader>>,
+    /// Reads that wait for an index to be applied.
+    waiters: Arc<AppliedWaiters>,
+    board: Arc<StatusBoard>,
+    gauges: Arc<Gauges>,
+    exit: Arc<Exit>,
+    /// Set while the background worker has something to tidy up.
+    upkeep: Arc<AtomicBool>,
+    builds_driven_by_clients: Arc<AtomicUsize>,
+}
+
+impl<D: Disk, C: Clock> Wiring<'_, D, C> {
+    fn log_worker(&self, log: WriteAheadLog<D>) -> LogWorker<D> {
+        let core = &self.inboxes.core;
+        let (disk, root) = (self.disk.clone(), self.engine_root.clone());
+        LogWorker {
+            log,
+            group: GROUP,
+            core: core.clone(),
+            peers: self.peers.clone(),
+            gauges: self.gauges.clone(),
+            pending: PendingSync::default(),
+            sync_report: FullDiskReporter::new(StoragePart::Log, core),
+            segments_report: FullDiskReporter::new(StoragePart::Segments, core),
+            installed: Box::new(move |index| Ok(engine_dirs::installed(&disk, &root, index)?)),
+        }
+    }
+
+    fn background_worker(
+        &self,
+        log: WalReader,
+        staging: Arc<Staging<D>>,
+        pins: Pins<D>,
+    ) -> BackgroundWorker<D> {
+        let (disk, data_dir) = (self.disk.clone(), self.config.data_dir.clone());
+        BackgroundWorker {
+            id: self.identity.node_id,
+            log,
+            reader: self.reader.clone(),
+            peers: self.peers.clone(),
+            core: self.inboxes.core.clone(),
+            disk: self.disk.clone(),
+            staging,
+            pins,
+            retired: Vec::new(),
+            upkeep: self.upkeep.clone(),
+            // Advice only, and written again with the next change: a disk that is full must not end
+            // the node for it.
+            record_peers: Box::new(move |text| drop(peers_file::store(&disk, &data_dir, text))),
+            raise_feature_floor: self.feature_floor_writer(),
+        }
+    }
+
+    /// A full disk must not stop the node: the write is repeated with the next change of status.
+    fn feature_floor_writer(&self) -> Box<dyn FnMut(u32) + Send> {
+        let (disk, data_dir) = (self.disk.clone(), self.config.data_dir.clone());
+        let (mut identity, notices) = (self.identity.clone(), self.config.notices.clone());
+        Box::new(move |level| {
+            if let Err(error) = identity.raise_floor(&disk, &data_dir, level) {
+                notices.warn(
+                    Part::Storage,
+                    format!("cannot record feature level {level}: {error}"),
+                );
+            }
+        })
+    }
+
+    fn archiver(&self, log: WalReader) -> Option<Archiver<D, C>> {
+        let directory = self.config.archive_dir.clone()?;
+        Some(Archiver::new(ArchiverParts {
+            disk: self.disk.clone(),
+            clock: self.clock.clone(),
+            log,
+            gauges: self.gauges.clone(),
+            core: self.inboxes.core.clone(),
+            exit: self.exit.clone(),
+            notices: self.config.notices.clone(),
+            directory,
+            cluster_id: self.identity.cluster_id,
+            member: self.identity.node_id.0,
+        }))
+    }
+
+    fn apply_side(
+        &self,
+        state: OpenedState<D>,
+        history: Arc<ChangeHistory<D>>,
+        replay: Replay,
+    ) -> ApplySide<D> {
+        let worker = ApplyWorker {
+            machine: state.machine,
+            notices: self.config.notices.clone(),
+            engine: state.engine,
+            open_engine: state.open_engine,
+            disk: self.disk.clone(),
+            engine_root: self.engine_root.clone(),
+            directory: state.directory,
+            background: self.inboxes.background.clone(),
+            cluster_id: self.identity.cluster_id,
+            reader: self.reader.clone(),
+            waiters: self.waiters.clone(),
+            core: self.inboxes.core.clone(),
+            replay,
+            gauges: self.gauges.clone(),
+            history,
+            look_ahead: None,
+        };
+        ApplySide {
+            worker,
+            inbox: self.inboxes.apply.clone(),
+            exit: self.exit.clone(),
+        }
+    }
+
+    fn core_worker(&self, core: Core, first_effects: Effects) -> CoreWorker<C> {
+        let (disk, data_dir) = (self.disk.clone(), self.config.data_dir.clone());
+        CoreWorker {
+            core,
+            first: Some(first_effects),
+            inboxes: self.inboxes.clone(),
+            peers: self.peers.clone(),
+            waiters: self.waiters.clone(),
+            board: self.board.clone(),
+            gauges: self.gauges.clone(),
+            housekeeping: Housekeeping::new(
+                self.clock.clone(),
+                self.reader.clone(),
+                self.builds_driven_by_clients.clone(),
+            ),
+            clock: self.clock.clone(),
+            tick: self.config.tick,
+            exit: self.exit.clone(),
+            next_tick: Duration::ZERO,
+            ticks_to_housekeeping: 0,
+            upkeep: self.upkeep.clone(),
+            let_apply_work: Box::new(|| {}),
+            // If even that cannot be written, the next start finds the damage by itself.
+            record_damage: Box::new(move |what| drop(repair::mark(&disk, &data_dir, what))),
+            idle_at: (0, 0),
+            replication: ReplicationClock::default(),
+            processor_wait: ProcessorWait::default(),
+            chronicle: Chronicle::new(self.config.notices.clone()),
+            recorded_peers: String::new(),
+            notices: self.config.notices.clone(),
+        }
+    }
+
+    fn node(
+        self,
+        requests: Arc<RwLock<Option<RequestHandler>>>,
+        staging: Arc<Staging<D>>,
+        archiver: Option<&Archiver<D, C>>,
+        history: Arc<ChangeHistory<D>>,
+        lock: D::Lock,
+    ) -> Node {
+        let (disk, data_dir) = (self.disk, self.config.data_dir.clone());
+        Node::new(NodeParts {
+            inboxes: self.inboxes,
+            board: self.board,
+            gauges: self.gauges,
+            reader: self.reader,
+            waiters: self.waiters,
+            exit: self.exit,
+            peers: self.peers,
+            requests,
+            builds_driven_by_clients: self.builds_driven_by_clients,
+            context: MemberContext::of(self.config, self.identity.directory),
+            security: self.config.security.clone(),
+            seeds: seeds(&self.config.join),
+            incoming_bytes: Box::new(move || staging.received_bytes()),
+            throttle: Throttle::default(),
+            history,
+            archive: archiver.map(Archiver::status),
+            files: Box::new(move || Space::of_directory(&disk, &data_dir)),
+            threads: Mutex::default(),
+            lock: Mutex::new(Some(Box::new(lock))),
+        })
+    }
+}
+
+fn consensus_config(config: &NodeConfig, identity: &Identity, seed: u64) -> Config {
+    Config {
+        id: identity.node_id,
+        seed,
+        election_ticks_min: config.election_ticks_min,
+        election_ticks_max: config.election_ticks_max,
+        heartbeat_ticks: config.heartbeat_ticks,
+        append_bytes_max: APPEND_BYTES_MAX,
+        inflight_messages_max: INFLIGHT_MESSAGES_MAX,
+        inflight_bytes_max: config.queues.inflight_bytes,
+        uncommitted_bytes_max: config.queues.uncommitted_bytes,
+        cache_bytes_max: config.queues.entry_cache_bytes,
+        lease_ticks: config
+            .leases
+            .then(|| lease_ticks(config.election_ticks_min)),
+    }
+}
+
+/// A lease lasts four fifths of the shortest election timeout: so much may the clocks of two
+/// members differ in pace.
+fn lease_ticks(election_ticks_min: u32) -> u32 {
+    let most = election_ticks_min.saturating_sub(2);
+    (election_ticks_min - election_ticks_min / 5).min(most)
+}
+
+fn initial_gauges(recovered: &Recovered) -> Arc<Gauges> {
+    let gauges = Gauges::default();
+    let last = last_index(recovered);
+    Gauges::set(&gauges.last, last);
+    Gauges::set(&gauges.durable, last);
+    Gauges::set(&gauges.applied, recovered.applied);
+    Gauges::set(&gauges.commit, recovered.applied);
+    Arc::new(gauges)
+}
+
+fn initial_status(identity: &Identity, replica: &Replica) -> NodeStatus {
+    NodeStatus {
+        cluster_id: identity.cluster_id,
+        id: identity.node_id,
+        role: replica.role(),
+        term: replica.term(),
+        leader: None,
+        writable: false,
+        membership: replica.membership().clone(),
+        feature_level: feature_level_of(replica.membership()),
+        settled: false,
+        caught_up: false,
+        removed: false,
+        disk_full: None,
+        revision: 0,
+    }
+}

@@ -1,0 +1,158 @@
+//! Reads that wait until the state machine has come far enough.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::Mutex;
+
+use crate::events::{ReadDone, ReadError};
+use crate::monitoring::status::Gauges;
+
+/// Most reads that may wait; more are refused as overloaded.
+const WAITERS_MAX: usize = 65_536;
+
+/// Waiters by the index they wait for.
+///
+/// What is committed is applied some day, on every member. An entry that is only in a leader's log may
+/// never be: who waits for one is told when the lead is lost.
+pub(crate) struct AppliedWaiters {
+    gauges: Arc<Gauges>,
+    waiting: Mutex<ReadQueue>,
+}
+
+#[derive(Default)]
+struct ReadQueue {
+    by_index: BTreeMap<u64, Vec<Waiting>>,
+    count: usize,
+    /// How many of them wait only while this member leads.
+    of_leader: usize,
+}
+
+struct Waiting {
+    done: ReadDone,
+    is_of_leader: bool,
+}
+
+impl AppliedWaiters {
+    pub fn new(gauges: Arc<Gauges>) -> Self {
+        AppliedWaiters {
+            gauges,
+            waiting: Mutex::new(ReadQueue::default()),
+        }
+    }
+
+    /// Calls `done` once `index` is applied: now, if it is.
+    pub fn wait(&self, index: u64, done: ReadDone) {
+        self.wait_for(index, done, false);
+    }
+
+    /// The same for an index that this member has in its log as the leader, or will have.
+    pub fn wait_as_leader(&self, index: u64, done: ReadDone) {
+        self.wait_for(index, done, true);
+    }
+
+    fn wait_for(&self, index: u64, done: ReadDone, is_of_leader: bool) {
+        if self.gauges.applied.load(Ordering::Acquire) < index {
+            let mut waiting = self.waiting.lock();
+            // Looked at again under the lock: `release` sets the gauge before it takes the lock.
+            if self.gauges.applied.load(Ordering::Acquire) < index {
+                if waiting.count >= WAITERS_MAX {
+                    drop(waiting);
+                    done(Err(ReadError::Overloaded));
+                    return;
+                }
+                waiting.count += 1;
+                waiting.of_leader += usize::from(is_of_leader);
+                let list = waiting.by_index.entry(index).or_default();
+                list.push(Waiting { done, is_of_leader });
+                return;
+            }
+        }
+        done(Ok(index));
+    }
+
+    /// The state machine has applied up to `index`.
+    pub fn release(&self, index: u64) {
+        self.gauges.applied.store(index, Ordering::Release);
+        let ready = {
+            let mut waiting = self.waiting.lock();
+            if waiting.count == 0 {
+                return;
+            }
+            let later = waiting.by_index.split_off(&(index + 1));
+            let ready = std::mem::replace(&mut waiting.by_index, later);
+            waiting.count -= ready.values().map(Vec::len).sum::<usize>();
+            let of_leader = ready.values().flatten().filter(|it| it.is_of_leader);
+            waiting.of_leader -= of_leader.count();
+            ready
+        };
+        for (wanted, waiting) in ready
+            .into_iter()
+            .flat_map(|(at, list)| list.into_iter().map(move |it| (at, it)))
+        {
+            (waiting.done)(Ok(wanted));
+        }
+    }
+
+    /// This member does not lead: what only a leader waits for may never come. To be said again and
+    /// again, for somebody may have begun to wait meanwhile.
+    pub fn not_leading(&self) {
+        let mut lost = Vec::new();
+        {
+            let mut waiting = self.waiting.lock();
+            if waiting.of_leader == 0 {
+                return;
+            }
+            for list in waiting.by_index.values_mut() {
+                lost.extend(list.extract_if(.., |it| it.is_of_leader));
+            }
+            waiting.by_index.retain(|_, list| !list.is_empty());
+            waiting.count -= lost.len();
+            waiting.of_leader = 0;
+        }
+        for waiting in lost {
+            (waiting.done)(Err(ReadError::NoLeader));
+        }
+    }
+
+    /// The node ends; nobody waits any longer.
+    pub fn abandon(&self) {
+        let waiting = std::mem::take(&mut *self.waiting.lock());
+        for waiting in waiting.by_index.into_values().flatten() {
+            (waiting.done)(Err(ReadError::Stopping));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_waits_for_a_leaders_entry_hears_that_the_lead_is_lost() {
+        let waiters = AppliedWaiters::new(Arc::default());
+        let told = Arc::new(Mutex::new(Vec::new()));
+        let done = |name: &'static str| -> ReadDone {
+            let told = told.clone();
+            Box::new(move |result| told.lock().push((name, result)))
+        };
+        waiters.wait_as_leader(3, done("early"));
+        waiters.wait_as_leader(9, done("of the leader"));
+        waiters.wait(9, done("committed"));
+        waiters.release(3);
+        waiters.not_leading();
+        waiters.not_leading();
+        waiters.release(9);
+        assert_eq!(
+            *told.lock(),
+            [
+                ("early", Ok(3)),
+                ("of the leader", Err(ReadError::NoLeader)),
+                ("committed", Ok(9)),
+            ]
+        );
+        waiters.wait_as_leader(9, done("late"));
+        assert_eq!(told.lock().last(), Some(&("late", Ok(9))));
+    }
+}

@@ -1,0 +1,299 @@
+//! The apply thread's work: committed entries into the state machine, one by one, and answers to
+//! those who wait.
+//!
+//! Promises: entries are applied in order, each once; a waiter hears of its own entry only after it
+//! is applied; the memtable is rotated only between entries. A storage fault ends the node: it is
+//! never answered to a client.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use consensus::{Entry, EntryKind, LogIndex, LogPosition};
+use parking_lot::RwLock;
+use platform::{Disk, panics};
+use state_machine::{Command, Reader, StateMachine, StorageFault, WriteSet};
+use storage_engine::Engine;
+
+use crate::change_history::ChangeHistory;
+use crate::directory::engine_dirs;
+use crate::directory::entry_codec::encode_membership;
+use crate::error::{ExitReason, Fault};
+use crate::events::{ApplyWork, BackgroundWork, Event, StagedSnapshot};
+use crate::monitoring::notices::{Notices, Part};
+use crate::monitoring::status::Gauges;
+use crate::startup::replay::Replay;
+use crate::workers::applied_waiters::AppliedWaiters;
+use crate::workers::background::RetiredEngine;
+use crate::workers::core_worker::Exit;
+use crate::workers::mailbox::Mailbox;
+use crate::workers::prefetch::LookAhead;
+use crate::workers::waiter::Waiter;
+
+/// Entries after which waiting reads are let through, so that a long batch does not hold them up.
+const RELEASE_EVERY: u64 = 64;
+
+/// Opens the engine in a directory; the node's settings and callbacks are inside.
+pub(crate) type OpenEngine =
+    Box<dyn Fn(&std::path::Path) -> Result<Arc<dyn Engine>, StorageFault> + Send>;
+
+/// Owns the state machine.
+pub(crate) struct ApplyWorker<D: Disk> {
+    pub machine: StateMachine,
+    pub engine: Arc<dyn Engine>,
+    pub open_engine: OpenEngine,
+    pub disk: D,
+    pub engine_root: PathBuf,
+    /// The generation in use.
+    pub directory: PathBuf,
+    pub background: Arc<Mailbox<BackgroundWork>>,
+    pub cluster_id: [u8; 16],
+    pub reader: Arc<RwLock<Reader>>,
+    pub waiters: Arc<AppliedWaiters>,
+    pub core: Arc<Mailbox<Event>>,
+    pub replay: Replay,
+    pub notices: Notices,
+    pub gauges: Arc<Gauges>,
+    /// What those read who watch.
+    pub history: Arc<ChangeHistory<D>>,
+    /// Where helpers look up what entries will need; `None` where there are no threads for it.
+    pub look_ahead: Option<LookAhead>,
+}
+
+/// The worker, its inbox, and whom it tells how it ended.
+pub(crate) struct ApplySide<D: Disk> {
+    pub worker: ApplyWorker<D>,
+    pub inbox: Arc<Mailbox<ApplyWork>>,
+    pub exit: Arc<Exit>,
+}
+
+impl<D: Disk> ApplySide<D> {
+    /// Works off `items`; false after a fault, when nothing more is to be done.
+    pub fn work(&mut self, items: &mut Vec<ApplyWork>) -> bool {
+        let outcome = self.worker.process(items);
+        outcome.map_err(|fault| self.fail(fault)).is_ok()
+    }
+
+    /// The inbox is closed and worked off: the clean end.
+    pub fn finish(&mut self) {
+        match self.worker.finish() {
+            Ok(()) => self.exit.set(ExitReason::Stopped),
+            Err(fault) => self.fail(fault.into()),
+        }
+    }
+
+    fn fail(&self, reason: ExitReason) {
+        self.worker.core.push(Event::End(reason.clone()));
+        self.inbox.close();
+        // Should the core have ended already, this is how the fault becomes known.
+        self.exit.set(reason);
+    }
+}
+
+impl<D: Disk> ApplyWorker<D> {
+    /// Applies everything in `work`.
+    pub fn process(&mut self, work: &mut Vec<ApplyWork>) -> Result<(), ExitReason> {
+        let mut last = None;
+        let mut last_command = None;
+        let mut written = Vec::new();
+        if let Some(look_ahead) = &mut self.look_ahead {
+            look_ahead.begin(work);
+        }
+        for item in work.drain(..) {
+            match item {
+                ApplyWork::Entry { entry, waiter } => {
+                    let index = entry.index.0;
+                    self.check_format(&entry)?;
+                    if let EntryKind::Command(command) = &entry.kind {
+                        if !Command::is_time_mark(command) {
+                            self.gauges.worked.store(index, Ordering::Release);
+                        }
+                        last_command = Some(command.clone());
+                    }
+                    // Whoever proposes a client's write waits for it.
+                    let is_of_others = matches!(waiter, Waiter::Nobody);
+                    if self.gauges.has_open_transactions.load(Ordering::Relaxed) {
+                        self.machine.track_writes();
+                    }
+                    self.apply(entry, waiter).map_err(Fault::from)?;
+                    written.extend(self.machine.take_written().map(|it| (LogIndex(index), it)));
+                    if is_of_others {
+                        self.gauges.replicated.add(self.machine.change_counts());
+                    } else if let Some(warning) = self.machine.validation_warning() {
+                        self.notices.warn(Part::Command, warning.to_string());
+                    }
+                    let planned_ms = self.machine.planned_ms();
+                    self.history
+                        .append(index, planned_ms, self.machine.changes());
+                    self.replay.applied(index);
+                    if self.machine.wants_rotate() {
+                        self.seal(index);
+                    }
+                    if index.is_multiple_of(RELEASE_EVERY) {
+                        self.release(index, &mut written);
+                    }
+                    last = Some(index);
+                }
+                ApplyWork::Seal { done } => {
+                    let index = self.machine.applied().index;
+                    self.seal(index);
+                    done(index);
+                }
+                ApplyWork::Install { staged, done } => {
+                    // The snapshot contains later writes, whose times are unknown.
+                    last_command = None;
+                    self.gauges.written_ms.store(0, Ordering::Release);
+                    last = Some(self.install(staged)?);
+                    // The core thread waits for this answer, or has ended.
+                    done.try_send(()).ok();
+                }
+            }
+        }
+        if let Some(command) = last_command {
+            self.gauges
+                .applied_command_of(Command::planned_ms(&command));
+        }
+        if let Some(index) = last {
+            self.history.applied(index);
+            self.release(index, &mut written);
+            // Nobody waits for the core to know it: those who wait for an index were told.
+            self.core.push_patiently(Event::Applied(LogIndex(index)));
+        }
+        Ok(())
+    }
+
+    /// Releases the waiters up to `index`. The core learns first what the entries wrote, because a
+    /// waiting transaction asks it next.
+    fn release(&self, index: u64, written: &mut Vec<(LogIndex, WriteSet)>) {
+        if !written.is_empty() {
+            self.core
+                .push_patiently(Event::Written(std::mem::take(written)));
+        }
+        self.waiters.release(index);
+    }
+
+    /// Flushes everything, so that the next start has nothing to replay.
+    pub fn finish(&mut self) -> Result<(), Fault> {
+        self.engine.release_files();
+        self.rotate();
+        match self.engine.flush_all() {
+            // What a full disk kept from being flushed is in the log.
+            Err(fault) if fault.is_disk_full() => Ok(()),
+            outcome => Ok(outcome?),
+        }
+    }
+
+    /// Has everything flushed up to this index, the last one applied.
+    fn seal(&mut self, index: u64) {
+        // Said before the engine can say that it is flushed.
+        self.core.push(Event::Sealed(LogIndex(index)));
+        self.rotate();
+    }
+
+    fn rotate(&mut self) {
+        self.machine.before_rotate();
+        self.engine.rotate();
+    }
+
+    /// What cannot be read is not guessed at: this member would do something else than the others.
+    fn check_format(&self, entry: &Entry) -> Result<(), ExitReason> {
+        let EntryKind::Command(payload) = &entry.kind else {
+            return Ok(());
+        };
+        Command::check_version(payload).map_err(|error| {
+            ExitReason::NewerFormat(format!("log entry {}: {error}", entry.index.0))
+        })
+    }
+
+    fn apply(&mut self, entry: Entry, waiter: Waiter) -> Result<(), StorageFault> {
+        let position = entry.position();
+        let (index, term) = (entry.index.0, entry.term.0);
+        match entry.kind {
+            EntryKind::Noop => self.machine.apply_noop(index, term),
+            EntryKind::Membership(membership) => {
+                self.machine
+                    .apply_membership(index, term, &encode_membership(&membership));
+                waiter.membership_applied(index, &membership, self.cluster_id);
+            }
+            EntryKind::Command(payload) => {
+                let applying = panics::catch(|| self.machine.apply(index, term, &payload));
+                let reply =
+                    applying.unwrap_or_else(|panic| half_applied(position, &payload, &panic))?;
+                waiter.command_applied(index, reply);
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a staged snapshot the state. Snapshots that readers hold go on reading the old
+    /// generation's files.
+    fn install(&mut self, staged: StagedSnapshot) -> Result<u64, Fault> {
+        let index = staged.meta.position.index;
+        engine_dirs::make_current(&self.disk, &self.engine_root, &staged.directory, index)?;
+        let engine = (self.open_engine)(&staged.directory)?;
+        let mut machine = StateMachine::open(engine.clone())?;
+        machine.planned_before(self.machine.planned_ms());
+        let applied = machine.applied();
+        assert_eq!(
+            applied.index, staged.meta.position.index.0,
+            "the staged engine holds the snapshot it was staged from"
+        );
+        self.history.begin_at(applied.index);
+        *self.reader.write() = machine.reader();
+        self.machine = machine;
+        let old_engine = std::mem::replace(&mut self.engine, engine);
+        let old_directory = std::mem::replace(&mut self.directory, staged.directory.clone());
+        self.background.push(BackgroundWork::Retire(RetiredEngine {
+            engine: Arc::downgrade(&old_engine),
+            directory: old_directory,
+            seen_closed: false,
+        }));
+        Ok(applied.index)
+    }
+}
+
+/// A panic in the middle of an entry ends the member: what is half applied must not be served, and
+/// this thread owns the state. The message tells which entry it was, so that it can be looked at,
+/// and nothing of what is stored.
+fn half_applied(position: LogPosition, command: &[u8], panic: &panics::Panic) -> ! {
+    let summary = panics::catch(|| Command::decode(command).map(|command| command.summary()));
+    let summary = match summary {
+        Ok(Ok(summary)) => summary,
+        _ => format!("a command of {} bytes", command.len()),
+    };
+    panic!(
+        "log entry {} of term {} ({summary}) could not be applied: {panic}. This member ends, and will again when it comes to \
+         this entry: keep its data directory, and look for a newer version of the program or report this message",
+        position.index.0, position.term.0
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_that_panics_is_named_without_its_documents() {
+        let namespace = state_machine::Namespace::new("shop", "orders");
+        let command = Command::DropCollection { namespace }.encode();
+        let position = LogPosition {
+            index: LogIndex(17),
+            term: consensus::Term(3),
+        };
+        let panic = panics::catch(|| panic!("a rule is broken")).expect_err("it panics");
+        let caught = std::panic::catch_unwind(|| half_applied(position, &command, &panic));
+        let payload = caught
+            .map(|never: std::convert::Infallible| never)
+            .expect_err("it panics");
+        let message = payload
+            .downcast_ref::<String>()
+            .expect("a formatted message");
+        for part in [
+            "log entry 17 of term 3",
+            "drop shop.orders",
+            "a rule is broken",
+        ] {
+            assert!(message.contains(part), "{message}");
+        }
+    }
+}

@@ -1,0 +1,429 @@
+//! The core's side of one round: due ticks, housekeeping, and carrying out what the core asked for,
+//! in its order.
+//!
+//! Knows no threads: whoever runs it calls [`CoreWorker::wake`] when something waits or a tick is
+//! due.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use consensus::{LeadEnd, RoleName};
+use parking_lot::{Condvar, Mutex};
+use platform::{Clock, ProcessorWait};
+use state_machine::Command;
+
+use crate::cluster::peers::Peers;
+use crate::core::{Core, Outputs};
+use crate::directory::peers_file::KnownPeers;
+use crate::error::ExitReason;
+use crate::events::{ApplyWork, BackgroundWork, Event, LogWork, SegmentWork, StagedSnapshot};
+use crate::flow_control::rounds::Hold;
+use crate::monitoring::chronicle::Chronicle;
+use crate::monitoring::metrics::ReplicationClock;
+use crate::monitoring::notices::{Notices, Part};
+use crate::monitoring::status::{Gauges, NodeStatus, StatusBoard, feature_level_of};
+use crate::workers::applied_waiters::AppliedWaiters;
+use crate::workers::housekeeping::Housekeeping;
+use crate::workers::mailbox::Mailbox;
+
+/// Ticks made up for at most after the worker was held up; the rest of the lost time is let go.
+const TICKS_PER_WAKE_MAX: u32 = 2;
+/// Ticks between looks at what the leader should propose on its own.
+const HOUSEKEEPING_TICKS: u32 = 10;
+/// Turns on a processor after which it is looked how long they were waited for.
+const TURNS: u64 = 8;
+/// Looks without a newly applied entry after which a node counts as idle: half a minute.
+const IDLE_LOOKS: u32 = 300;
+
+/// Inboxes of the workers.
+#[derive(Clone)]
+pub(crate) struct Inboxes {
+    pub core: Arc<Mailbox<Event>>,
+    pub log: Arc<Mailbox<LogWork>>,
+    pub apply: Arc<Mailbox<ApplyWork>>,
+    pub background: Arc<Mailbox<BackgroundWork>>,
+    pub segments: Arc<Mailbox<SegmentWork>>,
+}
+
+impl Inboxes {
+    /// Empty ones, each of which refuses offers beyond so many items.
+    pub fn with_capacity(items_max: usize) -> Self {
+        Inboxes {
+            core: Arc::new(Mailbox::new(items_max)),
+            log: Arc::new(Mailbox::new(items_max)),
+            apply: Arc::new(Mailbox::new(items_max)),
+            background: Arc::new(Mailbox::new(items_max)),
+            segments: Arc::new(Mailbox::new(items_max)),
+        }
+    }
+}
+
+/// How the node ended, once it has.
+#[derive(Default)]
+pub(crate) struct Exit {
+    reason: Mutex<Option<ExitReason>>,
+    known: Condvar,
+}
+
+impl Exit {
+    /// The first reason stays.
+    pub fn set(&self, reason: ExitReason) {
+        self.reason.lock().get_or_insert(reason);
+        self.known.notify_all();
+    }
+
+    /// The reason, once the node has ended.
+    pub fn known(&self) -> Option<ExitReason> {
+        self.reason.lock().clone()
+    }
+
+    /// Waits for the end, at most this long; whether it has come.
+    pub fn wait_at_most(&self, time: Duration) -> bool {
+        let mut reason = self.reason.lock();
+        if reason.is_none() {
+            self.known.wait_for(&mut reason, time);
+        }
+        reason.is_some()
+    }
+
+    pub fn wait(&self) -> ExitReason {
+        let mut reason = self.reason.lock();
+        loop {
+            match &*reason {
+                Some(reason) => return reason.clone(),
+                None => self.known.wait(&mut reason),
+            }
+        }
+    }
+}
+
+/// The core and everything it hands work to.
+pub(crate) struct CoreWorker<C: Clock> {
+    pub core: Core,
+    /// What consensus asked for when it was made.
+    pub first: Option<consensus::Effects>,
+    pub inboxes: Inboxes,
+    pub peers: Arc<dyn Peers>,
+    pub waiters: Arc<AppliedWaiters>,
+    pub board: Arc<StatusBoard>,
+    pub gauges: Arc<Gauges>,
+    pub housekeeping: Housekeeping<C>,
+    pub clock: C,
+    pub tick: Duration,
+    pub exit: Arc<Exit>,
+    pub next_tick: Duration,
+    pub ticks_to_housekeeping: u32,
+    /// Set while the background worker has something to tidy up.
+    pub upkeep: Arc<AtomicBool>,
+    /// Called when the core is about to wait for the apply worker: does nothing where that one has
+    /// a thread of its own, runs it where it has not.
+    pub let_apply_work: Box<dyn FnMut() + Send>,
+    /// Says in the directory that what is in it is damaged, and what.
+    pub record_damage: Box<dyn Fn(&str) + Send>,
+    /// The last entry applied when it was last looked, and how often it has been the same since.
+    pub idle_at: (u64, u32),
+    pub replication: ReplicationClock,
+    /// How long this thread had waited for a processor when it was last looked.
+    pub processor_wait: ProcessorWait,
+    /// Hears when the disk fills up, and when there is free space again.
+    pub notices: Notices,
+    /// Tells the log who leads and who is lost.
+    pub chronicle: Chronicle,
+    /// The members as last handed on to be written down.
+    pub recorded_peers: String,
+}
+
+impl<C: Clock> CoreWorker<C> {
+    /// Carries out what consensus asked for at its start.
+    pub fn begin(&mut self) {
+        self.next_tick = self.clock.monotonic() + self.tick;
+        self.publish(None);
+        if let Some(first) = self.first.take() {
+            let out = self.core.begin(first);
+            self.hand_out(out);
+        }
+    }
+
+    /// How long it may sleep if nothing comes in, and how many proposals may come in meanwhile.
+    pub fn rest(&self) -> Hold {
+        let now = self.clock.monotonic();
+        self.core.rest(now, self.next_tick.saturating_sub(now))
+    }
+
+    /// Works off `events` and the ticks that are due. Returns false when the node has ended:
+    /// nothing more is to be done.
+    pub fn wake(&mut self, events: &mut Vec<Event>) -> bool {
+        let (ticks, skipped) = self.due_ticks();
+        if skipped {
+            // Before the reads that came in meanwhile: a lease may have ended.
+            events.insert(0, Event::TicksSkipped);
+        }
+        if let Some(reason) = ending(events) {
+            self.end(reason, events);
+            return false;
+        }
+        if ticks > 0 {
+            self.look_at_processors();
+        }
+        self.keep_house(ticks, events);
+        self.round(events, ticks);
+        true
+    }
+
+    /// The ticks to make up for, and whether more time than theirs has passed.
+    fn due_ticks(&mut self) -> (u32, bool) {
+        let now = self.clock.monotonic();
+        let mut ticks = 0;
+        while now >= self.next_tick && ticks < TICKS_PER_WAKE_MAX {
+            self.next_tick += self.tick;
+            ticks += 1;
+        }
+        let skipped = now >= self.next_tick;
+        if skipped {
+            self.next_tick = now + self.tick;
+        }
+        (ticks, skipped)
+    }
+
+    fn look_at_processors(&mut self) {
+        let now = self.clock.processor_wait();
+        if let Some(mean) = now.mean_since(&self.processor_wait, TURNS) {
+            self.processor_wait = now;
+            self.core.waited_for_processor(mean);
+        }
+        let gathers = self.core.gathers_reads();
+        self.gauges.gathers_reads.store(gathers, Ordering::Relaxed);
+    }
+
+    fn keep_house(&mut self, ticks: u32, events: &mut Vec<Event>) {
+        self.ticks_to_housekeeping = self.ticks_to_housekeeping.saturating_sub(ticks);
+        if self.ticks_to_housekeeping == 0 {
+            self.ticks_to_housekeeping = HOUSEKEEPING_TICKS;
+            self.release_versions_when_idle();
+            let now = self.clock.monotonic();
+            let health = self.peers.health();
+            self.chronicle.look(&self.board.latest(), &health, now);
+            if self.core.writable() {
+                let level = self.core.feature_level().0;
+                // Only others can be behind.
+                let marks = level >= Command::time_mark(0).feature_level()
+                    && self.core.replica().membership().members.len() > 1;
+                let written_ms = marks.then(|| self.gauges.written_ms());
+                events.extend(self.housekeeping.next(level, written_ms));
+            }
+            if self.upkeep.load(Ordering::Acquire) && self.inboxes.background.is_empty() {
+                let now = self.clock.monotonic();
+                self.inboxes.background.push(BackgroundWork::Tidy { now });
+            }
+        }
+    }
+
+    fn release_versions_when_idle(&mut self) {
+        let applied = self.gauges.worked.load(Ordering::Acquire);
+        let (before, looks) = self.idle_at;
+        let looks = if applied == before {
+            looks.saturating_add(1)
+        } else {
+            0
+        };
+        self.idle_at = (applied, looks);
+        if looks == IDLE_LOOKS {
+            self.inboxes
+                .background
+                .push(BackgroundWork::ReleaseVersions);
+        }
+    }
+
+    /// A staged snapshot is stepped by itself, so that what is applied before and after it stays
+    /// apart.
+    fn round(&mut self, events: &mut Vec<Event>, ticks: u32) {
+        while let Some(at) = events
+            .iter()
+            .position(|event| matches!(event, Event::SnapshotStaged(_)))
+        {
+            let rest = events.split_off(at + 1);
+            let staged = events.pop().expect("a staged snapshot was just found");
+            let now = self.clock.monotonic();
+            let before = self.core.process(events, 0, now);
+            self.hand_out(before);
+            let installed = self.core.process(&mut vec![staged], 0, now);
+            self.hand_out(installed);
+            *events = rest;
+        }
+        let now = self.clock.monotonic();
+        let out = self.core.process(events, ticks, now);
+        self.hand_out(out);
+        if ticks > 0 {
+            self.measure_lag();
+        }
+    }
+
+    fn measure_lag(&self) {
+        let replica = self.core.replica();
+        let lag = replica.progress().into_iter().map(|(peer, progress)| {
+            let matched = progress.match_index.unwrap_or_default();
+            (peer, replica.commit().0.saturating_sub(matched.0))
+        });
+        *self.gauges.peer_lag.write() = lag.filter(|(peer, _)| *peer != replica.id()).collect();
+    }
+
+    /// Hands out what the core asks for.
+    fn hand_out(&mut self, out: Outputs) {
+        if let Some(staged) = out.install
+            && !self.install(staged)
+        {
+            return;
+        }
+        for work in out.log {
+            self.inboxes.log.push(work);
+        }
+        if !out.send_now.is_empty() {
+            self.peers.send(out.send_now);
+        }
+        for work in out.apply {
+            self.inboxes.apply.push(work);
+        }
+        self.measure();
+        if let Some(term) = out.transfer_term {
+            self.chronicle.note_transfer(term);
+        }
+        if out.status_changed {
+            self.publish(out.lead_ended);
+        }
+        for (index, done) in out.reads {
+            self.waiters.wait(index.0, done);
+        }
+        for answer in out.answers {
+            answer();
+        }
+        for work in out.background {
+            self.inboxes.background.push(work);
+        }
+    }
+
+    /// Has the state replaced, and waits for it: the log may be reset only after the new state is
+    /// in place. False when the apply worker ended with a fault, whose event is on its way.
+    fn install(&mut self, staged: StagedSnapshot) -> bool {
+        let (done, installed) = crossbeam_channel::bounded(1);
+        self.inboxes.apply.push(ApplyWork::Install { staged, done });
+        (self.let_apply_work)();
+        installed.recv().is_ok()
+    }
+
+    fn measure(&mut self) {
+        let replica = self.core.replica();
+        Gauges::set(&self.gauges.commit, replica.commit());
+        Gauges::set(&self.gauges.last, replica.last().index);
+        self.gauges.queues.set(self.core.queue_bytes());
+        let has_open_transactions = self.core.has_open_transactions();
+        let gauge = &self.gauges.has_open_transactions;
+        gauge.store(has_open_transactions, Ordering::Relaxed);
+        let leads = replica.role() == RoleName::Leader;
+        if !leads {
+            self.waiters.not_leading();
+        }
+        let ends = leads.then(|| (replica.last().index.0, replica.commit().0));
+        let (now, counters) = (self.clock.monotonic(), &self.gauges.replication);
+        self.replication.round(ends, now, counters);
+    }
+
+    /// Has the members written down when they are others than before.
+    fn record_peers(&mut self) {
+        let status = self.board.latest();
+        let membership = self.core.replica().membership();
+        let known = KnownPeers::of(status.cluster_id, status.id, membership).render();
+        // A member that joins knows nobody yet, and was told whom to ask.
+        if known != self.recorded_peers && !membership.members.is_empty() {
+            self.recorded_peers.clone_from(&known);
+            let work = BackgroundWork::RecordPeers(known);
+            self.inboxes.background.push(work);
+        }
+    }
+
+    fn tell_of_disk_space(&self, before: Option<&str>) {
+        match (before, self.core.disk_full()) {
+            (None, Some(what)) => {
+                let sentence = format!(
+                    "the disk is full ({what}): this member rejects writes until space is freed"
+                );
+                self.notices.warn(Part::Storage, sentence);
+            }
+            (Some(_), None) => {
+                self.notices
+                    .say(Part::Storage, "the disk has free space again");
+            }
+            _ => {}
+        }
+    }
+
+    fn publish(&mut self, lead_ended: Option<LeadEnd>) {
+        self.record_peers();
+        if let Some(level) = self.core.feature_floor() {
+            self.inboxes
+                .background
+                .push(BackgroundWork::RaiseFeatureFloor(level));
+        }
+        let replica = self.core.replica();
+        let old = self.board.latest();
+        self.tell_of_disk_space(old.disk_full.as_deref());
+        let membership = replica.membership().clone();
+        self.peers.set_peers(self.core.peer_addresses());
+        let new = NodeStatus {
+            cluster_id: old.cluster_id,
+            id: old.id,
+            role: replica.role(),
+            term: replica.term(),
+            leader: replica.leader(),
+            writable: self.core.writable(),
+            feature_level: feature_level_of(&membership),
+            membership,
+            settled: self.core.settled(),
+            caught_up: self.core.caught_up(),
+            removed: self.core.removed(),
+            disk_full: self.core.disk_full().map(str::to_owned),
+            revision: old.revision,
+        };
+        let now = self.clock.monotonic();
+        self.chronicle.status_changed(&old, &new, lead_ended, now);
+        self.board.publish(new);
+    }
+
+    /// Everybody who waits is answered, those too whose request was not looked at yet.
+    fn end(&mut self, reason: ExitReason, events: &mut Vec<Event>) {
+        self.core.set_stopping();
+        // Before anybody is turned away: drivers that still find a primary here would come straight
+        // back.
+        self.publish(None);
+        self.inboxes.core.close();
+        self.inboxes.core.take(events);
+        for answer in self.core.turn_away(events) {
+            answer();
+        }
+        if let ExitReason::Damaged(what) = &reason {
+            (self.record_damage)(what);
+        }
+        // Before the apply worker comes to its clean end and gives that as the reason.
+        if reason != ExitReason::Stopped {
+            self.exit.set(reason);
+        }
+        self.inboxes.log.close();
+        self.inboxes.apply.close();
+        self.inboxes.background.close();
+        self.inboxes.segments.close();
+        for answer in self.core.abandon() {
+            answer();
+        }
+        self.waiters.abandon();
+    }
+}
+
+/// Why the node is to end, if it is: the first fault, which outranks a wish to stop.
+fn ending(events: &[Event]) -> Option<ExitReason> {
+    let reasons = events.iter().filter_map(|event| match event {
+        Event::End(reason) => Some(reason),
+        _ => None,
+    });
+    let first = reasons.min_by_key(|reason| **reason == ExitReason::Stopped);
+    first.cloned()
+}

@@ -1,0 +1,109 @@
+//! Who waits for a proposal, and what each hears of its end: all of it is said here.
+
+use consensus::{Membership, MembershipRefusal};
+use crossbeam_channel::Sender;
+use peer_transport::JoinReply;
+use state_machine::Reply;
+
+use crate::config::MemberContext;
+use crate::directory::entry_codec::encode_membership;
+use crate::events::{MembershipDone, MembershipOutcome, ProposeDone, ProposeOutcome};
+
+/// Who waits for a proposal.
+pub(crate) enum Waiter {
+    Client(ProposeDone),
+    /// A directory that asks to be a member.
+    Join {
+        directory: [u8; 16],
+        reply: Sender<JoinReply>,
+    },
+    /// An operator's change of the members.
+    Change(MembershipDone),
+    /// The node proposed it by itself.
+    Nobody,
+}
+
+impl Waiter {
+    /// The command at this index is applied.
+    pub fn command_applied(self, index: u64, reply: Reply) {
+        if let Waiter::Client(done) = self {
+            done(ProposeOutcome::Applied { index, reply });
+        }
+    }
+
+    /// The membership at this index is applied.
+    pub fn membership_applied(self, index: u64, membership: &Membership, cluster_id: [u8; 16]) {
+        match self {
+            Waiter::Join { directory, reply } => {
+                say(&reply, admission(directory, membership, cluster_id));
+            }
+            Waiter::Change(done) => done(MembershipOutcome::Applied { index }),
+            Waiter::Client(_) | Waiter::Nobody => {}
+        }
+    }
+
+    /// It was not applied here, and `outcome` says what is known of it.
+    pub fn not_applied(self, outcome: ProposeOutcome) {
+        match self {
+            Waiter::Client(done) => done(outcome),
+            Waiter::Join { reply, .. } => {
+                say(
+                    &reply,
+                    not_now("the leader changed while joining".to_owned()),
+                );
+            }
+            Waiter::Change(done) => done(match outcome {
+                ProposeOutcome::NotLeader { leader } => MembershipOutcome::NotLeader { leader },
+                ProposeOutcome::Overloaded
+                | ProposeOutcome::DiskFull { .. }
+                | ProposeOutcome::HeldBy(_)
+                | ProposeOutcome::CheckAgain { .. }
+                | ProposeOutcome::TransactionOvertaken => {
+                    MembershipOutcome::NotLeader { leader: None }
+                }
+                ProposeOutcome::Stopping => MembershipOutcome::Stopping,
+                ProposeOutcome::Unknown | ProposeOutcome::Applied { .. } => {
+                    MembershipOutcome::Unknown
+                }
+            }),
+            Waiter::Nobody => {}
+        }
+    }
+
+    /// Consensus refused the change of the members.
+    pub fn refused(self, refusal: MembershipRefusal) {
+        match self {
+            Waiter::Join { reply, .. } => {
+                let reason = format!("the membership cannot be changed now: {refusal}");
+                say(&reply, not_now(reason));
+            }
+            Waiter::Change(done) => done(MembershipOutcome::Refused(refusal)),
+            Waiter::Client(_) | Waiter::Nobody => {}
+        }
+    }
+}
+
+/// Whoever asked may have given up waiting.
+fn say(reply: &Sender<JoinReply>, answer: JoinReply) {
+    reply.try_send(answer).ok();
+}
+
+fn not_now(reason: String) -> JoinReply {
+    JoinReply::NotNow { reason }
+}
+
+/// What a directory hears once a membership is applied that was to admit it.
+fn admission(directory: [u8; 16], membership: &Membership, cluster_id: [u8; 16]) -> JoinReply {
+    let admitted = membership
+        .members
+        .iter()
+        .find(|(_, member)| MemberContext::decode(&member.context).directory == directory);
+    match admitted {
+        Some((id, _)) => JoinReply::Accepted {
+            cluster_id,
+            node_id: *id,
+            context: encode_membership(membership),
+        },
+        None => not_now("the replaced member has been removed; try again".to_owned()),
+    }
+}

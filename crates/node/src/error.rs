@@ -144,6 +144,26 @@ pub enum StartError {
         /// Why, and what to do instead.
         why: String,
     },
+    /// An embedded node was asked to open the directory of a member of a larger cluster.
+    #[error(
+        "{path} belongs to a cluster with other members and cannot be opened as an embedded \
+         database; run it with `cstore serve`, or remove the other members first"
+    )]
+    ClusterMember {
+        /// The data directory.
+        path: PathBuf,
+    },
+    /// An embedded node recovered its directory but cannot accept writes.
+    #[error("cannot open {path}: {what}")]
+    NotReady {
+        /// The data directory.
+        path: PathBuf,
+        /// The obstacle.
+        what: String,
+    },
+    /// An embedded node ended before it was ready, for example during replay.
+    #[error("{0}")]
+    Ended(ExitReason),
     /// The peer transport could not start, or no member admitted this node.
     #[error(transparent)]
     Transport(#[from] peer_transport::TransportError),
@@ -232,6 +252,8 @@ pub enum ExitReason {
     /// What this member had written cannot be read back. It says so in its directory, and the next
     /// start repairs it.
     Damaged(String),
+    /// The thread of this name panicked. A server aborts the process instead.
+    Panicked(String),
 }
 
 impl From<Fault> for ExitReason {
@@ -259,6 +281,7 @@ impl std::fmt::Display for ExitReason {
                 f,
                 "this member's data is corrupt: {what}; restart it to resync from the other members"
             ),
+            ExitReason::Panicked(thread) => write!(f, "the {thread} thread panicked"),
         }
     }
 }

@@ -486,7 +486,7 @@ impl Node {
     }
 
     /// Why the node ended, once it has.
-    pub(crate) fn exit_reason(&self) -> Option<ExitReason> {
+    pub fn exit_reason(&self) -> Option<ExitReason> {
         self.parts.exit.known()
     }
 

@@ -12,6 +12,7 @@
 //! (`prefetch`). Each thread's work is a plain function of its inbox (`core_worker`, `log_worker`,
 //! `apply_worker`, `background`); `parts` builds them, `threads` is the only place that knows
 //! threads exist, and [`SteppedNode`] offers the same workers to a caller who steps them.
+//! [`EmbeddedNode`] runs them inside an application, without a network.
 //!
 //! Not in here: MongoDB, HTTP, operating-system calls (they are `platform`'s), test hooks.
 #![forbid(unsafe_code)]
@@ -67,6 +68,7 @@ pub use monitoring::metrics::{
 pub use monitoring::notices::{Detail, Notice, Notices, Part, Severity};
 pub use monitoring::status::{Indices, NodeStatus, Observer};
 pub use peer_transport::{KeyFile, KeyFileError, NothingTellsMembers, Security};
+pub use startup::embedded::EmbeddedNode;
 pub use startup::founding::{Founding, found};
 pub use startup::last_resort::{
     AcceptedLosses, DirectoryReport, LastResort, examine_directory, examine_directory_with,

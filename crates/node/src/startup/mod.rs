@@ -1,5 +1,6 @@
 //! From a data directory to a node: bootstrap, crash recovery, repair and disaster recovery.
 
+pub(crate) mod embedded;
 pub(crate) mod founding;
 pub(crate) mod last_resort;
 pub(crate) mod new_history;

@@ -72,6 +72,13 @@ pub(crate) fn open<D: Disk, C: Clock>(
         return Err(error);
     };
     if !rebuild_engine(disk, config, &error)? {
+        if machine.is_embedded {
+            return Err(StartError::Unrepairable {
+                path: config.data_dir.clone(),
+                cause,
+                why: "it was opened as an embedded database".to_owned(),
+            });
+        }
         let was = identity.as_ref();
         repair::run(disk, config, &*machine.entropy, joiner, was, cause)?;
     }

@@ -62,6 +62,8 @@ pub(crate) struct Machine<D, C> {
     pub entropy: Arc<dyn Entropy + Send + Sync>,
     pub engines: Arc<dyn Engines>,
     pub joiner: Joiner,
+    /// No other member can repair the directory, and the node writes nothing while idle.
+    pub is_embedded: bool,
 }
 
 /// What works a node's inboxes off.
@@ -152,6 +154,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
         exit: Arc::default(),
         upkeep,
         builds_driven_by_clients: Arc::default(),
+        is_embedded: machine.is_embedded,
     };
     let log_reader = log.reader();
     let workers = Workers {
@@ -213,6 +216,7 @@ struct Wiring<'a, D, C> {
     /// Set while the background worker has something to tidy up.
     upkeep: Arc<AtomicBool>,
     builds_driven_by_clients: Arc<AtomicUsize>,
+    is_embedded: bool,
 }
 
 impl<D: Disk, C: Clock> Wiring<'_, D, C> {
@@ -332,7 +336,8 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
                 self.clock.clone(),
                 self.reader.clone(),
                 self.builds_driven_by_clients.clone(),
-            ),
+            )
+            .with_session_expiry(!self.is_embedded),
             clock: self.clock.clone(),
             tick: self.config.tick,
             exit: self.exit.clone(),

@@ -28,7 +28,7 @@ use crate::monitoring::notices::Part;
 use crate::startup::founding;
 use crate::startup::parts::{self, Joiner, Machine};
 use crate::startup::recovery::{log_dir, log_options};
-use crate::workers::threads;
+use crate::workers::{prefetch, threads};
 
 /// How long a joining node looks for a member that admits it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -88,6 +88,7 @@ impl Node {
             joiner: Box::new(move |addresses, request, timeout| {
                 peer_transport::request_join(&security, addresses, request, timeout)
             }),
+            is_embedded: false,
         };
         let mut connected = Weak::new();
         let (node, workers) = parts::build(config, machine, lock, |identity, inbound| {
@@ -101,7 +102,7 @@ impl Node {
             Ok(transport)
         })?;
         demand_proof_once_all_can(&node, connected, config);
-        let threads = threads::spawn(workers)
+        let threads = threads::spawn(workers, prefetch::HELPERS)
             .map_err(|source| StartError::io("start threads for", &config.data_dir, source))?;
         node.run_by(threads);
         node.announce();

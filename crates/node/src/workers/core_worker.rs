@@ -57,6 +57,15 @@ impl Inboxes {
             segments: Arc::new(Mailbox::new(items_max)),
         }
     }
+
+    /// Closes all inboxes, which ends every worker but the core.
+    pub fn close(&self) {
+        self.core.close();
+        self.log.close();
+        self.apply.close();
+        self.background.close();
+        self.segments.close();
+    }
 }
 
 /// How the node ended, once it has.
@@ -407,10 +416,7 @@ impl<C: Clock> CoreWorker<C> {
         if reason != ExitReason::Stopped {
             self.exit.set(reason);
         }
-        self.inboxes.log.close();
-        self.inboxes.apply.close();
-        self.inboxes.background.close();
-        self.inboxes.segments.close();
+        self.inboxes.close();
         for answer in self.core.abandon() {
             answer();
         }

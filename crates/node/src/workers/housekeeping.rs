@@ -43,6 +43,7 @@ struct Reading {
 pub(crate) struct Housekeeping<C: Clock> {
     clock: C,
     reader: Arc<RwLock<Reader>>,
+    expires_sessions: bool,
     next_session_expiry: Duration,
     /// The wall clock as it was read here, oldest first, once a period and for one session timeout.
     readings: VecDeque<Reading>,
@@ -74,6 +75,7 @@ impl<C: Clock> Housekeeping<C> {
         Housekeeping {
             clock,
             reader,
+            expires_sessions: true,
             next_session_expiry,
             readings: VecDeque::new(),
             under_way: Arc::default(),
@@ -82,6 +84,12 @@ impl<C: Clock> Housekeeping<C> {
             sessions_limit: Arc::new(AtomicU32::new(SESSIONS_PER_COMMAND)),
             last_write: (None, Duration::ZERO),
         }
+    }
+
+    /// Session expiry writes a log entry every minute, also on an idle node.
+    pub fn with_session_expiry(mut self, expires_sessions: bool) -> Self {
+        self.expires_sessions = expires_sessions;
+        self
     }
 
     /// The next proposal for a cluster of this feature level; `None` when there is nothing to do or
@@ -155,6 +163,9 @@ impl<C: Clock> Housekeeping<C> {
             && let Some(command) = self.reader.read().background_command()
         {
             return Some(command);
+        }
+        if !self.expires_sessions {
+            return None;
         }
         let last_used_before_ms = self.unused_since()?;
         if let Some(after) = self.session_expiry_after.lock().take() {

@@ -144,6 +144,7 @@ impl<D: Disk, C: Clock> SteppedNode<D, C> {
             entropy,
             engines,
             joiner,
+            is_embedded: false,
         };
         let mut handler: Option<Arc<dyn Handler>> = None;
         let (node, workers) = parts::build(config, machine, lock, |_, inbound| {

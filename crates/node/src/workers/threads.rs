@@ -1,7 +1,10 @@
 //! The node's threads: each sleeps on its worker's inbox and lets the worker work it off.
 //!
-//! The only place that knows threads exist. A storage fault on any of them ends all of them.
+//! The only place that knows threads exist. A storage fault or a panic on any of them ends all of
+//! them.
 
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -9,19 +12,145 @@ use std::time::{Duration, Instant};
 use platform::{Clock, Disk};
 use state_machine::limits::STACK_BYTES;
 
-use crate::error::Fault;
+use crate::error::{ExitReason, Fault};
 use crate::events::{Event, StoragePart, end_worker};
 use crate::startup::parts::Workers;
 use crate::workers::apply_worker::ApplySide;
-use crate::workers::core_worker::CoreWorker;
+use crate::workers::core_worker::{CoreWorker, Exit, Inboxes};
 use crate::workers::log_worker::FullDiskReporter;
 use crate::workers::mailbox::Mailbox;
-use crate::workers::prefetch::{self, LookAhead, Prefetcher};
+use crate::workers::prefetch::{LookAhead, Prefetcher};
 
 /// How many times as long as it took the rest after a step of the segments' allocator is.
 const SEGMENTS_REST_RATIO: u32 = 4;
 /// The longest such rest.
 const SEGMENTS_REST_MAX: Duration = Duration::from_millis(50);
+
+/// Starts the threads of a node, among them `prefetch_threads` helpers of the apply thread.
+pub(crate) fn spawn<D: Disk, C: Clock>(
+    workers: Workers<D, C>,
+    prefetch_threads: usize,
+) -> io::Result<Vec<JoinHandle<()>>> {
+    let mut threads = Threads {
+        inboxes: workers.core.inboxes.clone(),
+        exit: workers.core.exit.clone(),
+        started: Vec::new(),
+    };
+    let Err(error) = threads.spawn_all(workers, prefetch_threads) else {
+        return Ok(threads.started);
+    };
+    // The caller is about to unlock the directory.
+    threads.exit.set(ExitReason::Stopped);
+    threads.inboxes.close();
+    for thread in threads.started {
+        thread.join().ok();
+    }
+    Err(error)
+}
+
+struct Threads {
+    inboxes: Inboxes,
+    exit: Arc<Exit>,
+    started: Vec<JoinHandle<()>>,
+}
+
+impl Threads {
+    fn spawn_all<D: Disk, C: Clock>(
+        &mut self,
+        workers: Workers<D, C>,
+        prefetch_threads: usize,
+    ) -> io::Result<()> {
+        let Workers {
+            core,
+            mut log,
+            mut apply,
+            mut background,
+            archiver,
+        } = workers;
+        let inboxes = self.inboxes.clone();
+        let allocator = log.log.background_allocator();
+        let segments = inboxes.segments.clone();
+        let resting = inboxes.segments.clone();
+        let mut segments_report = FullDiskReporter::new(StoragePart::Segments, &inboxes.core);
+        let prefetcher = Arc::new(Prefetcher::new(core.gauges.clone()));
+        apply.worker.look_ahead = Some(LookAhead::new(prefetcher.clone()));
+        let reader = apply.worker.reader.clone();
+        self.spawn_worker("log", inboxes.log, move |work| {
+            log.round_beside(work, &segments)
+        })?;
+        self.spawn_worker("segments", inboxes.segments, move |work| {
+            work.clear();
+            let mut began = Instant::now();
+            // While the disk is full it is asked to again.
+            while segments_report.checked(allocator.step())? == Some(true) && !resting.is_closed() {
+                // The log's syncs go between; should the log need a segment sooner, it makes it
+                // itself.
+                let rest = began.elapsed() * SEGMENTS_REST_RATIO;
+                resting.rest(rest.min(SEGMENTS_REST_MAX));
+                began = Instant::now();
+            }
+            Ok(())
+        })?;
+        self.spawn("apply", Some(STACK_BYTES), move || run_apply(apply))?;
+        self.spawn_worker("background", inboxes.background, move |work| {
+            background.round(work)
+        })?;
+        for number in 0..prefetch_threads {
+            let (prefetcher, reader) = (prefetcher.clone(), reader.clone());
+            let help = move || prefetcher.help(&reader);
+            self.spawn(&format!("prefetch-{number}"), Some(STACK_BYTES), help)?;
+        }
+        if let Some(archiver) = archiver {
+            self.spawn("archive", None, move || archiver.run())?;
+        }
+        self.spawn("core", None, move || run_core(core))
+    }
+
+    /// Starts a thread that feeds `work` what its inbox holds until it is closed; a fault is told
+    /// to the core.
+    fn spawn_worker<T: Send + 'static>(
+        &mut self,
+        name: &str,
+        inbox: Arc<Mailbox<T>>,
+        mut work: impl FnMut(&mut Vec<T>) -> Result<(), Fault> + Send + 'static,
+    ) -> io::Result<()> {
+        let core = self.inboxes.core.clone();
+        self.spawn(name, None, move || {
+            let mut items = Vec::new();
+            while inbox.drain(&mut items, None) {
+                if let Err(fault) = work(&mut items) {
+                    end_worker(&inbox, &core, fault);
+                    return;
+                }
+            }
+        })
+    }
+
+    /// Starts a thread whose panic ends the node. A server's panic hook aborts the process first.
+    fn spawn(
+        &mut self,
+        name: &str,
+        stack_bytes: Option<usize>,
+        body: impl FnOnce() + Send + 'static,
+    ) -> io::Result<()> {
+        let mut builder = std::thread::Builder::new().name(name.to_owned());
+        if let Some(bytes) = stack_bytes {
+            builder = builder.stack_size(bytes);
+        }
+        let (inboxes, exit) = (self.inboxes.clone(), self.exit.clone());
+        let reason = ExitReason::Panicked(name.to_owned());
+        self.started.push(builder.spawn(move || {
+            // Not `panics::catch`, which would keep the server's hook from aborting.
+            if catch_unwind(AssertUnwindSafe(body)).is_err() {
+                exit.set(reason.clone());
+                inboxes.core.push(Event::End(reason));
+                // The core may be the thread that panicked, so it cannot be left to close them.
+                inboxes.close();
+            }
+        })?);
+        Ok(())
+    }
+}
 
 /// Runs the core until the node ends.
 fn run_core<C: Clock>(mut worker: CoreWorker<C>) {
@@ -37,109 +166,23 @@ fn run_core<C: Clock>(mut worker: CoreWorker<C>) {
     }
 }
 
-/// Starts a thread that feeds `work` what its inbox holds until it is closed; a fault is told to
-/// the core.
-fn spawn_worker<T: Send + 'static>(
-    name: &str,
-    inbox: Arc<Mailbox<T>>,
-    core: Arc<Mailbox<Event>>,
-    mut work: impl FnMut(&mut Vec<T>) -> Result<(), Fault> + Send + 'static,
-) -> std::io::Result<JoinHandle<()>> {
-    std::thread::Builder::new()
-        .name(name.to_owned())
-        .spawn(move || {
-            let mut items = Vec::new();
-            while inbox.drain(&mut items, None) {
-                if let Err(fault) = work(&mut items) {
-                    end_worker(&inbox, &core, fault);
-                    return;
-                }
-            }
-        })
-}
-
 /// The apply thread: works its inbox off, then flushes, so that the next start has nothing to
-/// replay.
-fn spawn_apply<D: Disk>(mut side: ApplySide<D>) -> std::io::Result<JoinHandle<()>> {
-    std::thread::Builder::new()
-        .name("apply".to_owned())
-        .stack_size(STACK_BYTES)
-        .spawn(move || {
-            let inbox = side.inbox.clone();
-            let mut items = Vec::new();
-            let mut is_healthy = true;
-            while is_healthy && inbox.drain(&mut items, None) {
-                is_healthy = side.work(&mut items);
-            }
-            if is_healthy {
-                side.finish();
-            }
-            // Clones of the node keep the engine alive after the directory lock is released.
-            side.worker.engine.close();
-        })
-}
-
-/// Starts the threads of a node.
-pub(crate) fn spawn<D: Disk, C: Clock>(
-    workers: Workers<D, C>,
-) -> std::io::Result<Vec<JoinHandle<()>>> {
-    let Workers {
-        core,
-        mut log,
-        mut apply,
-        mut background,
-        archiver,
-    } = workers;
-    let inboxes = core.inboxes.clone();
-    let core_inbox = inboxes.core.clone();
-    let allocator = log.log.background_allocator();
-    let segments = inboxes.segments.clone();
-    let resting = inboxes.segments.clone();
-    let mut segments_report = FullDiskReporter::new(StoragePart::Segments, &inboxes.core);
-    let prefetcher = Arc::new(Prefetcher::new(core.gauges.clone()));
-    apply.worker.look_ahead = Some(LookAhead::new(prefetcher.clone()));
-    let reader = apply.worker.reader.clone();
-    let mut threads = vec![
-        spawn_worker("log", inboxes.log, core_inbox.clone(), move |work| {
-            log.round_beside(work, &segments)
-        })?,
-        spawn_worker(
-            "segments",
-            inboxes.segments.clone(),
-            core_inbox.clone(),
-            move |work| {
-                work.clear();
-                let mut began = Instant::now();
-                // While the disk is full it is asked to again.
-                while segments_report.checked(allocator.step())? == Some(true)
-                    && !resting.is_closed()
-                {
-                    // The log's syncs go between; should the log need a segment sooner, it makes it
-                    // itself.
-                    let rest = began.elapsed() * SEGMENTS_REST_RATIO;
-                    resting.rest(rest.min(SEGMENTS_REST_MAX));
-                    began = Instant::now();
-                }
-                Ok(())
-            },
-        )?,
-        spawn_apply(apply)?,
-        spawn_worker("background", inboxes.background, core_inbox, move |work| {
-            background.round(work)
-        })?,
-    ];
-    for number in 0..prefetch::HELPERS {
-        let (prefetcher, reader) = (prefetcher.clone(), reader.clone());
-        let builder = std::thread::Builder::new()
-            .name(format!("prefetch-{number}"))
-            .stack_size(STACK_BYTES);
-        threads.push(builder.spawn(move || prefetcher.help(&reader))?);
+/// replay. After a panic it flushes nothing more, because an entry may be half applied.
+fn run_apply<D: Disk>(mut side: ApplySide<D>) {
+    let inbox = side.inbox.clone();
+    let outcome = catch_unwind(AssertUnwindSafe(|| {
+        let mut items = Vec::new();
+        let mut is_healthy = true;
+        while is_healthy && inbox.drain(&mut items, None) {
+            is_healthy = side.work(&mut items);
+        }
+        if is_healthy {
+            side.finish();
+        }
+    }));
+    // Clones of the node keep the engine alive after the directory lock is released.
+    side.worker.engine.close();
+    if let Err(panic) = outcome {
+        resume_unwind(panic);
     }
-    if let Some(archiver) = archiver {
-        let builder = std::thread::Builder::new().name("archive".to_owned());
-        threads.push(builder.spawn(move || archiver.run())?);
-    }
-    let builder = std::thread::Builder::new().name("core".to_owned());
-    threads.push(builder.spawn(move || run_core(core))?);
-    Ok(threads)
 }

@@ -5,6 +5,7 @@
 //! durability.
 
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -286,7 +287,15 @@ pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Vec<JoinHandle<()>>> {
         let shared = Arc::clone(shared);
         std::thread::Builder::new()
             .name(name.to_owned())
-            .spawn(move || body(&shared))
+            .spawn(move || {
+                // A server's panic hook aborts first. An embedded engine must report the loss of a
+                // thread, or writers would wait for a flush forever.
+                if catch_unwind(AssertUnwindSafe(|| body(&shared))).is_err() {
+                    let panicked = io::Error::other("a background thread panicked");
+                    let context = FaultContext::new(&shared.dir);
+                    tell(&shared, context.io("maintenance", panicked));
+                }
+            })
     };
     let mut threads = Vec::new();
     let flush: Body = run_flushes;

@@ -61,6 +61,6 @@ pub use snapshot_transfer::{
 };
 pub use storage_engine::{Slice, StorageFault};
 pub use transaction::{
-    Executed, NoOp, Split, Transaction, TransactionReads, TransactionView, WriteSet,
+    Executed, NoOp, Savepoint, Split, Transaction, TransactionReads, TransactionView, WriteSet,
 };
 pub use write_journal::JournalPosition;

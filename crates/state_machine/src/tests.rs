@@ -12,6 +12,7 @@ mod model;
 mod prefetch;
 mod recovery;
 mod rules;
+mod savepoints;
 mod sessions;
 mod transaction_limits;
 mod transaction_view;

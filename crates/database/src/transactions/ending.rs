@@ -45,6 +45,21 @@ pub async fn commit(
     }
 }
 
+/// [`commit`] without the hand-off to a background task, for a caller that awaits it to the end.
+/// Dropping the future leaves the outcome unknown.
+pub async fn commit_in_place(
+    database: &Arc<Database>,
+    transaction: &Arc<SessionTransaction>,
+) -> Result<(), Error> {
+    if transaction.begin_commit() {
+        decide(database.clone(), transaction.clone()).await;
+    }
+    match transaction.ended().await {
+        Stage::Ended(failure) => Err(failure),
+        _ => Ok(()),
+    }
+}
+
 /// Aborts an open transaction.
 pub fn abort(database: &Database, session: &[u8], number: i64) -> Result<(), Error> {
     let latest = latest_on_leader(database, session)?;

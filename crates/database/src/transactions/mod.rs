@@ -6,12 +6,14 @@
 //!
 //! - `session_transaction`: one of them, and the stages it goes through.
 //! - `statement`: its reads and writes.
+//! - `savepoint`: partial rollback.
 //! - `ending`: commit and abort.
 //! - `strict`: what makes them as if they had run one after the other.
 //! - `report`: what operators are told.
 
 mod ending;
 mod report;
+mod savepoint;
 mod session_transaction;
 mod statement;
 mod strict;
@@ -27,7 +29,7 @@ use parking_lot::Mutex;
 use crate::limits::{ENDED_TRANSACTION_KEPT, OPEN_TRANSACTIONS_MAX, TRANSACTION_LIFETIME};
 use crate::{Database, Error, ErrorKind, OperationContext, Principal, Resource, Runtime};
 
-pub use ending::{abort, commit};
+pub use ending::{abort, commit, commit_in_place};
 pub use report::{Client, Outcome, Progress, Times};
 pub use session_transaction::{SessionTransaction, Stage};
 pub(crate) use statement::execute;

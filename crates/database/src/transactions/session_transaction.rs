@@ -63,8 +63,6 @@ pub(super) struct Work {
     pub transaction: Transaction,
     /// What it holds, of the memory that sorts and groups have.
     pub memory: MemoryShare,
-    /// What it has read must still be so when it ends.
-    is_strict: bool,
 }
 
 impl SessionTransaction {
@@ -164,14 +162,13 @@ impl Work {
         Work {
             term,
             transaction: transaction_on(snapshot, is_strict),
-            is_strict,
             memory: MemoryShare::new(Some(pool), TRANSACTION_MEMORY_BYTES_MAX),
         }
     }
 
     /// Reads a newer state, as if nothing had been done yet.
     pub(super) fn restart(&mut self, _: Restart, snapshot: Snapshot) {
-        self.transaction = transaction_on(snapshot, self.is_strict);
+        self.transaction.restart(snapshot);
     }
 }
 

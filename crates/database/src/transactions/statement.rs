@@ -35,7 +35,7 @@ const FIRST_TRIES_MAX: u32 = 100;
 /// Documents up to which a write is evaluated at once.
 const SHORT_DOCUMENTS_MAX: usize = 16;
 /// Memory up to which transactions are not counted.
-const UNCOUNTED_BYTES: usize = 64 << 10;
+pub(super) const UNCOUNTED_BYTES: usize = 64 << 10;
 
 /// What a read sees that is a part of the transaction.
 pub async fn view(transaction: &SessionTransaction) -> Result<TransactionView, Error> {

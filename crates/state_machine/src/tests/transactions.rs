@@ -16,7 +16,7 @@ use crate::{
 const TERM: u64 = 1;
 const NOW_MS: i64 = 1_000_000;
 
-fn people() -> Namespace {
+pub(super) fn people() -> Namespace {
     Namespace::new("atlas", "people")
 }
 
@@ -27,7 +27,7 @@ fn stamp(txn_number: i64) -> SessionStamp {
     }
 }
 
-fn begin(host: &Host) -> Transaction {
+pub(super) fn begin(host: &Host) -> Transaction {
     Transaction::new(host.snapshot())
 }
 
@@ -38,7 +38,7 @@ fn execute(transaction: &Transaction, command: Command) -> Executed {
 }
 
 /// Runs a command as a part of the transaction.
-fn run(transaction: &mut Transaction, command: Command) -> Reply {
+pub(super) fn run(transaction: &mut Transaction, command: Command) -> Reply {
     let executed = execute(transaction, command);
     let reply = executed.reply.clone();
     transaction.keep(executed);
@@ -46,7 +46,11 @@ fn run(transaction: &mut Transaction, command: Command) -> Reply {
 }
 
 /// Runs statements, none of which may fail.
-fn change(transaction: &mut Transaction, namespace: Namespace, operations: Vec<Operation>) {
+pub(super) fn change(
+    transaction: &mut Transaction,
+    namespace: Namespace,
+    operations: Vec<Operation>,
+) {
     let command = WriteCommand {
         namespace,
         ..write(operations)
@@ -64,14 +68,14 @@ fn change(transaction: &mut Transaction, namespace: Namespace, operations: Vec<O
     }
 }
 
-fn written(transaction: &Transaction, txn_number: i64) -> TransactionCommit {
+pub(super) fn written(transaction: &Transaction, txn_number: i64) -> TransactionCommit {
     transaction
         .commit(stamp(txn_number), TERM, NOW_MS)
         .expect("the engine is sound")
         .expect("it has written something")
 }
 
-fn commit(host: &mut Host, transaction: &Transaction) -> Reply {
+pub(super) fn commit(host: &mut Host, transaction: &Transaction) -> Reply {
     let commit = written(transaction, 1);
     host.apply(&Command::CommitTransaction(commit))
 }
@@ -85,7 +89,7 @@ fn refused(host: &mut Host, commit: TransactionCommit) -> CommandError {
     error
 }
 
-fn set(of: i32, field: &str, value: impl Into<Bson>) -> Operation {
+pub(super) fn set(of: i32, field: &str, value: impl Into<Bson>) -> Operation {
     let change = doc! { "$set": { field: value.into() } };
     update(doc! { "_id": of }, change, vec![])
 }
@@ -409,7 +413,7 @@ fn a_document_that_expired_meanwhile_is_a_conflict() {
     assert_eq!(error, CommandError::WriteConflict { namespace });
 }
 
-fn counting() -> Host {
+pub(super) fn counting() -> Host {
     let mut host = Host::new();
     let field = doc! { "field": "n", "start": 10_i64, "step": 5_i64 };
     let options = doc! { "cstore": { "autoIncrement": field } };
@@ -418,7 +422,7 @@ fn counting() -> Host {
 }
 
 /// Draws the numbers that a write of the transaction needs, and runs it.
-fn count_in(host: &mut Host, transaction: &mut Transaction, operations: Vec<Operation>) {
+pub(super) fn count_in(host: &mut Host, transaction: &mut Transaction, operations: Vec<Operation>) {
     let draw = transaction.draw_numbers(&write(operations.clone()));
     let draw = draw.expect("sound").expect("it needs some");
     let Reply::NumbersDrawn { first: Some(first) } = host.apply(&draw) else {

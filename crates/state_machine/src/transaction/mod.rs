@@ -15,6 +15,7 @@ mod contended;
 mod key_ranges;
 mod merged_scan;
 mod read_set;
+mod savepoint;
 mod view;
 mod write_set;
 
@@ -37,6 +38,7 @@ use crate::reader::{ReadableState, Snapshot};
 use crate::reply::Reply;
 
 pub use contended::{NoOp, Split};
+pub use savepoint::Savepoint;
 pub use view::{TransactionReads, TransactionView};
 pub use write_set::WriteSet;
 
@@ -49,6 +51,7 @@ pub struct Transaction {
     pre_image_bytes: usize,
     /// When each document was first written, by key.
     order: BTreeMap<Vec<u8>, usize>,
+    undo: savepoint::UndoLog,
 }
 
 /// What a command comes to, before it is a part of the transaction.
@@ -81,6 +84,7 @@ impl Transaction {
             documents: 0,
             pre_image_bytes: 0,
             order: BTreeMap::new(),
+            undo: savepoint::UndoLog::default(),
         }
     }
 
@@ -157,6 +161,7 @@ impl Transaction {
     /// Makes what was executed last a part of the transaction.
     pub fn keep(&mut self, mut executed: Executed) {
         let keys = std::mem::take(&mut executed.effect.changes).into_keys();
+        self.record_undo(executed.effect.batch.iter().map(|(key, _)| key), &keys);
         for key in keys {
             let next = self.order.len();
             self.order.entry(key).or_insert(next);

@@ -12,7 +12,7 @@ use super::read_set::{NotedScan, ReadLog};
 use super::write_set::WriteSet;
 use crate::apply::{Base, Effect};
 use crate::catalog::{Catalog, CollectionEntry, CountsChange, Namespace};
-use crate::keyspace;
+use crate::keyspace::{self, KeySpace};
 use crate::reader::{CollectionCounts, EntryScan, ReadableState, Snapshot};
 
 /// Keys and their new values; `None` where there is nothing any more.
@@ -27,6 +27,15 @@ pub struct TransactionView {
     counts: BTreeMap<u32, CountsChange>,
     /// Where it is noted what is read, if it is.
     log: Option<ReadLog>,
+}
+
+/// Restores a view to its state before one [`TransactionView::absorb`].
+#[derive(Debug)]
+pub(super) struct ViewUndo {
+    catalog: Arc<Catalog>,
+    counts: BTreeMap<u32, CountsChange>,
+    /// The previous entry of each key in [`Writes`]; `None` if it had none.
+    writes: Vec<(Vec<u8>, Option<Option<Slice>>)>,
 }
 
 /// What a transaction has read, as [`WriteSet`] names what commands write to.
@@ -58,6 +67,14 @@ impl TransactionView {
             catalog: Arc::new(catalog),
             log: Some(ReadLog::default()),
             ..TransactionView::new(snapshot)
+        }
+    }
+
+    /// An empty view of `snapshot` that notes reads if this one does.
+    pub(super) fn restarted(&self, snapshot: Snapshot) -> Self {
+        match self.log {
+            Some(_) => TransactionView::noting_reads(snapshot),
+            None => TransactionView::new(snapshot),
         }
     }
 
@@ -121,6 +138,36 @@ impl TransactionView {
 
     pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
         Arc::make_mut(&mut self.writes).insert(key, Some(value.into()));
+    }
+
+    /// Saves what a write of `keys` would replace. Shared sequences are left out: their numbers
+    /// stay reserved.
+    pub(super) fn undo_of<'k>(&self, keys: impl Iterator<Item = &'k Vec<u8>>) -> ViewUndo {
+        let is_shared_sequence = |key: &[u8]| {
+            key.first() == Some(&(KeySpace::Sequences as u8))
+                && keyspace::catalog_id(key)
+                    .is_some_and(|id| self.snapshot.catalog().collection_by_id(id).is_some())
+        };
+        let keys = keys.filter(|key| !is_shared_sequence(key));
+        ViewUndo {
+            catalog: self.catalog.clone(),
+            counts: self.counts.clone(),
+            writes: keys
+                .map(|key| (key.clone(), self.writes.get(key).cloned()))
+                .collect(),
+        }
+    }
+
+    pub(super) fn undo(&mut self, undo: ViewUndo) {
+        self.catalog = undo.catalog;
+        self.counts = undo.counts;
+        for (key, previous) in undo.writes {
+            let writes = Arc::make_mut(&mut self.writes);
+            match previous {
+                Some(value) => writes.insert(key, value),
+                None => writes.remove(&key),
+            };
+        }
     }
 
     pub(super) fn absorb(&mut self, effect: Effect) {

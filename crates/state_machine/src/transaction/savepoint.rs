@@ -1,0 +1,116 @@
+//! Savepoints: partial rollback of a transaction.
+//!
+//! A rollback restores the view, the order of change events and the size accounting. It keeps the
+//! read set, because the client has seen those reads, and reserved sequence numbers. Locks belong
+//! to `node`, which holds them until the transaction ends.
+//!
+//! While a savepoint exists, each change is recorded in an undo log. Cloning the copy-on-write view
+//! instead would copy all earlier writes at the next change, so that a savepoint for each statement
+//! would take quadratic time.
+
+use std::sync::Arc;
+
+use super::Transaction;
+use super::view::ViewUndo;
+use crate::reader::Snapshot;
+
+/// A state of a [`Transaction`] that it can roll back to. Dropping it releases the savepoint.
+#[derive(Debug, Clone)]
+pub struct Savepoint {
+    owner: Arc<()>,
+    version: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct UndoLog {
+    /// Shared with each savepoint, so its reference count tells whether any exists.
+    owner: Arc<()>,
+    /// Identifies the current state. A rollback restores it; a change takes an unused number.
+    version: u64,
+    versions_used: u64,
+    /// Oldest first, with ascending versions.
+    records: Vec<UndoRecord>,
+}
+
+/// The state before one change.
+#[derive(Debug)]
+struct UndoRecord {
+    version: u64,
+    view: ViewUndo,
+    bytes: usize,
+    documents: usize,
+    pre_image_bytes: usize,
+    /// Documents that the change wrote for the first time.
+    first_written: Vec<Vec<u8>>,
+}
+
+impl Transaction {
+    /// Marks the current state, in constant time.
+    pub fn savepoint(&self) -> Savepoint {
+        Savepoint {
+            owner: self.undo.owner.clone(),
+            version: self.undo.version,
+        }
+    }
+
+    /// False for a savepoint of another transaction, and for one that includes a change that has
+    /// been rolled back.
+    pub fn can_roll_back_to(&self, savepoint: &Savepoint) -> bool {
+        let undo = &self.undo;
+        let recorded = || {
+            let records = &undo.records;
+            records.binary_search_by_key(&savepoint.version, |record| record.version)
+        };
+        Arc::ptr_eq(&undo.owner, &savepoint.owner)
+            && (undo.version == savepoint.version || recorded().is_ok())
+    }
+
+    /// Undoes every change since `savepoint`, which stays valid.
+    ///
+    /// # Panics
+    /// Unless [`Transaction::can_roll_back_to`] holds.
+    pub fn rollback_to(&mut self, savepoint: &Savepoint) {
+        assert!(self.can_roll_back_to(savepoint), "the savepoint is valid");
+        while self.undo.version != savepoint.version {
+            let record = self.undo.records.pop().expect("the savepoint is recorded");
+            self.view.undo(record.view);
+            self.bytes = record.bytes;
+            self.documents = record.documents;
+            self.pre_image_bytes = record.pre_image_bytes;
+            for key in &record.first_written {
+                self.order.remove(key);
+            }
+            self.undo.version = record.version;
+        }
+    }
+
+    /// Moves a transaction that has kept no statement to a newer snapshot, and forgets its reads.
+    /// Its savepoints stay valid.
+    pub fn restart(&mut self, snapshot: Snapshot) {
+        assert_eq!(self.undo.versions_used, 0, "no statement was kept");
+        self.view = self.view.restarted(snapshot);
+    }
+
+    /// Must precede a change that writes `keys`, of which `documents` get change events.
+    pub(super) fn record_undo<'k>(
+        &mut self,
+        keys: impl Iterator<Item = &'k Vec<u8>>,
+        documents: &[Vec<u8>],
+    ) {
+        if Arc::strong_count(&self.undo.owner) == 1 {
+            self.undo.records.clear();
+        } else {
+            let is_new = |key: &&Vec<u8>| !self.order.contains_key(*key);
+            self.undo.records.push(UndoRecord {
+                version: self.undo.version,
+                view: self.view.undo_of(keys),
+                bytes: self.bytes,
+                documents: self.documents,
+                pre_image_bytes: self.pre_image_bytes,
+                first_written: documents.iter().filter(is_new).cloned().collect(),
+            });
+        }
+        self.undo.versions_used += 1;
+        self.undo.version = self.undo.versions_used;
+    }
+}

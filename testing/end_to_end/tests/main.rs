@@ -10,6 +10,7 @@ mod deploy;
 mod differential;
 mod driver;
 mod dumps;
+mod embedded;
 mod encryption;
 mod errors;
 mod expiry;

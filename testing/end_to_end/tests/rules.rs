@@ -42,6 +42,18 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "platform",
         ],
     ),
+    (
+        "collection_store",
+        &[
+            "database",
+            "node",
+            "document",
+            "query_language",
+            "state_machine",
+            "query",
+            "platform",
+        ],
+    ),
     ("wire_protocol", &[]),
     (
         "server",

@@ -1,0 +1,160 @@
+//! Creating, listing and dropping collections and indexes.
+
+use std::time::Duration;
+
+use bson::{Bson, Document, doc};
+use database::{catalog, read_point};
+use query_language::Context;
+use query_language::filter::Filter;
+use state_machine::{Command, IndexSelection, check_index_specs};
+
+use crate::encoding::{argument, field};
+use crate::error::Translate;
+use crate::{Collection, Error, Result};
+
+/// The definition of an index, for [`Collection::create_index`].
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Index(Document);
+
+/// The options of a collection, for [`Collection::create`].
+#[derive(Debug, Clone, Default)]
+#[must_use]
+pub struct CollectionOptions(Document);
+
+impl Index {
+    /// An index on a key pattern: `doc! { "a": 1, "b": -1 }`, `doc! { "title": "text" }`,
+    /// `doc! { "id": "hashed" }` or `doc! { "$**": 1 }`.
+    pub fn new(key: Document) -> Self {
+        let part = |(path, kind): (&String, &Bson)| match kind {
+            Bson::String(kind) => format!("{path}_{kind}"),
+            Bson::Int32(_) | Bson::Int64(_) | Bson::Double(_) => format!("{path}_{kind}"),
+            // The pattern is invalid and will be rejected.
+            _ => path.clone(),
+        };
+        let name = key.iter().map(part).collect::<Vec<_>>().join("_");
+        Index(field("key", key)).name(&name)
+    }
+
+    /// Replaces the default name, which joins the key's fields and directions: `a_1_b_-1`.
+    pub fn name(self, name: &str) -> Self {
+        self.option("name", name)
+    }
+
+    /// Rejects a second document with the same key.
+    pub fn unique(self) -> Self {
+        self.option("unique", true)
+    }
+
+    /// Indexes only the documents that match `filter`.
+    pub fn partial(self, filter: Document) -> Self {
+        self.option("partialFilterExpression", filter)
+    }
+
+    /// Makes it a TTL index: a document is deleted in the background once the date in the indexed
+    /// field is older than `age`, in whole seconds.
+    pub fn expire_after(self, age: Duration) -> Self {
+        let seconds = i64::try_from(age.as_secs()).unwrap_or(i64::MAX);
+        self.option("expireAfterSeconds", seconds)
+    }
+
+    /// Sets any option of MongoDB's `createIndexes`, such as `sparse`, `collation` or `weights`.
+    pub fn option(mut self, name: &str, value: impl Into<Bson>) -> Self {
+        self.0.insert(name, value);
+        self
+    }
+}
+
+impl CollectionOptions {
+    /// No options.
+    pub fn new() -> Self {
+        CollectionOptions::default()
+    }
+
+    /// Rejects documents that do not match `filter`, which may use `$jsonSchema`.
+    pub fn validator(mut self, filter: Document) -> Self {
+        self.0.insert("validator", filter);
+        self.0.insert("validationLevel", "strict");
+        self.0.insert("validationAction", "error");
+        self
+    }
+
+    /// Records documents before and after each change, for [`Watch::images`](crate::Watch::images).
+    pub fn change_images(mut self) -> Self {
+        let enabled = doc! { "enabled": true };
+        self.0.insert("changeStreamPreAndPostImages", enabled);
+        self
+    }
+}
+
+impl<T> Collection<T> {
+    /// Creates the collection, which is only necessary to give it options. Outside a transaction,
+    /// this succeeds if it already exists with the same options.
+    pub fn create(&self, options: CollectionOptions) -> Result<()> {
+        let options = argument(options.0)?;
+        self.run(async |context| {
+            if let Ok(validator) = options.get_document("validator") {
+                let checking = Context::checking().without_random();
+                let filter = Filter::parse_in(validator, &checking).translate()?;
+                filter.check_no_text().translate()?;
+            }
+            let namespace = self.namespace.clone();
+            let command = Command::CreateCollection { namespace, options };
+            catalog::change(context, &command).await.translate()?;
+            Ok(())
+        })
+    }
+
+    /// Drops the collection and its indexes, and returns whether it existed. Not valid in a
+    /// transaction.
+    pub fn drop(&self) -> Result<bool> {
+        let namespace = self.namespace.clone();
+        match self.change_outside_transaction(&Command::DropCollection { namespace }) {
+            Err(Error::NotFound(_)) => Ok(false),
+            dropped => dropped.map(|()| true),
+        }
+    }
+
+    /// Builds an index unless it exists, and returns its name once it is ready. Other writes
+    /// continue during the build. A transaction can index only a collection that it has created.
+    pub fn create_index(&self, index: Index) -> Result<String> {
+        let spec = argument(index.0)?;
+        self.run(async |context| {
+            let specs = check_index_specs(&[&spec], false).translate()?;
+            let created = catalog::create_indexes(context, self.namespace.clone(), specs).await;
+            created.translate()?;
+            Ok(spec.get_str("name")?.to_owned())
+        })
+    }
+
+    /// Drops the named index. Not valid in a transaction.
+    pub fn drop_index(&self, name: &str) -> Result<()> {
+        self.change_outside_transaction(&Command::DropIndexes {
+            namespace: self.namespace.clone(),
+            indexes: IndexSelection::Names(vec![name.to_owned()]),
+        })
+    }
+
+    /// The definitions of the indexes that are ready, each with its `name`, `key` and options.
+    pub fn indexes(&self) -> Result<Vec<Document>> {
+        self.run(async |context| {
+            let view = read_point::view(context).await.translate()?;
+            let collection = view.catalog().collection(&self.namespace);
+            let indexes = collection.iter().flat_map(|it| it.ready_indexes());
+            indexes.map(|it| Ok(it.spec.clone().try_into()?)).collect()
+        })
+    }
+
+    fn change_outside_transaction(&self, command: &Command) -> Result<()> {
+        if self.transaction.is_some() {
+            let message = "collections and indexes cannot be dropped in a transaction";
+            return Err(Error::Rejected(message.to_owned()));
+        }
+        self.run(async |context| {
+            catalog::change(context, command)
+                .await
+                .translate()
+                .map(drop)
+        })
+    }
+}

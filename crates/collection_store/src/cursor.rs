@@ -1,0 +1,79 @@
+//! [`Cursor`], the streaming result of a query.
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use database::cursors::Rows;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+
+use crate::encoding::deserialize;
+use crate::error::Translate;
+use crate::instance::Instance;
+use crate::stack::drop_nested;
+use crate::{Collection, Error, Result};
+
+/// `None` after the cursor's transaction has ended.
+pub(crate) type SharedRows = Mutex<Option<Rows>>;
+
+/// An iterator over the results of a query, which reads each document on demand.
+///
+/// It sees the snapshot at which it was opened, and keeps those versions on disk until it is
+/// exhausted or dropped. It continues after a document that cannot be converted to `T`, and ends
+/// after any other error. A cursor in a transaction is valid until the transaction ends.
+pub struct Cursor<T> {
+    /// `None` after the last item.
+    rows: Option<Arc<SharedRows>>,
+    instance: Arc<Instance>,
+    marker: PhantomData<fn() -> T>,
+}
+
+impl<T> Cursor<T> {
+    pub(crate) fn new<U>(collection: &Collection<U>, rows: Rows) -> Self {
+        let rows = Arc::new(Mutex::new(Some(rows)));
+        if let Some(transaction) = &collection.transaction {
+            transaction.add_cursor(&rows);
+        }
+        Cursor {
+            rows: Some(rows),
+            instance: collection.instance.clone(),
+            marker: PhantomData,
+        }
+    }
+
+    fn close(&mut self) {
+        if let Some(rows) = self.rows.take() {
+            // Under the lock, so that a commit cannot overtake the update of its read set.
+            let mut rows = rows.lock();
+            drop_nested(rows.take());
+        }
+    }
+}
+
+impl<T: DeserializeOwned> Iterator for Cursor<T> {
+    type Item = Result<T>;
+
+    fn next(&mut self) -> Option<Result<T>> {
+        let rows = self.rows.as_ref()?;
+        let row = self.instance.call_ready(|| match &mut *rows.lock() {
+            Some(rows) => rows.next().transpose().translate(),
+            None => Err(Error::TransactionEnded),
+        });
+        if !matches!(row, Ok(Some(_))) {
+            self.close();
+        }
+        Some(row.transpose()?.and_then(|row| deserialize(&row)))
+    }
+}
+
+impl<T> Drop for Cursor<T> {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+impl<T> std::fmt::Debug for Cursor<T> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Cursor").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,91 @@
+//! Settings for opening a database. None of them is stored in the directory.
+
+use std::time::Duration;
+
+use node::{MemoryBudget, Notices, Severity};
+
+/// Longer durations are shortened to this, so that adding one to an instant cannot overflow.
+pub(crate) const DURATION_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
+
+/// Settings for [`Database::open_with`](crate::Database::open_with).
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Options {
+    pub(crate) name: String,
+    pub(crate) memory: MemoryBudget,
+    pub(crate) history_bytes: Option<u64>,
+    pub(crate) history_age: Option<Duration>,
+    pub(crate) transaction_lifetime: Duration,
+    pub(crate) ttl_interval: Duration,
+    pub(crate) notices: Notices,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Options {
+            name: "main".to_owned(),
+            memory: MemoryBudget::embedded(),
+            history_bytes: None,
+            history_age: None,
+            transaction_lifetime: database::limits::TRANSACTION_LIFETIME,
+            ttl_interval: Duration::from_secs(60),
+            notices: Notices::default(),
+        }
+    }
+}
+
+impl Options {
+    /// The default settings.
+    pub fn new() -> Self {
+        Options::default()
+    }
+
+    /// The database name, which drivers use if a server takes over the directory. Default: `main`.
+    pub fn name(mut self, name: &str) -> Self {
+        name.clone_into(&mut self.name);
+        self
+    }
+
+    /// The size of the block cache. Default: 32 MiB.
+    pub fn cache_bytes(mut self, bytes: u64) -> Self {
+        self.memory = self.memory.with_cache(bytes);
+        self
+    }
+
+    /// The disk space for changes that streams can resume from. Default: 64 MiB.
+    pub fn change_history_bytes(mut self, bytes: u64) -> Self {
+        self.history_bytes = Some(bytes);
+        self
+    }
+
+    /// How long those changes are kept at most. Default: 72 hours.
+    pub fn change_history_age(mut self, age: Duration) -> Self {
+        self.history_age = Some(age.min(DURATION_MAX));
+        self
+    }
+
+    /// How long a transaction may stay open, in whole seconds. It is aborted within a few seconds
+    /// after that. Default: 60 s.
+    pub fn transaction_lifetime(mut self, lifetime: Duration) -> Self {
+        self.transaction_lifetime = lifetime.clamp(Duration::from_secs(1), DURATION_MAX);
+        self
+    }
+
+    /// The time between two passes over the TTL indexes, at least 1 s. The first pass starts when
+    /// the database is opened. Default: 60 s.
+    pub fn ttl_interval(mut self, interval: Duration) -> Self {
+        self.ttl_interval = interval.clamp(Duration::from_secs(1), DURATION_MAX);
+        self
+    }
+
+    /// Receives warnings, such as a full disk or a torn write found during recovery. It runs on the
+    /// database's threads, so it must return quickly and must not use the database.
+    pub fn on_warning(mut self, log: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        self.notices = Notices::new(move |notice| {
+            if notice.severity <= Severity::Warning {
+                log(&notice.sentence);
+            }
+        });
+        self
+    }
+}

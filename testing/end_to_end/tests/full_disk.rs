@@ -287,3 +287,29 @@ async fn a_read_only_file_system_is_named() {
     assert_eq!(count(&things).await, 1);
     cluster.kill(0);
 }
+
+#[test]
+fn the_embedded_library_rejects_writes_until_there_is_space() {
+    use collection_store::{Database, Error};
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let disk = match SmallDisk::mount(directory.path()) {
+        Ok(disk) => disk,
+        Err(reason) => return test_support::skip(reason),
+    };
+    let database = Database::open(directory.path().join("data")).expect("it opens");
+    let things = database.collection::<Document>("things");
+    let insert = |id| things.insert_one(&doc! { "_id": id, "filling": filling(id) });
+    insert(0).expect("there is space");
+    disk.fill();
+    let rejected = (1..DOCUMENTS_MAX).find_map(|id| Some((id, insert(id).err()?)));
+    let Some((id, Error::DiskFull(_))) = rejected else {
+        panic!("{rejected:?}");
+    };
+    assert_eq!(things.count(doc! {}).expect("reads work"), id as u64);
+    disk.make_room();
+    let deadline = Instant::now() + PATIENCE;
+    while let Err(error) = insert(id) {
+        assert!(Instant::now() < deadline, "{error}");
+        std::thread::sleep(std::time::Duration::from_millis(50));
+    }
+}

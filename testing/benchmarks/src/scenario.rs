@@ -22,11 +22,11 @@ pub(crate) enum ScenarioError {
     },
     #[error("the member has not caught up after {0} s; it lacks {1:?} entries")]
     NotCaughtUp(u64, Option<u64>),
-    #[error("the member caught up, but from the log: no snapshot was sent; give more --writes")]
+    #[error("the member caught up from the WAL, without a snapshot transfer; raise --writes")]
     NoSnapshot,
-    #[error("the node does not serve after {0:?}: {1}")]
+    #[error("the node is not ready after {0:?}: {1}")]
     NotServing(Duration, LoadError),
-    #[error("{what}: asked for {expected}, answered with {answer}")]
+    #[error("{what}: expected {expected}, got {answer}")]
     Wrong {
         what: &'static str,
         expected: String,

@@ -79,6 +79,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "query",
             "peer_transport",
             "node",
+            "database",
         ],
     ),
     // The engine alone is what reads at the wire are compared with.

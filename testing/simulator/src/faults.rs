@@ -185,6 +185,8 @@ impl Plan {
                 log_retained_entries: random.below(100),
                 log_segment_bytes: 1 << random.within(14..17),
                 leases: random.chance(1, 5),
+                history_part_bytes: 1 << random.within(11..17),
+                trims_history: random.chance(1, 2),
             },
         }
     }
@@ -234,6 +236,7 @@ impl Injector {
         world.network.set_conditions(self.plan.conditions);
         world.lost_responses_permille = self.random.below(30);
         if !self.plan.faults.is_empty() {
+            world.failed_fetches_permille = self.random.below(300);
             world.plan(
                 self.random.within(1_000..self.plan.fault_pause),
                 Event::Fault,
@@ -257,6 +260,7 @@ impl Injector {
         world.network.mend();
         world.network.set_conditions(NetworkConditions::FAIR);
         world.lost_responses_permille = 0;
+        world.failed_fetches_permille = 0;
         for at in 0..world.machines.len() {
             let machine = &world.machines[at];
             machine.clock.drift(0);

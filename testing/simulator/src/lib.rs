@@ -7,9 +7,9 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod checkers;
-pub mod client;
 pub mod clock;
 pub mod engine;
+mod executor;
 pub mod faults;
 pub mod history;
 pub mod isolation;

@@ -65,7 +65,7 @@ pub fn run_planned(
         .operations
         .unwrap_or_else(|| draw.within(100..700) as u32);
     let workload = Mixed::new(&mut random.split("workloads"), operations);
-    let clients = Clients::new(draw.within(2..8) as usize, Box::new(workload), draw);
+    let clients = Clients::new(draw.within(2..8) as usize, workload, draw);
     if settings.prints {
         println!("{plan:?}");
     }

@@ -1,5 +1,6 @@
 //! What checkers see: the machines after each step, and the messages.
 
+use bson::RawDocumentBuf;
 use consensus::Envelope;
 
 use crate::clock::Micros;
@@ -11,6 +12,37 @@ pub struct WorldView<'a> {
     pub now: Micros,
     /// Every machine there ever was, by number.
     pub machines: &'a [Machine],
+}
+
+/// What one consumer received from its change stream, over all resumes.
+pub struct Consumed {
+    /// What it watched; `None` for the whole database.
+    pub collection: Option<&'static str>,
+    /// The first log index that it asked for.
+    pub start: u64,
+    /// In the order of arrival.
+    pub events: Vec<RawDocumentBuf>,
+    /// A member had no further events up to this log index.
+    pub complete: u64,
+}
+
+impl Consumed {
+    /// Nothing yet.
+    pub fn starting_at(collection: Option<&'static str>, start: u64) -> Consumed {
+        Consumed {
+            collection,
+            start,
+            events: Vec::new(),
+            complete: 0,
+        }
+    }
+
+    /// The log index of the last event, or of the start.
+    pub fn reached(&self) -> u64 {
+        let last = self.events.last();
+        let time = last.and_then(|event| event.get_timestamp("clusterTime").ok());
+        time.map_or(self.start, database::index_of)
+    }
 }
 
 /// Nothing, or what is wrong.
@@ -37,6 +69,12 @@ pub trait Checker {
     /// Everything has healed and is at rest.
     fn at_rest(&mut self, view: &WorldView<'_>) -> CheckResult {
         let _ = view;
+        Ok(())
+    }
+
+    /// Called after [`Checker::at_rest`], for each change stream that was read.
+    fn consumed(&mut self, stream: &Consumed) -> CheckResult {
+        let _ = stream;
         Ok(())
     }
 }

@@ -1,8 +1,8 @@
 //! What clients do to the cluster, and whether the answers they got can be right.
 //!
-//! An [`Activity`] makes [`Job`]s and judges their outcomes. [`Mixed`] is the [`crate::client::Workload`] that the world drives: its
+//! An [`Activity`] makes [`Job`]s and judges their outcomes. [`Mixed`] is the workload that the world drives: its
 //! clients do jobs of all activities by turns, and behave as drivers do: they give up on an attempt after a while and,
-//! where that is safe, send the same again under the same session stamp. Writes are planned by the production planner.
+//! where that is safe, send the same again under the same session stamp.
 //!
 //! To add an activity: a file in here with a type that implements [`Activity`], and a line in [`all`].
 
@@ -22,8 +22,9 @@ mod unique_keys;
 #[cfg(test)]
 mod tests;
 
-pub use mixed::Mixed;
-pub use request::{Answer, Change, Request, TransactionRequest, TransactionStatement};
+pub use documents::{DATABASE, find};
+pub use mixed::{ClientId, Mixed};
+pub use request::{Answer, Call, Change, Request, TransactionRequest};
 
 use bson::{RawDocument, RawDocumentBuf};
 use state_machine::{Namespace, Snapshot};

@@ -41,16 +41,21 @@ pub(super) struct Reply {
 
 /// Serves another member's request.
 pub fn answer(node: &Node, request: &[u8]) -> Result<Vec<u8>, String> {
+    answer_within(node, request, REPLY_BYTES)
+}
+
+/// [`answer`] with at most `bytes_max` bytes of records in the reply.
+pub fn answer_within(node: &Node, request: &[u8], bytes_max: usize) -> Result<Vec<u8>, String> {
     let (version, at) = decode_request(request)
         .ok_or_else(|| format!("invalid change history request ({} bytes)", request.len()))?;
-    let part = match node.change_part(at, REPLY_BYTES) {
+    let part = match node.change_part(at, bytes_max) {
         Ok(HistoryPart::Fragment { record_bytes, .. }) if version == Version::WholeRecords => {
             if record_bytes >= WHOLE_RECORD_BYTES_MAX {
                 return Err(format!(
                     "a change record of {record_bytes} bytes requires a newer release to fetch"
                 ));
             }
-            node.changes_after(at.after, REPLY_BYTES)
+            node.changes_after(at.after, bytes_max)
                 .map(HistoryPart::Records)
         }
         part => part,

@@ -1,6 +1,9 @@
 //! What members tell of changes: of each entry the same, once, in the order of the log. At every machine somebody reads on from
 //! where he was, also when its process was started again or sent the whole state: as a client does with nothing but his token. In
 //! the end the changes alone make the documents that are there.
+//!
+//! History that a member has fetched is compared too, and consumers of change streams must have
+//! received exactly these changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +12,8 @@ use node::{ChangeBatch, HistoryError};
 use state_machine::{Change, ChangeKind, ChangedEntry, Namespace, Snapshot};
 
 use crate::machine::SimulatedNode;
-use crate::view::{CheckResult, Checker, WorldView};
+use crate::view::{CheckResult, Checker, Consumed, WorldView};
+use crate::workload::DATABASE;
 
 /// Entries that a watcher lets pass before he looks again.
 const STRIDE: u64 = 16;
@@ -24,6 +28,8 @@ pub(super) struct Changes {
     complete: u64,
     /// Up to where the watcher at each machine has seen everything.
     seen: BTreeMap<usize, u64>,
+    /// Where each machine's history started when it was last read.
+    since: BTreeMap<usize, u64>,
 }
 
 impl Checker for Changes {
@@ -50,11 +56,84 @@ impl Checker for Changes {
             None => Ok(()),
         }
     }
+
+    fn consumed(&mut self, stream: &Consumed) -> CheckResult {
+        let is_watched = |change: &&Change| {
+            change.namespace.database == DATABASE
+                && (stream.collection).is_none_or(|it| it == change.namespace.collection)
+        };
+        let mut events = stream.events.iter();
+        for (index, (changed, _)) in self.told.range(stream.start..) {
+            if *index > self.complete {
+                return Ok(());
+            }
+            let changes = changed.changes.iter().filter(is_watched);
+            for expected in changes.filter_map(|change| expected_event(*index, change)) {
+                let event = events.next();
+                if event.is_none() && *index > stream.complete {
+                    return Ok(());
+                }
+                let received = event.and_then(|event| received_event(event));
+                if received.as_ref() != Some(&expected) {
+                    let start = stream.start;
+                    return Err(format!(
+                        "a change stream from entry {start} delivers {received:?} in place of {expected:?}"
+                    ));
+                }
+            }
+        }
+        match events.next().map(|event| received_event(event)) {
+            Some(extra) if extra.is_none_or(|it| it.index <= self.complete) => Err(format!(
+                "a change stream delivers {extra:?} after the last change"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// What identifies a change event.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct EventKey<'a> {
+    index: u64,
+    operation: &'a str,
+    collection: &'a str,
+    id: RawBsonRef<'a>,
+}
+
+/// `None` for changes of the catalog, which the consumers do not ask for.
+fn expected_event(index: u64, change: &Change) -> Option<EventKey<'_>> {
+    let (operation, id) = match &change.kind {
+        ChangeKind::Insert { document } => ("insert", document.get("_id").ok()??),
+        ChangeKind::Replace { document, .. } => ("replace", document.get("_id").ok()??),
+        ChangeKind::Update { id, .. } => ("update", id.as_raw_bson_ref()),
+        ChangeKind::Delete { id, .. } => ("delete", id.as_raw_bson_ref()),
+        _ => return None,
+    };
+    Some(EventKey {
+        index,
+        operation,
+        collection: &change.namespace.collection,
+        id,
+    })
+}
+
+fn received_event(event: &RawDocument) -> Option<EventKey<'_>> {
+    Some(EventKey {
+        index: database::index_of(event.get_timestamp("clusterTime").ok()?),
+        operation: event.get_str("operationType").ok()?,
+        collection: event.get_document("ns").ok()?.get_str("coll").ok()?,
+        id: event.get_document("documentKey").ok()?.get("_id").ok()??,
+    })
 }
 
 impl Changes {
     /// Lets the watcher at this machine catch up.
     fn read(&mut self, node: &SimulatedNode, machine: usize) -> CheckResult {
+        let since = node.change_history().since;
+        if self.since.insert(machine, since) > Some(since) {
+            // A backfill has completed.
+            self.seen.insert(machine, since);
+        }
         loop {
             let seen = *self.seen.entry(machine).or_default();
             let until = match node.changes_after(seen, BATCH_BYTES) {

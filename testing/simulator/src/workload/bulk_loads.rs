@@ -7,7 +7,7 @@ use bson::doc;
 use platform::mix64;
 use query::write::StatementOutcome;
 
-use super::documents::{documents, namespace, number, raw, read};
+use super::documents::{create_index, documents, namespace, number, raw, read};
 use super::{Activity, Answer, Change, Job, Request};
 use crate::history::Outcome;
 use crate::random::Random;
@@ -50,11 +50,8 @@ impl Activity for BulkLoads {
     }
 
     fn setup(&mut self) -> Vec<Request> {
-        let spec = raw(&doc! { "key": { "check": 1 }, "name": "check_1" });
-        vec![Request::Catalog(state_machine::Command::CreateIndexes {
-            namespace: namespace("bulk"),
-            specs: vec![spec],
-        })]
+        let spec = doc! { "key": { "check": 1 }, "name": "check_1" };
+        vec![create_index("bulk", &spec)]
     }
 
     fn next(&mut self, _: u32, _: &mut Random, _: u64) -> Option<Job> {

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use bson::{RawDocument, doc};
 use query::write::{FindAndModifyOperation, FindAndModifyRequest, StatementOutcome};
-use state_machine::Command;
 
-use super::documents::{documents, find_and_modify, namespace, number, raw, read, statement};
+use super::documents::{
+    create_index, documents, find_and_modify, namespace, number, raw, read, statement,
+};
 use super::{Activity, Answer, Change, Job, Request};
 use crate::history::{History, OperationId, Outcome};
 use crate::linearizability::{Model, check_history};
@@ -126,12 +127,8 @@ impl Activity for Claims {
     }
 
     fn setup(&mut self) -> Vec<Request> {
-        let index = Request::Catalog(Command::CreateIndexes {
-            namespace: namespace("claims"),
-            specs: vec![raw(
-                &doc! { "key": { "rank": 1, "_id": 1 }, "name": "order" },
-            )],
-        });
+        let spec = doc! { "key": { "rank": 1, "_id": 1 }, "name": "order" };
+        let index = create_index("claims", &spec);
         self.is_indexed.then_some(index).into_iter().collect()
     }
 

@@ -1,15 +1,11 @@
-//! A transaction as a client runs it: each statement is a request of its own, then comes its end.
+//! A transaction as a client runs it: one request for each statement, then the commit or abort.
 //!
-//! Nothing of it takes effect unless it was asked to commit. So a statement without an answer ends it, and a commit without one is
-//! asked for again, of whoever leads by then, until somebody knows.
+//! Nothing takes effect without a commit, so an unanswered statement ends the transaction. An
+//! unanswered commit is sent again, to the current leader, until a member knows the outcome.
 
-use query::FindRequest;
-use query::write::WritePlanner;
-use state_machine::{Reply, SessionStamp};
+use state_machine::SessionStamp;
 
-use super::mixed::{PlanStep, find, plan};
-use super::request::{Answer, TransactionRequest, TransactionStatement};
-use crate::client::{End, Member, Proceed};
+use super::request::{Answer, Call, TransactionRequest};
 use crate::history::Outcome;
 
 /// A transaction that is under way.
@@ -18,22 +14,8 @@ pub(super) struct ClientTransaction {
     stamp: SessionStamp,
     /// To the statements so far.
     answers: Vec<Answer>,
-    /// The first statement has come to a member.
-    is_asked_for: bool,
-    /// A commit has come to a member, and nobody has told what became of it.
+    /// A commit may have been proposed.
     is_undecided: bool,
-    /// Of the request under way.
-    planner: Option<WritePlanner>,
-    told: Option<Told>,
-}
-
-/// What a member says to a request.
-enum Told {
-    Statement(Answer),
-    /// The transaction is over.
-    Ended {
-        is_committed: bool,
-    },
 }
 
 /// What the client does when a request has ended.
@@ -49,117 +31,47 @@ impl ClientTransaction {
             request,
             stamp,
             answers: Vec::new(),
-            is_asked_for: false,
             is_undecided: false,
-            planner: None,
-            told: None,
         }
     }
 
-    /// The client sends the next request, or the last one again.
-    pub(super) fn begin_request(&mut self) {
-        self.planner = None;
-        self.told = None;
+    /// The next request, or the last one again.
+    pub(super) fn call(&self) -> Call {
+        let stamp = self.stamp.clone();
+        match self.request.statements.get(self.answers.len()).cloned() {
+            Some(first) if self.answers.is_empty() => Call::Begin {
+                stamp,
+                first,
+                is_strict: self.request.is_strict,
+            },
+            Some(statement) => Call::Statement(stamp, statement),
+            None if self.request.commits => Call::Commit(stamp),
+            None => Call::Abort(stamp),
+        }
     }
 
-    /// Whether the next request goes where the last one went, whoever leads.
+    /// Whether the next request goes to the same member as the last one, even if that is deposed.
     pub(super) fn is_pinned(&self) -> bool {
         self.request.is_stubborn && !self.answers.is_empty() && !self.is_undecided
     }
 
-    /// What comes next at the member that has the request; see [`crate::client::Workload::proceed`].
-    pub(super) fn proceed(
-        &mut self,
-        member: &Member<'_>,
-        reply: Option<Reply>,
-        ids: &mut u64,
-    ) -> Result<Proceed, String> {
-        let Some(statement) = self.request.statements.get(self.answers.len()) else {
-            return self.end_at(reply);
-        };
-        let open = member.transaction.as_ref();
-        let Some((_, view)) = open.filter(|(number, _)| *number == self.stamp.txn_number) else {
-            if !std::mem::replace(&mut self.is_asked_for, true) {
-                return Ok(Proceed::Begin {
-                    stamp: self.stamp.clone(),
-                    is_strict: self.request.is_strict,
-                });
-            }
-            self.told = Some(Told::Ended {
-                is_committed: false,
-            });
-            return Ok(Proceed::Done);
-        };
-        let answer = match statement {
-            TransactionStatement::Read { namespace, filter } => {
-                let request = FindRequest::new(namespace.clone(), filter.clone());
-                find(view, request)?.map(Answer::Documents)
-            }
-            TransactionStatement::Write { namespace, change } => {
-                let planner = self
-                    .planner
-                    .get_or_insert_with(|| change.planner(namespace, None));
-                if let Some(reply) = reply {
-                    planner
-                        .applied(reply)
-                        .map_err(|error| format!("{change:?} in a transaction: {error}"))?;
-                }
-                match plan(planner, view, member.now_ms, ids)? {
-                    PlanStep::Command(command) => {
-                        let has_results = planner.has_results();
-                        return Ok(Proceed::Execute {
-                            command,
-                            has_results,
-                        });
-                    }
-                    PlanStep::MemberFailed => None,
-                    PlanStep::Finished => {
-                        let planner = self.planner.take();
-                        planner.map(|planner| Answer::Written(planner.outcome()))
-                    }
-                }
-            }
-        };
-        self.told = answer.map(Told::Statement);
-        Ok(Proceed::Done)
-    }
-
-    /// The end of the transaction is at a member.
-    fn end_at(&mut self, reply: Option<Reply>) -> Result<Proceed, String> {
-        if !self.request.commits {
-            self.told = Some(Told::Ended {
-                is_committed: false,
-            });
-            return Ok(Proceed::Abort);
-        }
-        let is_committed = match reply {
-            None => {
-                self.is_undecided = true;
-                return Ok(Proceed::Commit(self.stamp.clone()));
-            }
-            Some(Reply::Committed) => true,
-            Some(Reply::Failed(_)) => false,
-            Some(other) => return Err(format!("a commit was answered by {other:?}")),
-        };
-        self.told = Some(Told::Ended { is_committed });
-        Ok(Proceed::Done)
-    }
-
-    /// A request has ended, as the client sees it. `is_late`: it has no time left to ask again.
-    pub(super) fn ended(&mut self, end: End, is_late: bool) -> Next {
-        let told = self.told.take().filter(|_| end == End::Done);
-        let is_ending = self.answers.len() == self.request.statements.len();
-        let is_committed = match told {
-            Some(Told::Statement(answer)) => {
+    /// A request has ended. `is_late`: the client has no time left to retry.
+    pub(super) fn ended(&mut self, outcome: Outcome<Answer>, is_late: bool) -> Next {
+        let was_commit =
+            self.request.commits && self.answers.len() == self.request.statements.len();
+        self.is_undecided |= was_commit && outcome == Outcome::Unknown;
+        let is_committed = match outcome {
+            Outcome::Done(Answer::Committed) => true,
+            Outcome::Done(Answer::Aborted) => false,
+            Outcome::Done(answer) => {
                 self.answers.push(answer);
                 let pauses = self.answers.len() == self.request.pauses_after;
                 return Next::GoOn(if pauses { self.request.pause } else { 0 });
             }
-            Some(Told::Ended { is_committed }) => is_committed,
-            None if is_ending && self.request.commits && !is_late => return Next::GoOn(0),
-            None if self.is_pinned() && end == End::Failed && !is_late => return Next::GoOn(0),
-            None if self.is_undecided => return Next::End(Outcome::Unknown),
-            None => false,
+            _ if was_commit && !is_late => return Next::GoOn(0),
+            Outcome::Failed if self.is_pinned() && !is_late => return Next::GoOn(0),
+            _ if self.is_undecided => return Next::End(Outcome::Unknown),
+            _ => false,
         };
         Next::End(Outcome::Done(Answer::Transaction {
             is_committed,

@@ -5,16 +5,42 @@ use query::write::{
     DeleteStatement, FindAndModifyOperation, FindAndModifyRequest, StatementOutcome,
     UpdateStatement,
 };
+use query::{FindRequest, QueryError};
+use state_machine::{Namespace, ReadableState};
 
-use super::{Answer, Request};
-use state_machine::Namespace;
+use super::{Answer, Change, Request};
+
+/// The database of all workloads.
+pub const DATABASE: &str = "simulation";
+
+/// Runs a [`Request::Read`].
+pub fn find(
+    state: &dyn ReadableState,
+    namespace: &Namespace,
+    filter: &RawDocumentBuf,
+) -> Result<Vec<RawDocumentBuf>, QueryError> {
+    let rows = query::find(state, FindRequest::new(namespace.clone(), filter.clone()))?;
+    rows.map(|row| Ok(row?.into_document())).collect()
+}
+
+pub(super) fn insert(namespace: Namespace, documents: impl Iterator<Item = Document>) -> Request {
+    let change = Change::Insert(documents.map(|it| raw(&it)).collect());
+    Request::Write { namespace, change }
+}
+
+pub(super) fn create_index(collection: &str, spec: &Document) -> Request {
+    Request::CreateIndex {
+        namespace: namespace(collection),
+        spec: raw(spec),
+    }
+}
 
 pub(super) fn raw(document: &Document) -> RawDocumentBuf {
     RawDocumentBuf::try_from(document).expect("keys without zero bytes")
 }
 
 pub(super) fn namespace(collection: &str) -> Namespace {
-    Namespace::new("simulation", collection)
+    Namespace::new(DATABASE, collection)
 }
 
 pub(super) fn update(filter: &Document, change: &Document, upsert: bool) -> UpdateStatement {

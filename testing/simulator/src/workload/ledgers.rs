@@ -1,13 +1,17 @@
 //! Transfers between accounts in several collections, each in a transaction: no state at any member, however old, and no transaction
 //! shows a sum other than the first. Single writes move money within a collection beside them.
+//!
+//! The write path splits such a write into several log entries when it meets a lock, so each of its
+//! statements books the counterpart in the account's `owed` field and keeps the sum by itself. The
+//! final balances show whether every statement applied exactly once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bson::doc;
 use query::write::StatementOutcome;
-use state_machine::{Command, Namespace, Operation, Snapshot, Statement, WriteCommand};
+use state_machine::{Namespace, Snapshot};
 
-use super::documents::{documents, namespace, number, raw, read, update};
+use super::documents::{documents, insert, namespace, number, read, update};
 use super::lists::transaction;
 use super::transfers::{OPENING_BALANCE, conserved};
 use super::{Activity, Answer, Change, Job, Request};
@@ -26,8 +30,8 @@ pub(super) struct Ledgers {
     outcomes: [usize; 3],
     /// What the transfers acknowledged so far make.
     balances: BTreeMap<Account, i64>,
-    /// A transfer that may or may not have happened makes balances uncertain.
-    uncertain: bool,
+    /// Amounts that may or may not have been added.
+    uncertain: Vec<(Account, i64)>,
     closed: BTreeMap<Account, i64>,
 }
 
@@ -75,7 +79,7 @@ impl Ledgers {
             running: BTreeMap::new(),
             outcomes: [0; 3],
             balances: all.collect(),
-            uncertain: false,
+            uncertain: Vec::new(),
             closed: BTreeMap::new(),
         }
     }
@@ -129,6 +133,11 @@ fn add(account: Account, amount: i64) -> query::write::UpdateStatement {
     update(&doc! { "_id": account.number }, &change, false)
 }
 
+fn lend(account: Account, amount: i64) -> query::write::UpdateStatement {
+    let change = doc! { "$inc": { "balance": amount, "owed": -amount } };
+    update(&doc! { "_id": account.number }, &change, false)
+}
+
 /// Whether a write has changed so many accounts.
 fn check_changed(answer: &Answer, count: usize) -> Result<(), String> {
     let is_changed =
@@ -151,20 +160,9 @@ impl Activity for Ledgers {
     fn setup(&mut self) -> Vec<Request> {
         // Repeating it changes nothing: the accounts are there.
         let open = |number: u64| {
-            let statements = (0..self.accounts as i32).map(|account| Statement {
-                statement_id: account,
-                operation: Operation::Insert {
-                    document: raw(&doc! { "_id": i64::from(account), "balance": OPENING_BALANCE }),
-                },
-            });
-            Request::Catalog(Command::Write(WriteCommand {
-                namespace: ledger(number),
-                session: None,
-                ordered: true,
-                now_ms: 0,
-                terms: Default::default(),
-                statements: statements.collect(),
-            }))
+            let accounts = 0..self.accounts as i64;
+            let accounts = accounts.map(|id| doc! { "_id": id, "balance": OPENING_BALANCE });
+            insert(ledger(number), accounts)
         };
         (0..self.ledgers).map(open).collect()
     }
@@ -189,7 +187,7 @@ impl Activity for Ledgers {
                 }
                 let request = Request::Write {
                     namespace: ledger(from.ledger),
-                    change: Change::Update(vec![add(from, -amount), add(to, amount)]),
+                    change: Change::Update(vec![lend(from, -amount), lend(to, amount)]),
                 };
                 Some(self.job(Doing::Move { from, to, amount }, request))
             }
@@ -224,7 +222,13 @@ impl Activity for Ledgers {
             }
             Outcome::Unknown => {
                 self.outcomes[2] += 1;
-                self.uncertain |= matches!(doing, Doing::Transfer { .. } | Doing::Move { .. });
+                if let Doing::Move { from, to, amount }
+                | Doing::Transfer {
+                    from, to, amount, ..
+                } = doing
+                {
+                    self.uncertain.extend([(from, -amount), (to, amount)]);
+                }
                 return Ok(());
             }
         };
@@ -292,13 +296,19 @@ impl Activity for Ledgers {
     }
 
     fn judge(&self) -> Result<(), String> {
-        match self.uncertain || self.closed == self.balances {
-            true => Ok(()),
-            false => Err(format!(
-                "the balances are {:?}, but the acknowledged transfers make {:?}",
-                self.closed, self.balances
-            )),
+        for (account, acknowledged) in &self.balances {
+            let mut possible = BTreeSet::from([*acknowledged]);
+            for (_, amount) in self.uncertain.iter().filter(|(it, _)| it == account) {
+                possible.extend(possible.clone().iter().map(|balance| balance + amount));
+            }
+            let closed = self.closed.get(account);
+            if !closed.is_some_and(|balance| possible.contains(balance)) {
+                return Err(format!(
+                    "{account:?} holds {closed:?}, but the transfers make one of {possible:?}"
+                ));
+            }
         }
+        Ok(())
     }
 
     fn outcomes(&self) -> [usize; 3] {

@@ -9,7 +9,7 @@ use bson::{RawBsonRef, RawDocument, doc};
 use query::write::StatementOutcome;
 
 use super::documents::{documents, find_and_modify, namespace, number, read, statement, update};
-use super::{Activity, Answer, Change, Job, Request, TransactionRequest, TransactionStatement};
+use super::{Activity, Answer, Change, Job, Request, TransactionRequest};
 use crate::history::Outcome;
 use crate::isolation::{self, Access, Level, Transaction};
 use crate::random::Random;
@@ -298,11 +298,10 @@ impl Lists {
             let value = self.value;
             return Doing::AppendBetweenProbes { place, value };
         }
-        // Outside a transaction the simulator searches a snapshot that may be stale.
         Doing::Probe {
             place,
             length: self.longest(place).len(),
-            searches: in_transaction && random.chance(3, 4),
+            searches: random.chance(3, 4),
         }
     }
 
@@ -453,17 +452,7 @@ pub(super) fn transaction(
     is_strict: bool,
     random: &mut Random,
 ) -> Request {
-    let statements: Vec<TransactionStatement> = requests
-        .map(|request| match request {
-            Request::Read { namespace, filter } => TransactionStatement::Read { namespace, filter },
-            Request::Write { namespace, change } => {
-                TransactionStatement::Write { namespace, change }
-            }
-            Request::Catalog(_) | Request::Transaction(_) => {
-                panic!("a transaction is made of reads and writes")
-            }
-        })
-        .collect();
+    let statements: Vec<Request> = requests.collect();
     let pause = match random.chance(1, 6) {
         true => random.within(0..PAUSE_MAX),
         false => 0,

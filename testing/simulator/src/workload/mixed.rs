@@ -2,22 +2,19 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bson::oid::ObjectId;
-use bson::{RawDocumentBuf, Timestamp};
-use query::write::{Environment, Step, WritePlanner};
-use query::{FindRequest, QueryError};
-use state_machine::{Command, ReadableState, Reader, Reply, SessionStamp};
+use state_machine::{Reader, SessionStamp};
 
 use super::client_transaction::{ClientTransaction, Next};
-use super::{Activity, Answer, Request};
-use crate::client::{ClientId, End, Kind, Member, Proceed, Workload};
+use super::{Activity, Answer, Call, Request, find};
 use crate::history::Outcome;
 use crate::random::Random;
 
 /// How long a client tries one operation, in microseconds.
 const OPERATION_TIMEOUT: u64 = 8_000_000;
-/// From this feature level on, sorted writes are linearizable.
-const CLAIMS_FEATURE_LEVEL: u32 = 7;
+
+/// A client. It has at most one operation under way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClientId(pub u32);
 
 /// All activities, and the clients that do them.
 pub struct Mixed {
@@ -30,7 +27,6 @@ pub struct Mixed {
     left: u32,
     /// Counts beginnings and ends of operations: the time of histories.
     order: u64,
-    ids: u64,
     judged: bool,
 }
 
@@ -50,11 +46,6 @@ struct Operation {
     pause_until: u64,
     /// An earlier attempt may have happened.
     maybe_done: bool,
-    /// The cluster's feature level is too low for it.
-    is_withdrawn: bool,
-    /// Of the present attempt.
-    planner: Option<WritePlanner>,
-    answer: Option<Answer>,
     /// Of a transaction, all requests so far.
     transaction: Option<ClientTransaction>,
 }
@@ -82,7 +73,6 @@ impl Mixed {
             setup,
             left: operations,
             order: 0,
-            ids: 0,
             judged: false,
         }
     }
@@ -137,9 +127,6 @@ impl Mixed {
             give_up: now + OPERATION_TIMEOUT,
             pause_until: now,
             maybe_done: false,
-            is_withdrawn: false,
-            planner: None,
-            answer: None,
             transaction,
         })
     }
@@ -147,9 +134,6 @@ impl Mixed {
     fn finish(&mut self, operation: Operation, outcome: Outcome<Answer>) -> Result<(), String> {
         match operation.purpose {
             Purpose::Setup => match outcome {
-                Outcome::Done(Answer::Reply(Reply::Failed(error))) => {
-                    Err(format!("the setup was refused: {error}"))
-                }
                 Outcome::Done(_) => {
                     self.setup.pop_front();
                     Ok(())
@@ -166,10 +150,15 @@ impl Mixed {
             }
         }
     }
-}
 
-impl Workload for Mixed {
-    fn begin(&mut self, client: ClientId, random: &mut Random, now: u64) -> Option<Kind> {
+    /// The client's next call, and whether it goes to the same member as the last one. `None` while
+    /// the client pauses. `now` is the simulated time in microseconds.
+    pub fn begin(
+        &mut self,
+        client: ClientId,
+        random: &mut Random,
+        now: u64,
+    ) -> Option<(Call, bool)> {
         let again = self
             .clients
             .get(&client)
@@ -182,110 +171,38 @@ impl Workload for Mixed {
         if now < operation.pause_until {
             return None;
         }
-        if let Some(transaction) = &mut operation.transaction {
-            transaction.begin_request();
-            return Some(match transaction.is_pinned() {
-                true => Kind::WriteAgain,
-                false => Kind::Write,
-            });
+        if let Some(transaction) = &operation.transaction {
+            return Some((transaction.call(), transaction.is_pinned()));
         }
-        operation.answer = None;
-        operation.planner = match &operation.request {
-            Request::Write { namespace, change } => {
-                Some(change.planner(namespace, operation.session.clone()))
-            }
-            Request::Catalog(_) | Request::Read { .. } | Request::Transaction(_) => None,
-        };
-        Some(match operation.request {
-            Request::Read { .. } => Kind::Read,
-            Request::Write { .. } | Request::Catalog(_) | Request::Transaction(_) => Kind::Write,
-        })
+        let call = Call::Single(operation.request.clone(), operation.session.clone());
+        Some((call, false))
     }
 
-    fn proceed(
+    /// The client learns the outcome of its call. The next [`Mixed::begin`] may retry it.
+    pub fn end(
         &mut self,
         client: ClientId,
-        member: &Member<'_>,
-        reply: Option<Reply>,
-    ) -> Result<Proceed, String> {
-        let operation = self
-            .clients
-            .get_mut(&client)
-            .and_then(|it| it.operation.as_mut());
-        let operation = operation.ok_or("a request is worked on that its client has forgotten")?;
-        let answer = match &operation.request {
-            Request::Read { namespace, filter } => {
-                let request = FindRequest::new(namespace.clone(), filter.clone());
-                match find(&member.reader.snapshot(), request)? {
-                    Some(documents) => Answer::Documents(documents),
-                    None => return Ok(Proceed::Done),
-                }
-            }
-            Request::Catalog(command) => match reply {
-                None => return Ok(Proceed::Propose(command.clone())),
-                Some(reply) => Answer::Reply(reply),
-            },
-            Request::Transaction(_) => {
-                let transaction = operation.transaction.as_mut();
-                let transaction = transaction.expect("made with the operation");
-                return transaction.proceed(member, reply, &mut self.ids);
-            }
-            Request::Write { .. } => {
-                let planner = operation.planner.as_mut().expect("made when it began");
-                if let Some(reply) = reply {
-                    planner
-                        .applied(reply)
-                        .map_err(|error| format!("{:?}: {error}", operation.request))?;
-                }
-                // No activity's answer depends on how fresh this is: what is found is checked again when it is applied.
-                let snapshot = member.reader.snapshot();
-                match plan(planner, &snapshot, member.now_ms, &mut self.ids)? {
-                    // Older formats do not make claims linearizable, so the client does without.
-                    PlanStep::Command(Command::Write(write))
-                        if write.terms.claims.is_some()
-                            && member.feature_level < CLAIMS_FEATURE_LEVEL =>
-                    {
-                        operation.is_withdrawn = true;
-                        return Ok(Proceed::Done);
-                    }
-                    PlanStep::Command(command) => return Ok(Proceed::Propose(command)),
-                    PlanStep::MemberFailed => return Ok(Proceed::Done),
-                    PlanStep::Finished => {
-                        let planner = operation.planner.take().expect("it was there above");
-                        Answer::Written(planner.outcome())
-                    }
-                }
-            }
-        };
-        operation.answer = Some(answer);
-        Ok(Proceed::Done)
-    }
-
-    fn end(&mut self, client: ClientId, end: End, now: u64) -> Result<(), String> {
+        outcome: Outcome<Answer>,
+        now: u64,
+    ) -> Result<(), String> {
         let state = self.clients.entry(client).or_default();
         let Some(mut operation) = state.operation.take() else {
             return Ok(());
         };
         if let Some(transaction) = &mut operation.transaction {
-            match transaction.ended(end, now >= operation.give_up) {
+            match transaction.ended(outcome, now >= operation.give_up) {
                 Next::End(outcome) => return self.finish(operation, outcome),
                 Next::GoOn(pause) => operation.pause_until = now + pause,
             }
             state.operation = Some(operation);
             return Ok(());
         }
-        operation.planner = None;
-        if std::mem::take(&mut operation.is_withdrawn) && !operation.maybe_done {
-            return self.finish(operation, Outcome::Failed);
-        }
-        // Done without an answer: the member's storage failed it.
-        operation.maybe_done |= end != End::Failed;
-        let repeatable = match &operation.request {
-            Request::Write { .. } => operation.session.is_some() || !operation.maybe_done,
-            Request::Catalog(_) | Request::Read { .. } | Request::Transaction(_) => true,
-        };
-        let outcome = match (end, operation.answer.take()) {
-            (End::Done, Some(answer)) => Outcome::Done(answer),
+        operation.maybe_done |= outcome == Outcome::Unknown;
+        let is_write = matches!(operation.request, Request::Write { .. });
+        let repeatable = !is_write || operation.session.is_some() || !operation.maybe_done;
+        let outcome = match outcome {
+            Outcome::Done(Answer::Unsupported) if !operation.maybe_done => Outcome::Failed,
+            Outcome::Done(answer) if answer != Answer::Unsupported => Outcome::Done(answer),
             _ if repeatable && now < operation.give_up => {
                 state.operation = Some(operation);
                 return Ok(());
@@ -296,12 +213,14 @@ impl Workload for Mixed {
         self.finish(operation, outcome)
     }
 
-    fn is_over(&self) -> bool {
+    /// Whether all operations have ended.
+    pub fn is_over(&self) -> bool {
         let idle = |it: &Client| it.operation.is_none();
         self.left == 0 && self.clients.values().all(idle)
     }
 
-    fn judge(&mut self, reader: &Reader) -> Result<(), String> {
+    /// Compares the final state with what the clients were told.
+    pub fn judge(&mut self, reader: &Reader) -> Result<(), String> {
         assert!(!self.judged, "a run is judged once");
         self.judged = true;
         let unfinished: Vec<Operation> = self
@@ -323,8 +242,8 @@ impl Workload for Mixed {
                 let Request::Read { namespace, filter } = job.request else {
                     return Err("a run is closed by reads only".to_owned());
                 };
-                let found = find(&snapshot, FindRequest::new(namespace, filter))?;
-                let answer = Answer::Documents(found.ok_or("the storage failed at rest")?);
+                let found = find(&snapshot, &namespace, &filter);
+                let answer = Answer::Documents(found.map_err(|error| error.to_string())?);
                 let completed = activity.completed(job.number, Outcome::Done(answer), self.order);
                 judgement = judgement.and(completed);
             }
@@ -333,67 +252,6 @@ impl Workload for Mixed {
                 .map_err(|finding| format!("{}: {finding}", activity.name()))?;
         }
         Ok(())
-    }
-}
-
-/// How planning a write goes on.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "returned once per command and never stored"
-)]
-pub(super) enum PlanStep {
-    Command(Command),
-    Finished,
-    /// Its storage did: it is about to end.
-    MemberFailed,
-}
-
-pub(super) fn plan(
-    planner: &mut WritePlanner,
-    state: &dyn ReadableState,
-    now_ms: i64,
-    ids: &mut u64,
-) -> Result<PlanStep, String> {
-    let mut generate_id = || {
-        *ids += 1;
-        let mut bytes = [0; 12];
-        bytes[4..].copy_from_slice(&ids.to_be_bytes());
-        ObjectId::from_bytes(bytes)
-    };
-    loop {
-        let mut environment = Environment {
-            now_ms,
-            generate_id: &mut generate_id,
-            next_timestamp: &mut || Timestamp {
-                time: u32::try_from(now_ms / 1_000).unwrap_or(u32::MAX),
-                increment: 1,
-            },
-        };
-        match planner.next(&mut environment) {
-            Err(QueryError::Command(error)) => {
-                return Err(format!("a write cannot be planned: {error}"));
-            }
-            Err(_) => return Ok(PlanStep::MemberFailed),
-            Ok(Step::Finished) => return Ok(PlanStep::Finished),
-            Ok(Step::Propose(command)) => return Ok(PlanStep::Command(Command::Write(command))),
-            Ok(Step::NeedSnapshot) => planner.snapshot(state),
-        }
-    }
-}
-
-/// What a read finds; `None` if the member's storage failed it.
-pub(super) fn find(
-    state: &dyn ReadableState,
-    request: FindRequest,
-) -> Result<Option<Vec<RawDocumentBuf>>, String> {
-    let found = query::find(state, request).and_then(|rows| {
-        rows.map(|row| row.map(|row| row.into_document()))
-            .collect::<Result<_, _>>()
-    });
-    match found {
-        Ok(documents) => Ok(Some(documents)),
-        Err(QueryError::Command(error)) => Err(error.to_string()),
-        Err(_) => Ok(None),
     }
 }
 

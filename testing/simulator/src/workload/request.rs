@@ -5,7 +5,36 @@ use query::write::{
     DeleteStatement, FindAndModifyRequest, InsertRequest, UpdateStatement, WriteOptions,
     WriteOutcome, WritePlanner,
 };
-use state_machine::{Command, Namespace, Reply, SessionStamp};
+use state_machine::{Namespace, SessionStamp};
+
+/// One message of a client to a member.
+#[derive(Clone, Debug)]
+pub enum Call {
+    /// A request outside a transaction; a retryable write if it has a stamp.
+    Single(Request, Option<SessionStamp>),
+    /// Starts a transaction.
+    Begin {
+        /// Its session and number.
+        stamp: SessionStamp,
+        /// Its first statement.
+        first: Request,
+        /// Whether it is strictly serializable.
+        is_strict: bool,
+    },
+    /// A later statement.
+    Statement(SessionStamp, Request),
+    /// Commits a transaction, or asks whether it has committed.
+    Commit(SessionStamp),
+    /// Aborts a transaction.
+    Abort(SessionStamp),
+}
+
+impl Call {
+    /// Whether any member can answer it.
+    pub fn is_read(&self) -> bool {
+        matches!(self, Call::Single(Request::Read { .. }, _))
+    }
+}
 
 /// A request of a client.
 #[derive(Clone, Debug)]
@@ -17,8 +46,13 @@ pub enum Request {
         /// What to do.
         change: Change,
     },
-    /// A command on the catalog, which may be repeated.
-    Catalog(Command),
+    /// Creates an index, unless it exists.
+    CreateIndex {
+        /// The collection.
+        namespace: Namespace,
+        /// The index.
+        spec: RawDocumentBuf,
+    },
     /// The documents that match.
     Read {
         /// The collection.
@@ -34,7 +68,7 @@ pub enum Request {
 #[derive(Clone, Debug)]
 pub struct TransactionRequest {
     /// One after another, each once the one before is answered.
-    pub statements: Vec<TransactionStatement>,
+    pub statements: Vec<Request>,
     /// Whether it is to be as if no other had run meanwhile.
     pub is_strict: bool,
     /// Whether it is to be committed in the end, or given up.
@@ -45,25 +79,6 @@ pub struct TransactionRequest {
     pub pause: u64,
     /// Where it has begun it goes on, as soon as that member leads again. Else the first refusal ends it.
     pub is_stubborn: bool,
-}
-
-/// A statement of a transaction.
-#[derive(Clone, Debug)]
-pub enum TransactionStatement {
-    /// The documents that match.
-    Read {
-        /// The collection.
-        namespace: Namespace,
-        /// Which documents.
-        filter: RawDocumentBuf,
-    },
-    /// A write.
-    Write {
-        /// The collection.
-        namespace: Namespace,
-        /// What to do.
-        change: Change,
-    },
 }
 
 /// A write, as the client says it.
@@ -80,11 +95,8 @@ pub enum Change {
 }
 
 impl Change {
-    pub(super) fn planner(
-        &self,
-        namespace: &Namespace,
-        session: Option<SessionStamp>,
-    ) -> WritePlanner {
+    /// The planner that the server would make for it.
+    pub fn planner(&self, namespace: &Namespace, session: Option<SessionStamp>) -> WritePlanner {
         let options = WriteOptions {
             session,
             ..WriteOptions::new(namespace.clone())
@@ -103,11 +115,17 @@ impl Change {
 pub enum Answer {
     /// Of a write.
     Written(WriteOutcome),
-    /// Of a command on the catalog.
-    Reply(Reply),
+    /// The index exists.
+    IndexCreated,
+    /// The cluster's feature level is too low for the request, which had no effect.
+    Unsupported,
+    /// Of a commit.
+    Committed,
+    /// Of any call in a transaction: that will never take effect.
+    Aborted,
     /// Of a read, in the order of `_id`.
     Documents(Vec<RawDocumentBuf>),
-    /// Of a transaction.
+    /// Of a whole transaction.
     Transaction {
         /// Whether it took effect; if not, it never will.
         is_committed: bool,

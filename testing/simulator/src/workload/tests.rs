@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use query::write::{Environment, Step};
 use state_machine::{
-    Command, CommandError, Reader, Reply, SessionStamp, StateMachine, Transaction, WriteSet,
+    Command, ReadableState, Reader, Reply, SessionStamp, StateMachine, Transaction, WriteSet,
 };
 use storage_engine::MemoryEngine;
 
 use super::*;
-use crate::client::{ClientId, End, Member, Proceed, Workload};
 
 /// What is wrong with a member.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -96,29 +96,25 @@ impl Lone {
         Some(reply)
     }
 
-    fn commit(&mut self, client: ClientId, stamp: SessionStamp) -> Reply {
+    fn commit(&mut self, client: ClientId, stamp: SessionStamp) -> bool {
         let number = stamp.txn_number;
-        let lost = Reply::Failed(CommandError::TransactionLost(number));
         match self.transactions.remove(&client) {
             Some(open) if open.number == number => {
                 match open.transaction.commit(stamp, 1, 1_000).unwrap() {
-                    Some(_) if self.is_outdated(&open.transaction) => lost,
+                    Some(_) if self.is_outdated(&open.transaction) => false,
                     Some(mut commit) => {
                         if self.fault == Fault::HalfTransactions && self.random.chance(1, 10) {
                             commit.collections.pop();
                         }
-                        self.apply(Command::CommitTransaction(commit))
+                        self.apply(Command::CommitTransaction(commit)) == Reply::Committed
                     }
-                    None => Reply::Committed,
+                    None => true,
                 }
             }
             _ => {
                 let snapshot = self.machine.reader().snapshot();
                 let latest = snapshot.latest_transaction(&stamp.lsid).unwrap();
-                match self.fault != Fault::ForgetsSessions && latest == Some((number, true)) {
-                    true => Reply::Committed,
-                    false => lost,
-                }
+                self.fault != Fault::ForgetsSessions && latest == Some((number, true))
             }
         }
     }
@@ -155,60 +151,105 @@ impl Lone {
         self.machine.reader()
     }
 
-    /// An attempt of a client, with all that can happen on its way.
-    fn attempt(&mut self, mixed: &mut Mixed, client: ClientId) -> Result<End, String> {
-        if self.random.chance(1, 15) {
-            return Ok(End::Failed);
+    /// What the client sees, in its transaction if it has one.
+    fn view(&mut self, client: ClientId) -> Box<dyn ReadableState> {
+        match self.transactions.get(&client) {
+            Some(open) => Box::new(open.transaction.view().clone()),
+            None => Box::new(self.reader().snapshot()),
         }
-        let mut reply = None;
-        let mut has_proposed = false;
-        loop {
-            let reader = self.reader();
-            let open = self.transactions.get(&client);
-            let member = Member {
-                reader: &reader,
-                feature_level: node::FEATURE_LEVEL,
-                now_ms: 1_000,
-                transaction: open.map(|it| (it.number, it.transaction.view().clone())),
-            };
-            match mixed.proceed(client, &member, reply)? {
-                Proceed::Begin { stamp, is_strict } => {
-                    let snapshot = reader.snapshot();
-                    let open = OpenTransaction {
-                        number: stamp.txn_number,
-                        transaction: match is_strict {
-                            true => Transaction::strict(snapshot),
-                            false => Transaction::new(snapshot),
-                        },
-                        holds: Vec::new(),
-                    };
-                    self.transactions.insert(client, open);
-                    reply = None;
-                }
-                Proceed::Execute { command, .. } => reply = self.execute(client, command),
-                Proceed::Commit(_) if self.random.chance(1, 20) => return Ok(End::Unknown),
-                Proceed::Commit(stamp) => reply = Some(self.commit(client, stamp)),
-                Proceed::Abort => {
-                    self.transactions.remove(&client);
-                    return Ok(End::Done);
-                }
-                Proceed::Done if self.random.chance(1, 15) => return Ok(End::Unknown),
-                Proceed::Done => return Ok(End::Done),
-                Proceed::Propose(_) if self.random.chance(1, 20) => return Ok(End::Unknown),
-                Proceed::Propose(command) => {
-                    // Its transaction was given up, if it had one.
-                    self.transactions.remove(&client);
-                    if self.is_held(client, &WriteSet::of(&command)) {
-                        return Ok(if has_proposed {
-                            End::Unknown
-                        } else {
-                            End::Failed
-                        });
-                    }
-                    has_proposed = true;
-                    reply = Some(self.apply(command));
-                }
+    }
+
+    fn run(
+        &mut self,
+        client: ClientId,
+        request: Request,
+        session: Option<SessionStamp>,
+    ) -> Outcome<Answer> {
+        let mut planner = match request {
+            Request::Write { namespace, change } => change.planner(&namespace, session),
+            Request::Read { namespace, filter } => {
+                let found = find(&*self.view(client), &namespace, &filter).unwrap();
+                return Outcome::Done(Answer::Documents(found));
             }
+            Request::CreateIndex { namespace, spec } => {
+                let specs = vec![spec];
+                self.apply(Command::CreateIndexes { namespace, specs });
+                return Outcome::Done(Answer::IndexCreated);
+            }
+            Request::Transaction(_) => unreachable!(),
+        };
+        let mut environment = Environment {
+            now_ms: 1_000,
+            generate_id: &mut bson::oid::ObjectId::new,
+            next_timestamp: &mut || unreachable!(),
+        };
+        let mut refused = Outcome::Failed;
+        loop {
+            let command = match planner.next(&mut environment).unwrap() {
+                Step::Finished => return Outcome::Done(Answer::Written(planner.outcome())),
+                Step::Propose(command) => Command::Write(command),
+                Step::NeedSnapshot => {
+                    planner.snapshot(&*self.view(client));
+                    continue;
+                }
+            };
+            let reply = if self.transactions.contains_key(&client) {
+                let Some(reply) = self.execute(client, command) else {
+                    return Outcome::Done(Answer::Aborted);
+                };
+                reply
+            } else if self.random.chance(1, 20) {
+                return Outcome::Unknown;
+            } else if self.is_held(client, &WriteSet::of(&command)) {
+                return refused;
+            } else {
+                self.apply(command)
+            };
+            refused = Outcome::Unknown;
+            planner.applied(reply).unwrap();
+        }
+    }
+
+    /// An attempt of a client, with all that can happen on its way.
+    fn attempt(&mut self, client: ClientId, call: Call) -> Outcome<Answer> {
+        if self.random.chance(1, 15) {
+            return Outcome::Failed;
+        }
+        let outcome = match call {
+            Call::Single(request, session) => {
+                self.transactions.remove(&client);
+                self.run(client, request, session)
+            }
+            Call::Begin {
+                stamp,
+                first,
+                is_strict,
+            } => {
+                let snapshot = self.reader().snapshot();
+                let open = OpenTransaction {
+                    number: stamp.txn_number,
+                    transaction: match is_strict {
+                        true => Transaction::strict(snapshot),
+                        false => Transaction::new(snapshot),
+                    },
+                    holds: Vec::new(),
+                };
+                self.transactions.insert(client, open);
+                self.run(client, first, None)
+            }
+            Call::Statement(_, request) => self.run(client, request, None),
+            Call::Commit(_) if self.random.chance(1, 20) => Outcome::Unknown,
+            Call::Commit(stamp) if self.commit(client, stamp.clone()) => {
+                Outcome::Done(Answer::Committed)
+            }
+            Call::Commit(_) | Call::Abort(_) => {
+                self.transactions.remove(&client);
+                Outcome::Done(Answer::Aborted)
+            }
+        };
+        match self.random.chance(1, 15) {
+            true => Outcome::Unknown,
+            false => outcome,
         }
     }
 }
@@ -227,23 +268,22 @@ fn run(fault: Fault, seed: u64, activities: Vec<Box<dyn Activity>>) -> Result<[u
     let mut mixed = Mixed::of(activities, 300);
     let mut now = 0;
     /// How far a client's attempt is.
-    #[derive(Clone, Copy)]
     enum At {
         Rest,
-        Asked,
-        Answered(End),
+        Asked(Call),
+        Answered(Outcome<Answer>),
     }
-    let mut clients = [At::Rest; 5];
+    let mut clients = [const { At::Rest }; 5];
     while !mixed.is_over() {
         now += random.below(50_000);
         let index = random.index(clients.len());
         let client = ClientId(index as u32);
-        clients[index] = match clients[index] {
+        clients[index] = match std::mem::replace(&mut clients[index], At::Rest) {
             At::Rest => match mixed.begin(client, &mut random, now) {
-                Some(_) => At::Asked,
+                Some((call, _)) => At::Asked(call),
                 None => At::Rest,
             },
-            At::Asked => At::Answered(member.attempt(&mut mixed, client)?),
+            At::Asked(call) => At::Answered(member.attempt(client, call)),
             At::Answered(end) => {
                 mixed.end(client, end, now)?;
                 At::Rest

@@ -1,12 +1,14 @@
 //! Transfers between accounts: two updates in one command, so that no state, however old, shows a sum other than the first.
+//!
+//! No transaction locks these accounts, so the write path never splits the command.
 
 use std::collections::BTreeMap;
 
 use bson::{RawDocumentBuf, doc};
 use query::write::StatementOutcome;
-use state_machine::{Command, Operation, Snapshot, Statement, WriteCommand};
+use state_machine::Snapshot;
 
-use super::documents::{documents, namespace, number, raw, read, update};
+use super::documents::{documents, insert, namespace, number, read, update};
 use super::{Activity, Answer, Change, Job, Request};
 use crate::history::Outcome;
 use crate::random::Random;
@@ -68,12 +70,12 @@ impl Transfers {
     }
 }
 
-/// The balances, whose sum must be that of the opening.
+/// The balances with what each account is owed, whose sum must be that of the opening.
 pub(super) fn conserved(documents: &[RawDocumentBuf]) -> Result<Vec<i64>, String> {
     let balances: Vec<i64> = documents
         .iter()
-        .map(|document| number(document, "balance"))
-        .collect::<Result<_, _>>()?;
+        .map(|document| Ok(number(document, "balance")? + number(document, "owed").unwrap_or(0)))
+        .collect::<Result<_, String>>()?;
     let (sum, expected) = (
         balances.iter().sum::<i64>(),
         OPENING_BALANCE * balances.len() as i64,
@@ -98,20 +100,9 @@ impl Activity for Transfers {
 
     fn setup(&mut self) -> Vec<Request> {
         // Repeating it changes nothing: the accounts are there. One command, so they appear together.
-        let statements = (0..self.accounts as i32).map(|account| Statement {
-            statement_id: account,
-            operation: Operation::Insert {
-                document: raw(&doc! { "_id": account, "balance": OPENING_BALANCE }),
-            },
-        });
-        vec![Request::Catalog(Command::Write(WriteCommand {
-            namespace: namespace("accounts"),
-            session: None,
-            ordered: true,
-            now_ms: 0,
-            terms: Default::default(),
-            statements: statements.collect(),
-        }))]
+        let accounts = 0..self.accounts as i32;
+        let accounts = accounts.map(|account| doc! { "_id": account, "balance": OPENING_BALANCE });
+        vec![insert(namespace("accounts"), accounts)]
     }
 
     fn next(&mut self, _: u32, random: &mut Random, _: u64) -> Option<Job> {

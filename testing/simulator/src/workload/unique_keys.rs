@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use bson::{RawDocumentBuf, doc};
+use bson::doc;
 use query::write::StatementOutcome;
-use state_machine::{Command, CommandError, Snapshot};
+use state_machine::{CommandError, Snapshot};
 
-use super::documents::{delete, documents, namespace, number, raw, read, statement};
+use super::documents::{create_index, delete, documents, namespace, number, raw, read, statement};
 use super::{Activity, Answer, Change, Job, Request};
 use crate::history::{History, OperationId, Outcome};
 use crate::linearizability::{UniqueKey, UniqueKeyCall, UniqueKeyReturn, check_history};
@@ -67,12 +67,8 @@ impl Activity for UniqueKeys {
     }
 
     fn setup(&mut self) -> Vec<Request> {
-        let spec: RawDocumentBuf =
-            raw(&doc! { "key": { "key": 1 }, "name": "key_1", "unique": true });
-        vec![Request::Catalog(Command::CreateIndexes {
-            namespace: namespace("unique"),
-            specs: vec![spec],
-        })]
+        let spec = doc! { "key": { "key": 1 }, "name": "key_1", "unique": true };
+        vec![create_index("unique", &spec)]
     }
 
     fn next(&mut self, client: u32, random: &mut Random, order: u64) -> Option<Job> {

@@ -4,34 +4,39 @@
 //! random numbers; no wall clock, no threads, no iteration over hashed maps. The trace's hash says so.
 
 mod clients;
+mod consumers;
 mod joins;
 mod messages;
+mod peer_requests;
 mod processes;
 mod queue;
+mod server;
 mod snapshots;
-mod strict;
 mod trace;
-mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use consensus::{LogIndex, NodeId};
+use database::Database;
 use peer_transport::Handler;
+use tokio::sync::oneshot;
 
 use crate::Random;
-use crate::client::End;
 use crate::clock::Micros;
+use crate::executor::Tasks;
+use crate::history::Outcome;
 use crate::machine::Machine;
 use crate::network::{Network, Stream};
-use crate::view::{Checker, WorldView};
+use crate::view::{Checker, Consumed, WorldView};
 
 pub use clients::{Attempt, Clients};
 pub use processes::{DATA_DIR, Death, Host};
 pub use queue::{Event, Process, Worker};
 pub use trace::Trace;
 
+use consumers::Consumer;
 use queue::{Queue, WORKERS};
 
 pub use crate::view::CheckResult;
@@ -47,6 +52,10 @@ pub struct NodeSettings {
     pub log_segment_bytes: u64,
     /// Reads without a round of messages.
     pub leases: bool,
+    /// Bytes of change history in one reply to another member.
+    pub history_part_bytes: usize,
+    /// Whether some processes retain only the latest change history.
+    pub trims_history: bool,
 }
 
 /// The simulated world.
@@ -69,6 +78,11 @@ pub struct World {
     pace: Random,
     /// Seeds of new machines and processes.
     births: Random,
+    /// Decides what the consumers of change streams do.
+    consuming: Random,
+    consumers: Vec<Consumer>,
+    /// The streams that consumers have finished with.
+    consumed: Vec<Consumed>,
     queue: Queue,
     checkers: Vec<Box<dyn Checker>>,
     streams: BTreeMap<u64, Stream>,
@@ -79,6 +93,8 @@ pub struct World {
     committed: LogIndex,
     /// Responses lost on their way, of 1,000.
     pub lost_responses_permille: u64,
+    /// Requests for change history that fail, of 1,000.
+    pub failed_fetches_permille: u64,
 }
 
 impl World {
@@ -101,6 +117,9 @@ impl World {
             time: Arc::default(),
             pace: random.split("pace"),
             births: random.split("births"),
+            consuming: random.split("consumers"),
+            consumers: Vec::new(),
+            consumed: Vec::new(),
             queue: Queue::default(),
             checkers,
             streams: BTreeMap::new(),
@@ -108,6 +127,7 @@ impl World {
             places: BTreeMap::new(),
             committed: LogIndex(0),
             lost_responses_permille: 0,
+            failed_fetches_permille: 0,
         }
     }
 
@@ -168,8 +188,10 @@ impl World {
             Event::Announce(process) => self.announce(process),
             Event::Client(client) => self.client_turn(client),
             Event::Request(machine, attempt) => self.request(machine, attempt),
-            Event::Answer(attempt, end, leader) => self.answer(attempt, end, leader),
-            Event::GiveUp(attempt) => self.answer(attempt, End::Unknown, None),
+            Event::Answer(attempt, outcome, leader) => self.answer(attempt, *outcome, leader),
+            Event::GiveUp(attempt) => self.answer(attempt, Outcome::Unknown, None),
+            Event::Consume(consumer) => self.consumer_turn(consumer),
+            Event::Peer(exchange) => self.deliver_peer_exchange(exchange),
             Event::Mend { from, to } => {
                 self.network.cut(from, to, false);
                 Ok(())
@@ -213,14 +235,22 @@ impl World {
         if self.machines[at].paused {
             return Ok(());
         }
-        let Some(node) = &mut self.machines[at].node else {
+        let (Some(node), Some((_, tasks))) =
+            (&mut self.machines[at].node, &mut self.hosts[at].database)
+        else {
             return Ok(());
         };
+        let mut peer_requests = Vec::new();
         let worked = match worker {
             Worker::Core => node.step_core(),
             Worker::Log => node.step_log(),
             Worker::Apply => node.step_apply(),
             Worker::Background => node.step_background(),
+            Worker::Tasks => {
+                let worked = tasks.step();
+                peer_requests = tasks.take_peer_requests();
+                worked
+            }
         };
         if worked {
             self.trace.stepped(self.now, at, worker, node.replica());
@@ -233,6 +263,12 @@ impl World {
         }
         if worked && matches!(worker, Worker::Core | Worker::Apply) {
             self.check(at)?;
+        }
+        if worker == Worker::Tasks {
+            self.send_responses(at)?;
+        }
+        for request in peer_requests {
+            self.send_peer_request(at, request);
         }
         self.settle(at)
     }
@@ -250,12 +286,14 @@ impl World {
 
     /// Shows the checkers the world at rest.
     pub fn check_at_rest(&mut self) -> CheckResult {
+        let consumed = self.take_consumed();
         let view = WorldView {
             now: self.now,
             machines: &self.machines,
         };
         for checker in &mut self.checkers {
             checker.at_rest(&view)?;
+            consumed.iter().try_for_each(|it| checker.consumed(it))?;
         }
         Ok(())
     }
@@ -263,7 +301,6 @@ impl World {
     /// Takes what a node has put out since, and plans its workers' next turns.
     fn settle(&mut self, at: usize) -> CheckResult {
         self.carry_outgoing(at)?;
-        self.serve(at)?;
         self.answer_joins(at);
         self.plan_flushes(at);
         if let Some(reason) = self.machines[at]
@@ -289,7 +326,12 @@ impl World {
         let Some(node) = machine.node.as_ref().filter(|_| !machine.paused) else {
             return;
         };
-        let has_work = node.has_work();
+        let tasks = self.hosts[at].database.as_ref().map(|(_, tasks)| tasks);
+        let [core, log, apply, background] = node.has_work();
+        let has_tasks = tasks.is_some_and(Tasks::has_work);
+        let has_work = [core, log, apply, background, has_tasks];
+        let timer = tasks.and_then(Tasks::next_timer);
+        let timer = timer.map(|deadline| machine.clock.world_time_of(deadline));
         let tick = machine.clock.world_time_of(node.next_tick());
         let process = self.process(at);
         for (index, worker) in WORKERS.into_iter().enumerate() {
@@ -302,6 +344,8 @@ impl World {
                 }
                 (true, Worker::Apply) => self.now + self.pace.within(2..60),
                 (true, Worker::Background) => self.now + self.pace.within(20..300),
+                (true, Worker::Tasks) => self.now + self.pace.within(1..40),
+                (false, Worker::Tasks) if let Some(timer) = timer => timer.max(self.now + 1),
                 (false, Worker::Core) => tick.max(self.now + 1),
                 (false, _) => continue,
             };
@@ -315,6 +359,20 @@ impl World {
 }
 
 impl World {
+    /// Runs a task on a machine's database; `None` if its process is down.
+    fn spawn<F: Future<Output: Send> + Send + 'static>(
+        &mut self,
+        at: usize,
+        task: impl FnOnce(Arc<Database>) -> F,
+    ) -> Option<oneshot::Receiver<F::Output>> {
+        let (database, _) = self.hosts[at].database.as_ref()?;
+        let (task, (sender, result)) = (task(database.clone()), oneshot::channel());
+        let task = async { drop(sender.send(task.await)) };
+        database.runtime.spawn(Box::pin(task));
+        self.plan_workers(at);
+        Some(result)
+    }
+
     /// Plans the turns of a node that was told something.
     pub fn poke(&mut self, at: usize) {
         self.plan_workers(at);

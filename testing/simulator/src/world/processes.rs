@@ -3,21 +3,25 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use consensus::NodeId;
-use node::{Addresses, NodeConfig, Notices, SteppedNode, SteppedPlatform};
+use database::Database;
+use node::{Addresses, MemoryBudget, NodeConfig, Notices, Severity, SteppedNode, SteppedPlatform};
 use parking_lot::Mutex;
 use peer_transport::{JoinReply, JoinRequest, TransportError};
 use platform::{Entropy, SimulatedDisk};
+use tokio::sync::oneshot;
 
-use super::clients::{Attempt, PendingRequest};
+use super::clients::Attempt;
 use super::joins::PendingJoin;
-use super::transactions::Sessions;
+use super::server::Response;
 use super::{CheckResult, Event, Process, World};
 use crate::Random;
-use crate::client::End;
 use crate::clock::{Micros, SimulatedClock};
 use crate::engine::SimulatedEngines;
+use crate::executor::Tasks;
+use crate::history::Outcome;
 use crate::machine::Machine;
 use crate::network::{SimulatedPeers, address_of};
 use crate::view::WorldView;
@@ -28,6 +32,10 @@ pub const DATA_DIR: &str = "/data";
 const JOIN_PAUSE: Micros = 300_000;
 /// Between two attempts to start on a disk that is full.
 const FULL_DISK_PAUSE: Micros = 500_000;
+/// Short, so that abandoned transactions release their locks within a run.
+const TRANSACTION_LIFETIME: Duration = Duration::from_secs(6);
+/// The most history that a process retains if it trims.
+const TRIMMED_HISTORY_BYTES_MAX: u64 = 128 << 10;
 
 /// What the world knows of a machine.
 pub struct Host {
@@ -54,11 +62,12 @@ pub struct Host {
     /// Its process ends after a clean stop and comes back after this time.
     pub restart_after: Option<Micros>,
     pub(super) disk_crashes: u64,
-    pub(super) due: [Option<Micros>; 4],
-    pub(super) busy_until: [Micros; 4],
-    pub(super) requests: Vec<(Attempt, PendingRequest)>,
+    pub(super) due: [Option<Micros>; 5],
+    pub(super) busy_until: [Micros; 5],
+    pub(super) requests: Vec<(Attempt, oneshot::Receiver<Response>)>,
     pub(super) held: Vec<Attempt>,
-    pub(super) sessions: Arc<Mutex<Sessions>>,
+    /// Present while a process runs.
+    pub(super) database: Option<(Arc<Database>, Tasks)>,
     pub(super) joins: Vec<PendingJoin>,
     pub(super) admission: Arc<Mutex<Admission>>,
     pub(super) heard_from: BTreeMap<NodeId, Process>,
@@ -120,11 +129,11 @@ impl World {
             damaged: None,
             restart_after: None,
             disk_crashes: disk.crashes(),
-            due: [None; 4],
-            busy_until: [0; 4],
+            due: [None; 5],
+            busy_until: [0; 5],
             requests: Vec::new(),
             held: Vec::new(),
-            sessions: Arc::default(),
+            database: None,
             joins: Vec::new(),
             admission: Arc::default(),
             heard_from: BTreeMap::new(),
@@ -143,7 +152,7 @@ impl World {
         index
     }
 
-    fn node_config(&self, at: usize) -> NodeConfig {
+    fn node_config(&mut self, at: usize) -> NodeConfig {
         let addresses = Addresses {
             client: format!("client:{at}"),
             peer: address_of(at),
@@ -161,12 +170,39 @@ impl World {
         config.leases = self.settings.leases;
         config.feature_level = host.feature_level;
         config.priority = host.priority;
+        if self.settings.trims_history && self.births.chance(1, 2) {
+            config.history.bytes = self.births.below(TRIMMED_HISTORY_BYTES_MAX);
+        }
         if self.trace.prints() {
             config.notices = Notices::new(move |notice| {
                 println!("           machine {at}: {}", notice.sentence)
             });
         }
         config
+    }
+
+    fn start_database(&mut self, at: usize, node: node::Node, config: &NodeConfig) {
+        let machine = &self.machines[at];
+        let process = (at as u32) << 24 | machine.incarnation as u32;
+        let tasks = Tasks::new(machine.clock.clone(), process);
+        let settings = database::Config {
+            // No query spills, and an empty path names nothing on the real file system.
+            spill_dir: PathBuf::new(),
+            advertise: config.advertise.client.clone(),
+            memory: MemoryBudget::default(),
+            strict_transactions: false,
+            ttl_period: Duration::from_secs(60),
+        };
+        let log = config.notices.clone();
+        let notices = Notices::new(move |notice| {
+            // The database reports a panic that it has contained as an error.
+            assert_ne!(notice.severity, Severity::Error, "{}", notice.sentence);
+            log.tell(notice);
+        });
+        let database = Database::new(node, settings, tasks.runtime(), notices);
+        database.transactions.set_lifetime(TRANSACTION_LIFETIME);
+        database.start_background_tasks();
+        self.hosts[at].database = Some((database, tasks));
     }
 
     /// A machine's process starts, if none runs by then.
@@ -217,7 +253,9 @@ impl World {
                 let wiped = std::mem::take(&mut self.hosts[at].wiped);
                 let machine = &mut self.machines[at];
                 machine.incarnation += 1;
+                let handle = (*node).clone();
                 machine.node = Some(node);
+                self.start_database(at, handle, &config);
                 self.started(at, peers, wiped)
             }
             Err(_) if asked.is_some() => {
@@ -250,8 +288,8 @@ impl World {
         let process = self.process(at);
         let host = &mut self.hosts[at];
         host.peers = peers;
-        host.due = [None; 4];
-        host.busy_until = [0; 4];
+        host.due = [None; 5];
+        host.busy_until = [0; 5];
         host.heard_from.clear();
         host.flush_planned = None;
         // A start reads everything: what it did not mind was no harm, or is repaired.
@@ -295,7 +333,7 @@ impl World {
         let host = &mut self.hosts[at];
         let requests = std::mem::take(&mut host.requests);
         let requests: Vec<Attempt> = requests.into_iter().map(|(attempt, _)| attempt).collect();
-        host.sessions = Arc::default();
+        host.database = None;
         drop(node);
         let machine = &mut self.machines[at];
         // Answers to the dead process reach nobody.
@@ -313,7 +351,7 @@ impl World {
         host.held.clear();
         let restart_after = host.restart_after.take();
         for attempt in requests {
-            self.respond(attempt, End::Unknown, None);
+            self.respond(attempt, Outcome::Unknown, None);
         }
         for other in 0..self.machines.len() {
             if other != at && self.machines[other].node.is_some() && !self.network.is_cut(at, other)
@@ -364,7 +402,7 @@ impl World {
             return Ok(());
         }
         self.trace.say(self.now, || format!("machine {at} goes on"));
-        self.hosts[at].due = [None; 4];
+        self.hosts[at].due = [None; 5];
         for attempt in std::mem::take(&mut self.hosts[at].held) {
             self.request(at, attempt)?;
         }

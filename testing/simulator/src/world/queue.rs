@@ -8,8 +8,10 @@ use consensus::{Envelope, NodeId};
 use peer_transport::JoinRequest;
 
 use super::clients::Attempt;
-use crate::client::{ClientId, End};
+use super::peer_requests::PeerExchange;
 use crate::clock::Micros;
+use crate::history::Outcome;
+use crate::workload::{Answer, ClientId};
 
 /// A worker of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,10 +24,18 @@ pub enum Worker {
     Apply,
     /// What takes long.
     Background,
+    /// The tasks of the database: requests, commits, change streams and the history fetch.
+    Tasks,
 }
 
-/// All of them, in the order of [`node::SteppedNode::has_work`].
-pub const WORKERS: [Worker; 4] = [Worker::Core, Worker::Log, Worker::Apply, Worker::Background];
+/// All of them; the node's own are in the order of [`node::SteppedNode::has_work`].
+pub const WORKERS: [Worker; 5] = [
+    Worker::Core,
+    Worker::Log,
+    Worker::Apply,
+    Worker::Background,
+    Worker::Tasks,
+];
 
 /// A process of a machine: one of an earlier number is dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,9 +93,13 @@ pub enum Event {
     /// A client's request arrives.
     Request(usize, Attempt),
     /// An answer arrives, maybe with a hint who leads.
-    Answer(Attempt, End, Option<usize>),
+    Answer(Attempt, Box<Outcome<Answer>>, Option<usize>),
     /// A client waits no longer.
     GiveUp(Attempt),
+    /// A consumer of a change stream takes its turn.
+    Consume(usize),
+    /// A request for change history, or its reply, arrives.
+    Peer(Box<PeerExchange>),
     /// The next fault.
     Fault,
     /// The next act of the operator.

@@ -16,12 +16,14 @@ pub fn nothing(_: &mut World, _: Event) -> CheckResult {
 pub fn cluster(seed: u64, members: usize, clients: usize, operations: u32) -> World {
     let mut random = Random::new(seed);
     let workload = Mixed::new(&mut random.split("workloads"), operations);
-    let clients = Clients::new(clients, Box::new(workload), random.split("clients"));
+    let clients = Clients::new(clients, workload, random.split("clients"));
     let settings = NodeSettings {
         memtable_bytes: 1 << 14,
         log_retained_entries: 100,
         log_segment_bytes: 1 << 16,
         leases: false,
+        history_part_bytes: 1 << 20,
+        trims_history: false,
     };
     let trace = Trace::new(std::env::var_os("TRACE").is_some());
     let mut world = World::new(&mut random, settings, clients, checkers::all(), trace);

@@ -1,0 +1,174 @@
+//! Runs a client's request on a member's [`Database`], with the calls that the server makes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use database::{
+    Database, Error, ErrorKind, OperationContext, ReadConcern, ReadLevel, Uninterrupted, catalog,
+    read_point, transactions, write_path,
+};
+use state_machine::SessionStamp;
+
+use crate::history::Outcome;
+use crate::workload::{Answer, Call, Change, Request, find};
+
+/// Longer than a client waits, so that a write may still take effect after its retry has begun.
+const WRITE_TIME_LIMIT: Duration = Duration::from_secs(1);
+/// How long a read looks for a leader.
+const READ_TIME_LIMIT: Duration = Duration::from_millis(50);
+/// From this feature level on, sorted writes are linearizable.
+const CLAIMS_FEATURE_LEVEL: u32 = 7;
+
+/// What the client learns, or a finding.
+pub(super) type Response = Result<Outcome<Answer>, String>;
+
+/// Whatever the call reads must include the log up to `committed`.
+pub(super) async fn serve(
+    database: Arc<Database>,
+    call: Call,
+    read_concern: ReadConcern,
+    committed: u64,
+) -> Response {
+    let mut context = OperationContext::new(&database, &Uninterrupted);
+    context.read_concern = read_concern;
+    let limit = match call.is_read() {
+        true => READ_TIME_LIMIT,
+        false => WRITE_TIME_LIMIT,
+    };
+    context.deadline = Some(database.runtime.now() + limit);
+    let result = match &call {
+        Call::Single(request, session) => {
+            if let Some(SessionStamp { lsid, txn_number }) = session {
+                context.is_retryable = true;
+                transactions::supersede(&database, lsid, *txn_number);
+            }
+            run(&context, request, session.clone(), committed).await
+        }
+        Call::Begin {
+            stamp,
+            first,
+            is_strict,
+        } => {
+            context.read_concern.level = is_strict.then_some(ReadLevel::Linearizable);
+            begin(context, stamp, first, committed).await
+        }
+        Call::Statement(SessionStamp { lsid, txn_number }, request) => {
+            match transactions::resume(&database, lsid, *txn_number) {
+                Ok(transaction) => statement(context, transaction, request).await,
+                Err(error) => Err(error),
+            }
+        }
+        Call::Commit(stamp) => commit(&context, stamp, committed).await,
+        Call::Abort(SessionStamp { lsid, txn_number }) => {
+            transactions::abort(&database, lsid, *txn_number).map(|()| Answer::Aborted)
+        }
+    };
+    match result {
+        Ok(answer) => Ok(Outcome::Done(answer)),
+        Err(error) => outcome_of(&call, &error).ok_or_else(|| {
+            format!("{error}; entry {committed} was committed before this request: {call:?}")
+        }),
+    }
+}
+
+/// What a driver concludes from an error. `None` if no workload can cause it.
+fn outcome_of(call: &Call, error: &Error) -> Option<Outcome<Answer>> {
+    use ErrorKind::*;
+    let is_transient = error.is_state_change()
+        || matches!(
+            error.kind(),
+            NoQuorum | TimeLimit | Overloaded(_) | DiskFull(_)
+        );
+    match error.kind() {
+        WriteConflict | ReadConflict(_) | NoSuchTransaction(_) => {
+            Some(Outcome::Done(Answer::Aborted))
+        }
+        Command(_) | FeatureLevel { .. } | DiskFull(_) if matches!(call, Call::Commit(_)) => {
+            Some(Outcome::Done(Answer::Aborted))
+        }
+        _ if error.nothing_written => is_transient.then_some(Outcome::Failed),
+        _ => is_transient.then_some(Outcome::Unknown),
+    }
+}
+
+async fn run(
+    context: &OperationContext<'_>,
+    request: &Request,
+    session: Option<SessionStamp>,
+    committed: u64,
+) -> Result<Answer, Error> {
+    match request {
+        Request::Read { namespace, filter } => {
+            let view = read_point::view(context).await?;
+            if let read_point::ReadView::Applied(snapshot) = &view {
+                check_fresh("read", snapshot.as_of(), committed)?;
+            }
+            Ok(Answer::Documents(find(&*view, namespace, filter)?))
+        }
+        Request::Write {
+            change: Change::FindAndModify(claim),
+            ..
+        } if claim.sort.is_some()
+            && context.database.node.status().feature_level < CLAIMS_FEATURE_LEVEL =>
+        {
+            Ok(Answer::Unsupported)
+        }
+        Request::Write { namespace, change } => {
+            let outcome = write_path::run(context, change.planner(namespace, session)).await?;
+            Ok(Answer::Written(outcome))
+        }
+        Request::CreateIndex { namespace, spec } => {
+            catalog::create_indexes(context, namespace.clone(), vec![spec.clone()]).await?;
+            Ok(Answer::IndexCreated)
+        }
+        Request::Transaction(_) => unreachable!("the client sends its statements one by one"),
+    }
+}
+
+async fn begin(
+    context: OperationContext<'_>,
+    stamp: &SessionStamp,
+    first: &Request,
+    committed: u64,
+) -> Result<Answer, Error> {
+    let transaction = transactions::begin(&context, &stamp.lsid, stamp.txn_number, None).await?;
+    let read_index = transaction.view().await?.read_index();
+    check_fresh("transaction start", read_index, committed)?;
+    statement(context, transaction, first).await
+}
+
+/// A statement that fails aborts its transaction.
+async fn statement(
+    mut context: OperationContext<'_>,
+    transaction: Arc<transactions::SessionTransaction>,
+    request: &Request,
+) -> Result<Answer, Error> {
+    context.transaction = Some(transaction.clone());
+    let result = run(&context, request, None, 0).await;
+    if result.is_err() || context.write.is_refused() {
+        transactions::abort_quietly(context.database, &transaction);
+    }
+    result
+}
+
+async fn commit(
+    context: &OperationContext<'_>,
+    stamp: &SessionStamp,
+    committed: u64,
+) -> Result<Answer, Error> {
+    let answer = match transactions::commit(context, &stamp.lsid, stamp.txn_number).await {
+        Ok(()) => Answer::Committed,
+        Err(error) if matches!(error.kind(), ErrorKind::NoSuchTransaction(_)) => Answer::Aborted,
+        Err(error) => return Err(error),
+    };
+    let applied = context.database.node.reader().applied_index();
+    check_fresh("lookup of a commit", applied, committed)?;
+    Ok(answer)
+}
+
+fn check_fresh(what: &str, as_of: u64, committed: u64) -> Result<(), Error> {
+    if as_of < committed {
+        return Err(ErrorKind::Internal(format!("a stale {what}, as of entry {as_of}")).into());
+    }
+    Ok(())
+}

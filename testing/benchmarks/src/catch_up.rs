@@ -32,25 +32,25 @@ pub(crate) struct CatchUpArgs {
     /// Writes that the member misses
     #[arg(long, default_value_t = 1_000_000)]
     writes: u64,
-    /// Writes per second that go on throughout and are timed
+    /// Rate of the measured background writes, per second
     #[arg(long, default_value_t = 1_000)]
     rate: u64,
-    /// Clients that share this rate
+    /// Number of clients that share the rate
     #[arg(long, default_value_t = 16)]
     clients: usize,
-    /// Length of each undisturbed measurement
+    /// Duration of each baseline measurement
     #[arg(long, default_value_t = 10, value_name = "SECONDS")]
     seconds: u64,
-    /// How long the member may take to catch up
+    /// Timeout for the member to catch up
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     patience: u64,
-    /// Our server; by default the one beside this program
+    /// Path of cstore (default: the directory of this program)
     #[arg(long, value_name = "PROGRAM")]
     cstore: Option<PathBuf>,
-    /// Where data directories and logs go; should be on the disk that matters
+    /// Directory for data and logs; put it on the disk to be measured
     #[arg(long, default_value = "target/catch-up", value_name = "DIR")]
     work_dir: PathBuf,
-    /// End with exit code 2 when the writers' p99 is more than twice the undisturbed one
+    /// Exit with code 2 if write p99 exceeds twice the baseline
     #[arg(long)]
     check: bool,
 }

@@ -36,13 +36,13 @@ const ATTEMPTS: usize = 3;
 /// Flags of the comparison.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// How often each measurement is taken
+    /// Number of rounds per measurement
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Length of one measurement
+    /// Duration of one measurement
     #[arg(long, default_value_t = 5.0, value_name = "SECONDS", value_parser = seconds)]
     seconds: f64,
-    /// What goes before each measurement and is not counted
+    /// Warm-up time before each measurement
     #[arg(long, default_value_t = 1.0, value_name = "SECONDS", value_parser = seconds)]
     warm_up: f64,
     /// Threads of the load generator
@@ -57,19 +57,19 @@ pub(crate) struct CompareArgs {
     /// The etcd server
     #[arg(long, default_value = "etcd", value_name = "PROGRAM")]
     etcd: PathBuf,
-    /// Our server; by default the one beside this program
+    /// Path of cstore (default: the directory of this program)
     #[arg(long, value_name = "PROGRAM")]
     cstore: Option<PathBuf>,
-    /// Where data directories and logs go; should be on the disk that matters
+    /// Directory for data and logs; put it on the disk to be measured
     #[arg(long, default_value = "target/compare", value_name = "DIR")]
     work_dir: PathBuf,
     /// Also write every sample to this file
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Leave data directories and logs until the next run
+    /// Keep data directories and logs until the next run
     #[arg(long)]
     keep: bool,
-    /// End with exit code 2 when a goal of this stage is missed
+    /// Exit with code 2 if a limit is exceeded
     #[arg(long)]
     check: bool,
 }

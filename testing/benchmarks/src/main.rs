@@ -52,23 +52,23 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Sub {
-    /// How much writers notice of a backup, and whether a cluster restored from it is the same
+    /// Measure write latency during a backup, then verify a restore
     Backup(BackupArgs),
-    /// How much writers notice of a member that catches up by snapshot
+    /// Measure write latency during a snapshot transfer
     CatchUp(CatchUpArgs),
-    /// What reads, reports and index builds cost on one node
+    /// Measure reads, aggregations and index builds on one node
     Queries(QueriesArgs),
-    /// How long a node that was killed takes until it serves again
+    /// Measure restart time after a crash
     Restart(RestartArgs),
-    /// Mixed load for a long time: latency, memory and disk
+    /// Run a soak test: latency, memory and disk use under mixed load
     Soak(SoakArgs),
-    /// Answer inserts and finds at once with fixed replies, to know the generator's ceiling
+    /// Serve fixed replies, to measure the load generator's maximum rate
     Stub(StubArgs),
 }
 
 #[derive(Debug, Args)]
 struct StubArgs {
-    /// Where to listen
+    /// Listen address
     #[arg(long, value_name = "HOST:PORT")]
     listen: SocketAddr,
 }

@@ -29,25 +29,25 @@ const FEW_DOCUMENTS: u64 = 1_000_000;
 /// Flags of the restart.
 #[derive(Debug, Args)]
 pub(crate) struct RestartArgs {
-    /// Documents of 256 bytes that the node holds
+    /// Number of 256-byte documents to load
     #[arg(long, default_value_t = 1_000_000)]
     documents: u64,
-    /// Documents that one insert of the load brings
+    /// Batch size of the initial load
     #[arg(long, default_value_t = 100)]
     batch: usize,
-    /// Times the node is killed
+    /// Number of times to kill the node
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// How long writers are at work before each kill
+    /// Duration of the write load before each kill
     #[arg(long, default_value_t = 3, value_name = "SECONDS")]
     busy_seconds: u64,
-    /// Our server; by default the one beside this program
+    /// Path of cstore (default: the directory of this program)
     #[arg(long, value_name = "PROGRAM")]
     cstore: Option<PathBuf>,
-    /// Where data directories and logs go; should be on the disk that matters
+    /// Directory for data and logs; put it on the disk to be measured
     #[arg(long, default_value = "target/restart", value_name = "DIR")]
     work_dir: PathBuf,
-    /// End with exit code 2 when a restart takes longer than half a second, or one with more than a million documents
+    /// Exit with code 2 if a restart takes longer than half a second, or one with more than a million documents
     #[arg(long)]
     check: bool,
 }

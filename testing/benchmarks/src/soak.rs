@@ -47,46 +47,46 @@ pub(crate) struct SoakArgs {
     /// Size of the data set
     #[arg(long, default_value_t = 5.0, value_name = "GIB")]
     gib: f64,
-    /// Length of the soak
+    /// Duration of the soak test
     #[arg(long, default_value_t = 1800, value_name = "SECONDS")]
     seconds: u64,
-    /// Share of the capacity that the load takes
+    /// Load as a fraction of the measured capacity
     #[arg(long, default_value_t = 0.7)]
     share: f64,
     /// Operations per second, instead of a share of the capacity
     #[arg(long)]
     rate: Option<f64>,
-    /// Clients that never pause, while the capacity is measured
+    /// Number of closed-loop clients that measure the capacity
     #[arg(long, default_value_t = 64)]
     clients: usize,
-    /// Connections that share the rate; what is due takes any that is free
+    /// Size of the connection pool that shares the rate
     #[arg(long, default_value_t = 256)]
     connections: usize,
-    /// How long the machine is watched before anything runs on it
+    /// Duration of the idle-machine probe before the test
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     idle_seconds: u64,
-    /// How long the capacity is measured; in little time merging puts off what it has to do later
+    /// Duration of the capacity measurement; short runs understate compaction
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     capacity_seconds: u64,
-    /// Memory that each member may take
+    /// Memory budget of each member
     #[arg(long, default_value_t = 1024, value_name = "MIB")]
     memory: u64,
-    /// Log kept for members that are away
+    /// WAL retention for unreachable members
     #[arg(long, default_value_t = 512, value_name = "MIB")]
     log_retained_mib: u64,
-    /// Where the figures of each second go, as CSV
+    /// Write per-second figures to this CSV file
     #[arg(long, value_name = "FILE")]
     series: Option<PathBuf>,
-    /// Our server; by default the one beside this program
+    /// Path of cstore (default: the directory of this program)
     #[arg(long, value_name = "PROGRAM")]
     cstore: Option<PathBuf>,
-    /// Where data directories and logs go; should be on the disk that matters
+    /// Directory for data and logs; put it on the disk to be measured
     #[arg(long, default_value = "target/soak", value_name = "DIR")]
     work_dir: PathBuf,
-    /// Where the members' logs go instead, as on a disk of their own
+    /// Put the members' WALs in this directory, such as a separate disk
     #[arg(long, value_name = "DIR")]
     logs_dir: Option<PathBuf>,
-    /// End with exit code 2 when a goal is missed
+    /// Exit with code 2 if a limit is exceeded
     #[arg(long)]
     check: bool,
 }

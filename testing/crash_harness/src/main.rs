@@ -15,24 +15,24 @@ use splitmix::Random;
 
 const REPORT_PERIOD: Duration = Duration::from_secs(10);
 
-/// Kills real servers and compares what they hold with what was acknowledged.
+/// Crash real servers and compare their data with the acknowledged writes.
 #[derive(Parser, Debug)]
 struct Arguments {
     #[command(subcommand)]
     what: What,
-    /// Ends of servers.
+    /// Number of crashes.
     #[arg(long, global = true, default_value_t = 1_000)]
     rounds: u64,
-    /// Servers at once.
+    /// Number of servers to run in parallel.
     #[arg(long, global = true, default_value_t = 2)]
     servers: u16,
-    /// The first server's plan; the others' follow from it. Drawn from the clock when not given.
+    /// Random seed (default: from the clock).
     #[arg(long, global = true)]
     seed: Option<u64>,
-    /// The program; built in the profile of this one when not given.
+    /// Path of cstore (default: built with this program's profile).
     #[arg(long, global = true)]
     program: Option<PathBuf>,
-    /// Where to keep what a finding left.
+    /// Directory for the files of failed rounds.
     #[arg(long, global = true, default_value = "crash-findings")]
     findings: PathBuf,
 }
@@ -45,9 +45,9 @@ enum What {
     KillOnDisk,
     /// The machine loses power: what was not synced is lost or torn.
     PowerLoss,
-    /// A member of a cluster is killed while it is sent the whole state.
+    /// A member is killed during a snapshot transfer.
     Install,
-    /// The machine of a member that is sent the whole state loses power.
+    /// A member loses power during a snapshot transfer.
     InstallPowerLoss,
 }
 

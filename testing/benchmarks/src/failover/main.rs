@@ -36,22 +36,22 @@ const MEMBERS: usize = 3;
     about = "Measure failover time when the leader crashes, hangs, is partitioned or shuts down"
 )]
 struct Cli {
-    /// Times the leader is killed with SIGKILL
+    /// Number of times to kill the leader with SIGKILL
     #[arg(long, default_value_t = 100)]
     kills: usize,
-    /// Times the leader is frozen with SIGSTOP: cut off from everybody, its connections left standing
+    /// Number of times to pause the leader with SIGSTOP, which leaves its connections open
     #[arg(long, default_value_t = 30)]
     freezes: usize,
-    /// Times the leader's cable is taken out, in a network of namespaces (needs root and iproute2)
+    /// Number of times to partition the leader, using network namespaces (needs root and iproute2)
     #[arg(long, default_value_t = 30)]
     cuts: usize,
-    /// Times the leader is stopped with SIGTERM
+    /// Number of times to stop the leader with SIGTERM
     #[arg(long, default_value_t = 30)]
     stops: usize,
-    /// Seconds of a thousand writes each without any fault
+    /// Seconds to run 1,000 writes/s without faults
     #[arg(long, default_value_t = 10)]
     steady_seconds: u64,
-    /// Say more about faults whose next write took longer than this, ms
+    /// Print details of failovers slower than this many milliseconds
     #[arg(long, default_value_t = 300)]
     outlier_ms: u64,
 }

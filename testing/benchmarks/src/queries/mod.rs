@@ -32,19 +32,19 @@ pub(crate) struct QueriesArgs {
     /// Documents, each of about 300 bytes
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1_000..=100_000_000))]
     documents: u64,
-    /// Reads of each kind that are timed
+    /// Number of measured reads of each kind
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(100..=10_000_000))]
     reads: u64,
-    /// Times the whole collection is grouped
+    /// Number of $group passes over the collection
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     groups: u64,
-    /// Our server; by default the one beside this program
+    /// Path of cstore (default: the directory of this program)
     #[arg(long, value_name = "PROGRAM")]
     cstore: Option<PathBuf>,
-    /// Where data directory and logs go; should be on the disk that matters
+    /// Directory for data and logs; put it on the disk to be measured
     #[arg(long, default_value = "target/queries", value_name = "DIR")]
     work_dir: PathBuf,
-    /// End with exit code 2 when a goal is missed
+    /// Exit with code 2 if a limit is exceeded
     #[arg(long)]
     check: bool,
 }

@@ -15,6 +15,9 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two rounds of asking every known member who is primary.
 const ROUND_PAUSE: Duration = Duration::from_millis(25);
 
+/// The primary lost its leadership while it was replicating the command.
+const OUTCOME_UNKNOWN: i32 = 11602;
+
 /// Runs commands on the primary.
 pub struct Client {
     seeds: BTreeSet<String>,
@@ -118,7 +121,40 @@ impl Client {
         database: &str,
         command: &RawDocument,
     ) -> Result<RawDocumentBuf, ClientError> {
-        self.repeat(database, command, None)
+        self.repeat(database, command, None, |_| {})
+    }
+
+    /// Like [`Client::run`], for a command that fails with the code `if_done` once it has taken
+    /// effect, such as `createUser`. That failure of a retry is not reported as the command's own.
+    pub fn run_once(
+        &mut self,
+        database: &str,
+        command: &RawDocument,
+        if_done: i32,
+    ) -> Result<(), ClientError> {
+        let (mut was_proposed, mut lost_reply) = (false, None);
+        let outcome = self.repeat(database, command, None, |error| match error {
+            ClientError::Command { code, .. } => was_proposed |= code == OUTCOME_UNKNOWN,
+            network => lost_reply = Some(network),
+        });
+        let Err(error) = outcome else { return Ok(()) };
+        let is_done = match &error {
+            ClientError::Command { code, .. } => *code == if_done,
+            // Creating the first user ends the localhost exception.
+            ClientError::Unauthorized { user, .. } => user.is_none(),
+            _ => false,
+        };
+        match lost_reply {
+            // The server proposes such a command only if it has not taken effect before.
+            _ if is_done && was_proposed => Ok(()),
+            Some(ClientError::Network { address, reason }) if is_done => {
+                let reason = format!(
+                    "{reason}; the command may have succeeded, as its retry failed with: {error}"
+                );
+                Err(ClientError::Network { address, reason })
+            }
+            _ => Err(error),
+        }
     }
 
     /// Runs a write with an optional batch; the server knows repetitions of it by their session and
@@ -133,7 +169,7 @@ impl Client {
         let mut command = command.to_owned();
         command.append(bson::raw::cstr!("lsid"), self.session.clone());
         command.append(bson::raw::cstr!("txnNumber"), self.transaction_number);
-        self.repeat(database, &command, sequence)
+        self.repeat(database, &command, sequence, |_| {})
     }
 
     fn repeat(
@@ -141,6 +177,7 @@ impl Client {
         database: &str,
         command: &RawDocument,
         sequence: Option<(&str, &[RawDocumentBuf])>,
+        mut on_retry: impl FnMut(ClientError),
     ) -> Result<RawDocumentBuf, ClientError> {
         let deadline = Instant::now() + self.access.patience;
         loop {
@@ -149,6 +186,7 @@ impl Client {
                 .run_batch(database, command.to_owned(), sequence);
             match outcome {
                 Err(error) if error.is_retryable() && Instant::now() < deadline => {
+                    on_retry(error);
                     self.primary = None;
                     // A member that reports overload or an election gets a moment.
                     std::thread::sleep(ROUND_PAUSE);

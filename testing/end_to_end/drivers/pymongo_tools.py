@@ -264,6 +264,15 @@ def users(tools, work):
             assert after and after[0]["credentials"] == before[0]["credentials"], after
             assert there.command("rolesInfo", "reader of the shop")["roles"]
             assert "tempusers" not in there.list_collection_names()
+    # In an archive, the users must precede the larger collections.
+    admin.notes.insert_many({"text": "x" * 1000} for _ in range(100))
+    archive = f"--archive={work / 'users.archive'}"
+    tools.own("dump", "--db", "admin", archive)
+    admin.notes.drop()
+    there.command("dropAllUsersFromDatabase", 1)
+    tools("mongorestore", archive, uri=tools.other)
+    assert there.command("usersInfo", "anna")["users"] and there.notes.count_documents({}) == 100
+    there.notes.drop()
     for client in {tools.client, tools.there}:
         client.admin.command("dropAllUsersFromDatabase", 1)
         client.admin.command("dropAllRolesFromDatabase", 1)

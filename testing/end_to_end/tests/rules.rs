@@ -200,6 +200,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
     ("query", &["bson", "thiserror", "parking_lot", "md-5"]),
 ];
 const DETERMINISTIC: &[&str] = &[
+    "splitmix",
     "consensus",
     "document",
     "query_language",

@@ -136,6 +136,38 @@ fn a_write_is_repeated_with_the_same_number_after_a_lost_connection_and_a_state_
 }
 
 #[test]
+fn a_retry_does_not_report_the_effect_of_the_first_attempt_as_a_failure() {
+    const EXISTS: i32 = 51003;
+    // The first attempt fails with this code or loses its reply; the second finds the user.
+    let create = |first: Option<i32>| {
+        let first = std::sync::Mutex::new(Some(first));
+        let address = serve(move |command| {
+            if command.get_i32("hello").is_ok() {
+                return Some(rawdoc! { "isWritablePrimary": true, "setName": "cstore", "ok": 1.0 });
+            }
+            let code = first
+                .lock()
+                .expect("no panics")
+                .take()
+                .unwrap_or(Some(EXISTS))?;
+            Some(rawdoc! { "ok": 0.0, "code": code, "errmsg": "failed" })
+        });
+        let created = client(&address).run_once("admin", &rawdoc! { "createUser": "a" }, EXISTS);
+        created.map_err(|error| error.to_string())
+    };
+    assert_eq!(create(Some(11602)), Ok(()));
+    for (first, is_uncertain) in [(Some(EXISTS), false), (Some(10107), false), (None, true)] {
+        let error = create(first).expect_err("the user may have existed before");
+        assert!(error.contains("51003"), "{error}");
+        assert_eq!(
+            error.contains("may have succeeded"),
+            is_uncertain,
+            "{error}"
+        );
+    }
+}
+
+#[test]
 fn other_errors_are_not_repeated() {
     let address = serve(|command| {
         Some(match command.get_i32("hello") {

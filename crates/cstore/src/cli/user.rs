@@ -180,7 +180,7 @@ fn add(args: &AddArgs) -> Result<(), CliError> {
     let password = new_password(&mut client, &name, &args.new_password)?;
     let command = create(&args.name, &password, &args.roles, database);
     client
-        .run(database, &command)
+        .run_once(database, &command, USER_EXISTS)
         .map_err(|error| match error {
             ClientError::Command {
                 code: USER_EXISTS, ..
@@ -210,7 +210,8 @@ fn create(name: &str, password: &Password, roles: &[String], database: &str) -> 
 fn remove(args: &RemoveArgs) -> Result<(), CliError> {
     let name = format!("{}@{}", args.name, args.home.db);
     let mut client = args.cluster.client()?;
-    let removed = client.run(&args.home.db, &rawdoc! { "dropUser": &*args.name });
+    let command = rawdoc! { "dropUser": &*args.name };
+    let removed = client.run_once(&args.home.db, &command, USER_NOT_FOUND);
     removed.map_err(|error| unknown(error, &name))?;
     print(&format!("user {name} deleted\n"))
 }

@@ -15,6 +15,7 @@ use bson::raw::cstr;
 use bson::{Timestamp, rawdoc};
 use client::Access;
 
+use crate::dump_format::{OF_DATABASE, ROLES, USERS, VERSION};
 use crate::progress::TransferProgress;
 use crate::{Connect, TransferError};
 use catalog::{Collection, Source};
@@ -182,12 +183,20 @@ impl<'a> Dump<'a> {
 
     /// Reads and writes everything, several collections at a time.
     fn copy(&self, jobs: usize) -> Result<(), TransferError> {
+        // mongorestore looks for users, roles and their version only at the start of an archive.
+        let (first, rest): (Vec<usize>, Vec<usize>) = self.order.iter().partition(|place| {
+            let name = &self.collections[**place].name;
+            [USERS, ROLES, VERSION].contains(&name.strip_prefix(OF_DATABASE).unwrap_or(name))
+        });
+        for place in first {
+            self.copy_one(&mut Member::enter(self.access, self.address)?, place)?;
+        }
         let next = AtomicUsize::new(0);
         let has_failed = AtomicBool::new(false);
         let work = || {
             let mut member = Member::enter(self.access, self.address)?;
             while !has_failed.load(Ordering::Relaxed)
-                && let Some(place) = self.order.get(next.fetch_add(1, Ordering::Relaxed))
+                && let Some(place) = rest.get(next.fetch_add(1, Ordering::Relaxed))
             {
                 self.copy_one(&mut member, *place)?;
             }

@@ -94,7 +94,7 @@ pub(crate) fn first_of(
         )?;
         cursor.no_timeout = shape.no_timeout;
         cursor.session = invocation.request.options.lsid.map(<[u8]>::to_vec);
-        cursor.owner = Ownership::new(invocation.subject(), request, &invocation.clearance)?;
+        cursor.owner = Ownership::record(invocation.subject(), request, &invocation.clearance)?;
         cursor.transaction = invocation.context.transaction.as_ref().map(|it| it.number);
         let size = shape
             .batch_size

@@ -187,7 +187,7 @@ pub(crate) struct Ownership {
 
 impl Ownership {
     /// For a cursor that this request opens; `None` without `--auth`.
-    pub(crate) fn new(
+    pub(crate) fn record(
         subject: Subject<'_>,
         request: &Request<'_>,
         clearance: &Clearance,

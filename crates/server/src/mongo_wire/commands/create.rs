@@ -2,12 +2,12 @@
 
 use bson::RawDocumentBuf;
 use bson::raw::{CStr, RawDocument, cstr};
-use database::{values, write_path};
+use database::{catalog, values};
 use document::Collation;
 use document::raw::DocumentWriter;
 use query_language::Context;
 use query_language::filter::Filter;
-use state_machine::{Command as Replicated, Namespace, OWN_OPTIONS, Reply, Snapshot};
+use state_machine::{Command as Replicated, Namespace, OWN_OPTIONS, Snapshot};
 
 use super::collection_options::{self, IMAGES};
 use super::foreign_collation::adopted;
@@ -81,11 +81,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         }
         let snapshot = invocation.server.node.reader().snapshot();
         let command = plan(request, namespace, view, &snapshot)?;
-        match write_path::propose_for(&invocation.context, &command).await? {
-            Reply::Catalog(_) => Ok(DocumentWriter::new().into()),
-            Reply::Failed(error) => Err(error.into()),
-            other => Err(write_path::unexpected(&other).into()),
-        }
+        catalog::change(&invocation.context, &command).await?;
+        Ok(DocumentWriter::new().into())
     }))
 }
 

@@ -1,8 +1,8 @@
 //! `renameCollection`.
 
-use database::{values, write_path};
+use database::{catalog, values};
 use document::raw::DocumentWriter;
-use state_machine::{Command as Replicated, Namespace, Reply};
+use state_machine::{Command as Replicated, Namespace};
 
 use super::{Command, Prepared};
 use crate::command_entry::Access;
@@ -34,11 +34,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             to,
             drop_target,
         };
-        match write_path::propose_for(&invocation.context, &command).await? {
-            Reply::Catalog(_) => Ok(DocumentWriter::new().into()),
-            Reply::Failed(error) => Err(error.into()),
-            other => Err(write_path::unexpected(&other).into()),
-        }
+        catalog::change(&invocation.context, &command).await?;
+        Ok(DocumentWriter::new().into())
     }))
 }
 

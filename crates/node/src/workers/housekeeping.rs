@@ -289,6 +289,16 @@ mod tests {
         assert!(house.mark(Some(5_000)).is_some());
     }
 
+    #[test]
+    fn without_session_expiry_an_idle_node_proposes_nothing() {
+        let hands = Hands::default();
+        let machine = StateMachine::open(Arc::new(MemoryEngine::default())).expect("no fault");
+        let reader = Arc::new(RwLock::new(machine.reader()));
+        let house = Housekeeping::new(hands.clone(), reader, Arc::default());
+        let mut house = house.with_session_expiry(false);
+        assert_eq!(watch(&mut house, &hands, 120), None);
+    }
+
     /// A write of this minute, whose answer got lost, is retried in the next: its session must be
     /// there.
     #[test]

@@ -1,7 +1,7 @@
 //! [`Cursor`], the streaming result of a query.
 
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use database::cursors::Rows;
 use parking_lot::Mutex;
@@ -13,8 +13,32 @@ use crate::instance::Instance;
 use crate::stack::drop_nested;
 use crate::{Collection, Error, Result};
 
-/// `None` after the cursor's transaction has ended.
-pub(crate) type SharedRows = Mutex<Option<Rows>>;
+/// `None` after the cursor's transaction has ended or its database was closed.
+type SharedRows = Mutex<Option<Rows>>;
+
+/// The cursors that end with a transaction or a database.
+#[derive(Default)]
+pub(crate) struct OpenCursors(Mutex<Vec<Weak<SharedRows>>>);
+
+impl OpenCursors {
+    fn add(&self, rows: &Arc<SharedRows>) {
+        let mut cursors = self.0.lock();
+        if cursors.len() == cursors.capacity() {
+            cursors.retain(|cursor| cursor.strong_count() > 0);
+            // Leaves room, so that the next scan is paid for by as many additions.
+            let live = cursors.len();
+            cursors.reserve(live);
+        }
+        cursors.push(Arc::downgrade(rows));
+    }
+
+    pub fn close(&self) {
+        let cursors = std::mem::take(&mut *self.0.lock());
+        for rows in cursors.iter().filter_map(Weak::upgrade) {
+            drop_nested(rows.lock().take());
+        }
+    }
+}
 
 /// An iterator over the results of a query, which reads each document on demand.
 ///
@@ -32,8 +56,9 @@ impl<T> Cursor<T> {
     pub(crate) fn new<U>(collection: &Collection<U>, rows: Rows) -> Self {
         let rows = Arc::new(Mutex::new(Some(rows)));
         if let Some(transaction) = &collection.transaction {
-            transaction.add_cursor(&rows);
+            transaction.cursors.add(&rows);
         }
+        collection.instance.cursors.add(&rows);
         Cursor {
             rows: Some(rows),
             instance: collection.instance.clone(),

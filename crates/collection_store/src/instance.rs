@@ -15,9 +15,11 @@ use parking_lot::{Mutex, RwLock};
 use platform::{OsClock, OsDisk, OsEntropy};
 use query::{Interrupt, InterruptReason};
 use query_language::Context;
+use query_language::interruption::{self, Requester};
 use state_machine::limits::STACK_BYTES;
 use tokio::sync::{oneshot, watch};
 
+use crate::cursor::OpenCursors;
 use crate::stack::on_large_stack;
 use crate::transaction::SessionPool;
 use crate::{Error, Options, Result};
@@ -28,6 +30,9 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Instance {
     pub layer: Arc<database::Database>,
     pub sessions: SessionPool,
+    /// Closed with the database, because dropping a scan can delete files in the directory.
+    pub cursors: OpenCursors,
+    application: Arc<Application>,
     node: EmbeddedNode,
     is_closing: Arc<AtomicBool>,
     /// Stops running queries once `is_closing` is set.
@@ -37,6 +42,15 @@ pub(crate) struct Instance {
     /// Shared by running calls. Their timers would panic if the executor stopped before them.
     calls: RwLock<()>,
     executor: Mutex<Option<ExecutorThread>>,
+}
+
+/// Work for a requester is subject to the limits on client input, such as the length of a path.
+struct Application;
+
+impl Requester for Application {
+    fn has_given_up(&self) -> bool {
+        false
+    }
 }
 
 struct ExecutorThread {
@@ -81,6 +95,8 @@ impl Instance {
             ended: start_background_tasks(&layer),
             layer,
             sessions: SessionPool::default(),
+            cursors: OpenCursors::default(),
+            application: Arc::new(Application),
             node,
             is_closing,
             interrupt: Interrupt::new(killed),
@@ -107,7 +123,7 @@ impl Instance {
     pub fn call_ready<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let _running = self.calls.read();
         self.check_running()?;
-        match on_large_stack(work) {
+        match on_large_stack(|| interruption::during(self.application.clone(), work)) {
             Err(Error::Closed) => {
                 block_on(self.layer.runtime.timeout(EXIT_TIMEOUT, self.ended())).ok();
                 self.check_running()?;
@@ -129,6 +145,7 @@ impl Instance {
         self.is_closing.store(true, Ordering::Relaxed);
         let reason = self.node.stop();
         let _no_calls = self.calls.write();
+        self.cursors.close();
         if let Some(ExecutorThread { stop, thread }) = self.executor.lock().take() {
             drop(stop);
             // A panic there has printed its message.

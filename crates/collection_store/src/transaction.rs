@@ -3,17 +3,16 @@
 //! Each statement runs under an implicit savepoint, so a failed one leaves no partial effect. Only
 //! a conflict aborts the transaction.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Instant;
 
 use database::transactions::{self, SessionTransaction};
 use database::{OperationContext, ReadLevel};
 use parking_lot::Mutex;
 
-use crate::cursor::SharedRows;
+use crate::cursor::OpenCursors;
 use crate::error::Translate;
 use crate::instance::Instance;
-use crate::stack::drop_nested;
 use crate::{Collection, Database, Error, Result};
 
 /// Which concurrent writes make a transaction fail with [`Error::Conflict`].
@@ -48,7 +47,7 @@ pub(crate) struct TransactionState {
     open: Arc<SessionTransaction>,
     /// The error for later calls, once the transaction has ended. Locked while a statement runs.
     end: Mutex<Option<Error>>,
-    cursors: Mutex<Vec<Weak<SharedRows>>>,
+    pub cursors: OpenCursors,
 }
 
 impl Database {
@@ -65,7 +64,7 @@ impl Database {
             let state = TransactionState {
                 open,
                 end: Mutex::new(None),
-                cursors: Mutex::default(),
+                cursors: OpenCursors::default(),
             };
             Ok(Transaction {
                 database: self.clone(),
@@ -145,7 +144,7 @@ impl Transaction {
     pub fn commit(self) -> Result<()> {
         self.state.exclusive(|| {
             // A scan adds its range to the read set when it is dropped.
-            self.state.close_cursors();
+            self.state.cursors.close();
             self.database.instance.call(async |context| {
                 let committing = transactions::commit_in_place(context.database, &self.state.open);
                 committing.await.translate()
@@ -161,7 +160,7 @@ impl Drop for Transaction {
     fn drop(&mut self) {
         let instance = &self.database.instance;
         self.state.end.lock().get_or_insert(Error::TransactionEnded);
-        self.state.close_cursors();
+        self.state.cursors.close();
         transactions::abort_quietly(&instance.layer, &self.state.open);
         instance.sessions.put(self.session);
     }
@@ -199,20 +198,6 @@ impl TransactionState {
                 Err(error)
             })
         })
-    }
-
-    /// Has a cursor closed when the transaction ends.
-    pub fn add_cursor(&self, rows: &Arc<SharedRows>) {
-        let mut cursors = self.cursors.lock();
-        cursors.retain(|cursor| cursor.strong_count() > 0);
-        cursors.push(Arc::downgrade(rows));
-    }
-
-    fn close_cursors(&self) {
-        let cursors = std::mem::take(&mut *self.cursors.lock());
-        for rows in cursors.iter().filter_map(Weak::upgrade) {
-            drop_nested(rows.lock().take());
-        }
     }
 
     fn rollback_to(&self, instance: &Instance, savepoint: &state_machine::Savepoint) -> Result<()> {

@@ -220,3 +220,19 @@ fn deep_input_does_not_overflow_a_small_stack() -> Result<()> {
         thread.join().expect("no panic")
     })
 }
+
+#[test]
+fn a_path_of_a_million_names_is_rejected() -> Result<()> {
+    let (_directory, database) = open();
+    let items = database.collection::<Document>("items");
+    items.insert_one(&doc! { "_id": 1 })?;
+    let fields = doc! { vec!["a"; 1_000_000].join("."): 1 };
+    let found = items
+        .find(doc! {})
+        .projection::<Document>(fields.clone())
+        .run();
+    assert!(matches!(found, Err(Error::Rejected(_))));
+    let aggregated = items.aggregate::<Document>(vec![doc! { "$set": fields }]);
+    assert!(matches!(aggregated, Err(Error::Rejected(_))));
+    Ok(())
+}

@@ -462,7 +462,9 @@ impl Node {
     pub fn wait(&self) -> ExitReason {
         let reason = self.parts.exit.wait();
         self.parts.peers.stop();
-        for thread in std::mem::take(&mut *self.parts.threads.lock()) {
+        // Held to the end, so that a second caller cannot unlock the directory under the threads.
+        let mut threads = self.parts.threads.lock();
+        for thread in threads.drain(..) {
             // A panicked thread has printed its reason.
             thread.join().ok();
         }

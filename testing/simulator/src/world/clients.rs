@@ -1,6 +1,6 @@
 //! Clients' operations on their way, and in members' hands.
 
-use database::{ReadConcern, ReadLevel};
+use database::{ReadConcern, ReadLevel, read_point};
 
 use super::server::serve;
 use super::{CheckResult, Event, Process, World};
@@ -149,8 +149,34 @@ impl World {
         Ok(())
     }
 
+    /// Asks for a read index at members that still lead in an older term than this one. Clients
+    /// rarely hit that short interval, in which a stale read is most likely.
+    pub(super) fn probe_deposed_leaders(&mut self, at: usize) {
+        let status = |world: &World, at: usize| Some(world.machines[at].node.as_ref()?.status());
+        let (term, committed) = (status(self, at).map(|it| it.term), self.committed.0);
+        for other in 0..self.machines.len() {
+            let is_deposed =
+                status(self, other).is_some_and(|it| it.writable && Some(it.term) < term);
+            if is_deposed && self.hosts[other].probe.is_none() {
+                self.hosts[other].probe = self.spawn(other, |database| async move {
+                    match read_point::read_index(&database).await {
+                        Ok(index) if index < committed => Err(format!(
+                            "a stale read: machine {other} serves it as of entry {index}, but {committed} was committed"
+                        )),
+                        _ => Ok(()),
+                    }
+                });
+            }
+        }
+    }
+
     /// Answers the requests that a member has finished, if their clients still wait.
     pub(super) fn send_responses(&mut self, at: usize) -> CheckResult {
+        let probe = &mut self.hosts[at].probe;
+        if let Some(result) = probe.as_mut().and_then(|it| it.try_recv().ok()) {
+            *probe = None;
+            result?;
+        }
         for (attempt, mut pending) in std::mem::take(&mut self.hosts[at].requests) {
             match pending.try_recv() {
                 _ if self.clients.state(attempt).is_none() => {}

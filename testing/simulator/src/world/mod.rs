@@ -240,7 +240,7 @@ impl World {
         else {
             return Ok(());
         };
-        let mut peer_requests = Vec::new();
+        let (committed_before, mut peer_requests) = (self.committed, Vec::new());
         let worked = match worker {
             Worker::Core => node.step_core(),
             Worker::Log => node.step_log(),
@@ -263,6 +263,9 @@ impl World {
         }
         if worked && matches!(worker, Worker::Core | Worker::Apply) {
             self.check(at)?;
+        }
+        if self.committed > committed_before {
+            self.probe_deposed_leaders(at);
         }
         if worker == Worker::Tasks {
             self.send_responses(at)?;

@@ -65,6 +65,8 @@ pub struct Host {
     pub(super) due: [Option<Micros>; 5],
     pub(super) busy_until: [Micros; 5],
     pub(super) requests: Vec<(Attempt, oneshot::Receiver<Response>)>,
+    /// The running read of [`World::probe_deposed_leaders`].
+    pub(super) probe: Option<oneshot::Receiver<CheckResult>>,
     pub(super) held: Vec<Attempt>,
     /// Present while a process runs.
     pub(super) database: Option<(Arc<Database>, Tasks)>,
@@ -132,6 +134,7 @@ impl World {
             due: [None; 5],
             busy_until: [0; 5],
             requests: Vec::new(),
+            probe: None,
             held: Vec::new(),
             database: None,
             joins: Vec::new(),
@@ -333,7 +336,7 @@ impl World {
         let host = &mut self.hosts[at];
         let requests = std::mem::take(&mut host.requests);
         let requests: Vec<Attempt> = requests.into_iter().map(|(attempt, _)| attempt).collect();
-        host.database = None;
+        (host.database, host.probe) = (None, None);
         drop(node);
         let machine = &mut self.machines[at];
         // Answers to the dead process reach nobody.

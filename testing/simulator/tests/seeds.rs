@@ -35,6 +35,10 @@ const REGRESSIONS: &[(u64, &str)] = &[
         9652,
         "of a checker: who won an older term late was to have what a newer leader had committed meanwhile",
     ),
+    (
+        439,
+        "of the simulator: a disk fault armed just after a power failure hit the next start",
+    ),
 ];
 
 fn judge(seed: u64) -> Report {

@@ -18,7 +18,7 @@ use crate::clock::Micros;
 use crate::view::Consumed;
 use crate::workload::DATABASE;
 
-/// Each is watched by one consumer in a run, or by none.
+/// A consumer watches one of these.
 const COLLECTIONS: [&str; 5] = ["bulk", "claims", "ledger0", "lists0", "unique"];
 /// How long a request waits for the first event.
 const AWAIT_TIME: Duration = Duration::from_millis(200);
@@ -33,8 +33,10 @@ pub(super) struct Consumer {
     /// The stream that sent that batch. Like a cursor id, it is valid only at its process.
     open: Option<(Process, ChangeStream)>,
     /// The running request, and when it times out.
-    pending: Option<(Process, Micros, oneshot::Receiver<Result<Batch, Refusal>>)>,
+    pending: Option<(Process, Micros, Response)>,
 }
+
+type Response = oneshot::Receiver<Result<Batch, Refusal>>;
 
 struct Batch {
     stream: ChangeStream,

@@ -346,7 +346,8 @@ impl World {
         match death {
             Death::Killed | Death::Ended => machine.disk.kill_process(),
             Death::PowerLost => machine.disk.crash(),
-            Death::PowerFailed => {}
+            // A fault injected since the crash must not hit the next start.
+            Death::PowerFailed => machine.disk.disarm(),
         }
         let host = &mut self.hosts[at];
         host.stalled_until = 0;

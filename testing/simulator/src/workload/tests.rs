@@ -298,7 +298,7 @@ fn run(fault: Fault, seed: u64, activities: Vec<Box<dyn Activity>>) -> Result<[u
 #[test]
 fn a_right_member_is_accepted() {
     let mut sum = [0; 3];
-    for seed in 0..30 {
+    for seed in 0..45 {
         let activities = all(&mut Random::new(seed));
         let outcomes = run(Fault::None, seed, activities)
             .unwrap_or_else(|finding| panic!("seed {seed}: {finding}"));
@@ -307,7 +307,7 @@ fn a_right_member_is_accepted() {
         }
     }
     let [done, _, unknown] = sum;
-    assert!(done > 5_000 && unknown > 5, "{sum:?}");
+    assert!(done > 5_000 && unknown > 10, "{sum:?}");
 }
 
 #[test]

@@ -9,6 +9,8 @@ pub mod network;
 pub mod program;
 
 use std::fs::File;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -282,6 +284,15 @@ impl Cluster {
         &self.members[member].admin_listen
     }
 
+    /// The response of a member's admin port, including the status line.
+    pub fn http_get(&self, member: usize, path: &str) -> std::io::Result<String> {
+        let mut stream = TcpStream::connect(self.admin_listen(member))?;
+        stream.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes())?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
+    }
+
     /// Members whose process was started and not ended.
     pub fn running(&self) -> Vec<usize> {
         (0..self.size())
@@ -523,6 +534,25 @@ impl Cluster {
             self.pause_before_asking_again(deadline, "the cluster is not whole")
                 .await;
         }
+    }
+
+    /// Waits until every member is ready and connected to all others. [`Cluster::wait_until_whole`] checks only the
+    /// leader's view, and followers connect to each other later.
+    pub async fn wait_until_connected(&self) {
+        let deadline = Instant::now() + PATIENCE;
+        while !(0..self.size()).all(|member| self.is_connected(member)) {
+            self.pause_before_asking_again(deadline, "the members are not all connected")
+                .await;
+        }
+    }
+
+    fn is_connected(&self, member: usize) -> bool {
+        let get = |path| self.http_get(member, path).unwrap_or_default();
+        let metrics = get("/metrics");
+        let peers = metrics
+            .lines()
+            .filter(|line| line.starts_with("cstore_peer_connected{") && line.ends_with(" 1"));
+        peers.count() == self.size() - 1 && get("/health/ready").starts_with("HTTP/1.1 200")
     }
 
     fn is_whole(&self, status: &Document) -> bool {

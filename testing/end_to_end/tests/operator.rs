@@ -282,6 +282,8 @@ async fn every_member_logs_a_step_down_as_a_leadership_transfer() {
     // A long timeout rules out unrelated elections on a busy machine.
     let cluster = Cluster::start_with(3, &["--election-timeout-ms=5000"]).await;
     cluster.wait_until_whole().await;
+    // A member learns of the transfer from the vote request, which needs a connection to the candidate.
+    cluster.wait_until_connected().await;
     cluster.cstore(&["member", "transfer-leader"]).await;
     for member in 0..3 {
         let line = log_line(&cluster, member, "previous leader").await;

@@ -1,21 +1,11 @@
 //! `/health/ready` on real members: at the first 200, the member has all data and a vote.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use bson::{Document, doc};
 use end_to_end::{Cluster, PATIENCE};
 
 const DOCUMENTS: u64 = 10_000;
-
-fn get(cluster: &Cluster, member: usize, path: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(cluster.admin_listen(member))?;
-    stream.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes())?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    Ok(response)
-}
 
 async fn wait_for(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + PATIENCE;
@@ -26,12 +16,16 @@ async fn wait_for(what: &str, condition: impl Fn() -> bool) {
 }
 
 fn is_ready(cluster: &Cluster, member: usize) -> bool {
-    get(cluster, member, "/health/ready").is_ok_and(|it| it.starts_with("HTTP/1.1 200"))
+    cluster
+        .http_get(member, "/health/ready")
+        .is_ok_and(|it| it.starts_with("HTTP/1.1 200"))
 }
 
 /// The greatest value of a metric on a member.
 fn metric(cluster: &Cluster, member: usize, name: &str) -> Option<u64> {
-    let text = get(cluster, member, "/metrics").expect("the member answers");
+    let text = cluster
+        .http_get(member, "/metrics")
+        .expect("the member answers");
     let lines = text.lines().filter(|line| line.starts_with(name));
     lines
         .filter_map(|line| line.rsplit(' ').next()?.parse().ok())

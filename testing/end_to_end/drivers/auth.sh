@@ -31,7 +31,7 @@ echo "--- the Node driver logs in"
 cp "$here/node_auth.mjs" "$here/node_daily.mjs" "$work/"
 node "$work/node_auth.mjs" "$uri"
 echo "--- mongosh logs in"
-"$work/node_modules/.bin/mongosh" "$uri" --quiet --file "$here/mongosh_auth.js"
+timeout 300 "$work/node_modules/.bin/mongosh" "$uri" --quiet --file "$here/mongosh_auth.js"
 
 daily=${uri/mongodb:\/\//mongodb://daily:$escaped@}
 echo "--- what pymongo does every day, with the rights for it"

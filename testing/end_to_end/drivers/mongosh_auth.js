@@ -64,9 +64,12 @@ const leader = second.getDB('admin').runCommand({ cstoreStatus: 1 }).members.fin
 shop.shell_written.drop();
 for (let n = 0; n < 60; n += 1) {
   if (n === 10) {
-    // As in node_auth.mjs: the driver may lose what is on its way when it notices.
+    // The Node.js driver can lose an operation that starts while it clears the leader's pool. The followers' descriptions
+    // may change first, so wait for the leader's.
     let noticed = false;
-    db.getMongo()._serviceProvider.mongoClient.once('serverDescriptionChanged', () => { noticed = true; });
+    db.getMongo()._serviceProvider.mongoClient.on('serverDescriptionChanged', (event) => {
+      noticed ||= event.previousDescription.type === 'RSPrimary' && event.newDescription.type !== 'RSPrimary';
+    });
     process.kill(Number(leader.pid), 'SIGKILL');
     while (!noticed) sleep(10);
   }

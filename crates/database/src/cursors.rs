@@ -62,7 +62,7 @@ pub enum Source {
     Rows(Rows),
     /// Documents that are already in memory.
     Documents(std::vec::IntoIter<RawDocumentBuf>),
-    /// Rows that go on as long as somebody writes.
+    /// Rows of a tailable cursor, which later writes extend.
     Tail(Box<dyn Tail>),
 }
 
@@ -322,7 +322,7 @@ impl OpenCursor {
         matches!(&self.source, Source::Tail(tail) if tail.goes_on())
     }
 
-    /// Whether its rows go on as long as somebody writes.
+    /// Whether the cursor is tailable.
     pub fn is_tail(&self) -> bool {
         matches!(self.source, Source::Tail(_))
     }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Every member tells the same events under the same tokens, for a token names a place in the log.
-//! Only what a majority has is applied, and only what is applied is told.
+//! Only majority-committed entries are applied, and only applied entries produce events.
 
 pub(crate) mod backfill;
 mod chunk;

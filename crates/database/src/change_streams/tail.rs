@@ -24,7 +24,7 @@ pub enum Look {
     Throttled,
 }
 
-/// Rows that go on as long as somebody writes.
+/// Rows of a tailable cursor, which later writes extend.
 pub trait Tail: Send {
     /// Looks for the next row, through a bounded part of the history.
     fn look(&mut self) -> Result<Look, Error>;

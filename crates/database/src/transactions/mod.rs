@@ -209,7 +209,7 @@ pub fn sweep(database: &Database) {
     transactions.note_size(&table);
 }
 
-/// Ends all that are open: this member leads no longer.
+/// Aborts all open transactions after a step-down.
 pub fn abort_all(database: &Database) {
     for transaction in database.transactions.open() {
         abort_quietly(database, &transaction);

@@ -349,8 +349,8 @@ impl OpenCursor {
     }
 }
 
-/// The row, if a client can read it. One that cannot would end the connection, and nobody would
-/// know which document it was.
+/// The row, if a client can read it. An unreadable row would close the connection without
+/// identifying the document.
 fn sound(row: Row, namespace: &str) -> Result<Row, Error> {
     let Err(error) = validate::well_formed(&row, NESTING_MAX) else {
         return Ok(row);

@@ -84,8 +84,8 @@ pub async fn snapshot(context: &OperationContext<'_>) -> Result<Snapshot, Error>
     }
     let applied = database.node.reader().applied_index();
     let wanted = concern.after_index.unwrap_or(0);
-    // Whoever was told of a time was told of a committed entry: one beyond all of them is not of
-    // this cluster's making, and would be waited for without end.
+    // A cluster time always names a committed entry. A time beyond the last one did not come from
+    // this cluster, and waiting for it would never end.
     if (confirmed || wanted > applied)
         && wanted > confirm(database, secondary_allowed, context.deadline).await?
     {

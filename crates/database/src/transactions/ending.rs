@@ -1,9 +1,8 @@
 //! The end of a transaction.
 //!
-//! A commit belongs to the member, not to the request that asked for it: the request may run out of
-//! time or lose its connection, and the transaction is still decided, once. Whoever asks again hears
-//! the same: from this table, or, also at the next primary, from the session's record in the
-//! replicated state.
+//! A commit runs independently of its request: if the request times out or loses its connection,
+//! the transaction is still decided exactly once. A retry gets the same outcome from this table or,
+//! also on the next primary, from the session's record in the replicated state.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! The transactions of this member's clients, by session: begun, gone on with, ended.
 //!
-//! They live on the primary alone, and in memory. What one has written is the log's from the moment
-//! it is committed; until then it is nobody's but its client's. A change of the primary ends all of
-//! them, and drivers run them again.
+//! Open transactions exist only in the primary's memory. Their writes enter the log at commit, and
+//! until then are visible only to their own session. A failover aborts them all, and drivers retry
+//! them.
 //!
 //! - `session_transaction`: one of them, and the stages it goes through.
 //! - `statement`: its reads and writes.

@@ -104,8 +104,7 @@ impl Client {
                     Err(_) => continue,
                 }
             }
-            let hosts = hello.get_array("hosts").into_iter().flatten().flatten();
-            for other in hosts.filter_map(|host| host.as_str()) {
+            for other in listed_members(&hello) {
                 if known.insert(other.to_owned()) {
                     waiting.push_back(other.to_owned());
                 }
@@ -261,11 +260,8 @@ impl Client {
                 expected,
             });
         }
-        if let Ok(hosts) = hello.get_array("hosts") {
-            let named = hosts
-                .into_iter()
-                .flatten()
-                .filter_map(|host| host.as_str().map(str::to_owned));
+        if hello.get_array("hosts").is_ok() {
+            let named = listed_members(&hello).map(str::to_owned);
             self.known = self.seeds.iter().cloned().chain(named).collect();
         }
         if !hello.get_bool("isWritablePrimary").unwrap_or(false) {
@@ -274,4 +270,12 @@ impl Client {
         connection.log_in(&self.access)?;
         Ok(Some(connection))
     }
+}
+
+/// The addresses that a `hello` reply lists. A passive member can serve reads, and leads if no
+/// other member can.
+fn listed_members(hello: &RawDocument) -> impl Iterator<Item = &str> {
+    let lists = ["hosts", "passives"].into_iter();
+    let entries = lists.flat_map(|list| hello.get_array(list)).flatten();
+    entries.flatten().filter_map(|entry| entry.as_str())
 }

@@ -17,6 +17,7 @@ const CLUSTER_ROLES: &[(&str, &[&str])] = &[
         &[
             "cstoreRemoveMembers",
             "cstorePromoteMember",
+            "cstoreDemoteMember",
             "cstoreTransferLeadership",
         ],
     ),

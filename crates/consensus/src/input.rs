@@ -198,6 +198,8 @@ pub enum Input {
         /// The successor.
         to: Option<NodeId>,
     },
+    /// On a leader: send these members a heartbeat now, because the host is waiting for the reply.
+    SendHeartbeats(Vec<NodeId>),
     /// Whether this replica's disk is full. Others are told, and lead rather than this one; it still votes, and leads if
     /// nobody else can.
     DiskFull(bool),

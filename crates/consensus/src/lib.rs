@@ -77,8 +77,8 @@ mod roles;
 pub use effects::{Effects, Fetch, LeadEnd, Persist, ProposalResult};
 pub use input::{Config, HardState, Input, Proposal, Recovered, SnapshotMeta};
 pub use membership::{
-    DEFAULT_PRIORITY, Member, Membership, MembershipChange, MembershipRefusal, VOTERS_MAX,
-    bootstrap,
+    DEFAULT_PRIORITY, MEMBERS_MAX, Member, Membership, MembershipChange, MembershipRefusal,
+    VOTERS_MAX, bootstrap,
 };
 pub use messages::{AppendOutcome, Envelope, Message};
 pub use position::{

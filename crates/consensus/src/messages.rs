@@ -74,6 +74,8 @@ pub enum Message {
         read_round: u64,
         /// The sender's disk is full: it takes hardly any entries, and should not lead.
         disk_full: bool,
+        /// The sender's applied index, for the host's write concerns; 0 from older versions.
+        applied: LogIndex,
     },
     /// A follower asks the leader up to where it must have applied to serve reads.
     ReadIndexRequest {

@@ -233,6 +233,7 @@ impl Replica {
             Input::SnapshotStaged(meta) => self.snapshot_staged(meta),
             Input::LogCompacted(position) => self.log_compacted(position),
             Input::TransferLeadership { to } => self.transfer_requested(to),
+            Input::SendHeartbeats(to) => self.send_heartbeats(&to),
             Input::TicksSkipped => self.ticks_skipped(),
             Input::DiskFull(full) => self.disk_full = full,
         }
@@ -304,6 +305,7 @@ impl Replica {
                 let reply = Message::HeartbeatReply {
                     read_round: 0,
                     disk_full,
+                    applied: self.applied,
                 };
                 self.send_now(from, reply);
             }
@@ -358,6 +360,7 @@ impl Replica {
             Message::HeartbeatReply {
                 read_round,
                 disk_full,
+                applied: _,
             } => {
                 self.heard_of_disk(from, disk_full);
                 self.heartbeat_replied(from, read_round);

@@ -123,7 +123,7 @@ impl Script {
                 let ticket = ReadTicket(words.number(2));
                 self.cluster.step(words.node(1), Input::Read(vec![ticket]));
             }
-            "add" | "promote" | "remove" | "replace" | "reconfigure" | "priority" => {
+            "add" | "promote" | "demote" | "remove" | "replace" | "reconfigure" | "priority" => {
                 self.change(words);
             }
             "transfer" => {
@@ -295,6 +295,10 @@ impl Script {
                 priority,
             },
             "promote" => MembershipChange::Promote(member),
+            "demote" => MembershipChange::Demote {
+                id: member,
+                context,
+            },
             "replace" => MembershipChange::Replace {
                 id: member,
                 context,

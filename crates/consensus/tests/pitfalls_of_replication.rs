@@ -237,7 +237,8 @@ fn heartbeats_and_their_answers_never_wait_for_the_disk() {
         effects.send_now[0].message,
         Message::HeartbeatReply {
             read_round: 9,
-            disk_full: false
+            disk_full: false,
+            applied: LogIndex(0),
         }
     );
 }

@@ -1,5 +1,7 @@
 //! Read and write concerns.
 
+use node::TagCounts;
+
 /// Which state an operation reads.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ReadConcern {
@@ -35,8 +37,10 @@ pub enum Acknowledgement {
     Majority,
     /// This many members.
     Members(i64),
-    /// A tag set, by name.
+    /// A write concern mode, by name.
     Tagged(String),
+    /// Members with so many distinct values of each tag.
+    Tags(TagCounts),
 }
 
 /// `writeConcern`.

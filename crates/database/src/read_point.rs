@@ -5,10 +5,11 @@
 //! or, for majority and linearizable reads, at an index the leader confirmed. One that lacks what
 //! it may have shown before it started answers only those.
 
+use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::time::{Duration, Instant};
 
-use node::ReadError;
+use node::{NodeId, ReadError};
 use state_machine::{ExtendedSnapshot, ReadableState, Snapshot, TransactionView};
 
 use crate::runtime::ask;
@@ -200,6 +201,11 @@ pub async fn await_live_leader(database: &Database) {
 pub async fn read_index(database: &Database) -> Result<u64, ReadError> {
     let index = ask(|done| database.node.read_index(done));
     index.await.unwrap_or(Err(ReadError::Stopping))
+}
+
+/// On the leader: the other members that have applied `index`; see [`node::Node::applied_by`].
+pub async fn applied_by(database: &Database, index: u64, known: usize) -> Option<BTreeSet<NodeId>> {
+    ask(|done| database.node.applied_by(index, known, done)).await
 }
 
 /// [`wait_applied`] for an entry of this leader's log, which is never applied if the lead is lost first.

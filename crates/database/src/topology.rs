@@ -4,11 +4,12 @@
 //! Promises: every visible change counts up and wakes all waiting `hello`s; an error never carries
 //! a counter ahead of what `hello` returns, since both read the same view.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use node::{NodeStatus, RoleName};
+use node::{NodeStatus, RoleName, Tags};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -22,15 +23,25 @@ const SET_VERSIONS_SINCE_S: u64 = 1_577_836_800;
 pub enum Kind {
     /// Takes writes.
     Primary,
-    /// A voter that serves reads.
+    /// A voter or a permanent non-voting member that serves reads.
     Secondary,
-    /// A voter that has started and lacks what it may have shown before: neither primary nor
-    /// secondary.
+    /// The same, but it has not caught up since it started: neither primary nor secondary.
     Recovering,
-    /// Catching up; not in `hosts`.
+    /// Catching up, to be promoted; not listed to drivers.
     Learner,
     /// Not a member yet.
     Outside,
+}
+
+/// How a member is presented to drivers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Listing {
+    /// In `hosts`.
+    Host,
+    /// In `passives`: it serves reads and is not meant to become the primary.
+    Passive,
+    /// In neither list: drivers use it only over a direct connection.
+    Hidden,
 }
 
 /// One state of the topology. Never changes; a change makes a new one.
@@ -46,9 +57,14 @@ pub struct View {
     pub term: u64,
     /// The latest change of who is a member, as drivers compare it.
     pub set_version: i32,
-    /// The client addresses of the voters, of those that are to leave too while their votes count,
-    /// and of the primary.
+    /// The client addresses of the primary and of the voters that can be elected.
     pub hosts: Vec<String>,
+    /// The client addresses of priority-0 voters and non-voting members, unless they are hidden.
+    pub passives: Vec<String>,
+    /// Where this member is listed.
+    pub listing: Listing,
+    /// This member's tags.
+    pub tags: Tags,
     /// This member's client address.
     pub me: String,
     /// The leader's client address.
@@ -84,6 +100,9 @@ impl Topology {
             term: 0,
             set_version: 1,
             hosts: Vec::new(),
+            passives: Vec::new(),
+            listing: Listing::Hidden,
+            tags: Tags::default(),
             me: advertise.clone(),
             primary: None,
             stopping: false,
@@ -153,12 +172,12 @@ impl Topology {
             Some(context) if !context.addresses.client.is_empty() => Some(context.addresses.client),
             _ => None,
         };
-        let mut voters = status.membership.all_voters();
+        let is_established = |id| status.membership.is_voter(id) || status.is_non_voting(id);
         let is_member = status.membership.members.contains_key(&status.id);
         let kind = match status.role {
             RoleName::Leader if status.writable => Kind::Primary,
             _ if !is_member => Kind::Outside,
-            _ if !voters.contains(&status.id) => Kind::Learner,
+            _ if !is_established(status.id) => Kind::Learner,
             _ if !status.caught_up => Kind::Recovering,
             _ => Kind::Secondary,
         };
@@ -166,19 +185,34 @@ impl Topology {
         let leader = status
             .leader
             .filter(|leader| *leader != status.id || kind == Kind::Primary);
-        if kind == Kind::Primary {
-            // Drivers drop a primary that is not in its own list, though it may lead until its
-            // removal is committed.
-            voters.insert(status.id);
-        }
-        let hosts = voters.iter().filter_map(|id| address(*id)).collect();
+        let listing = |id| {
+            // Drivers drop a primary that is not in its own list, though it may lead with priority
+            // 0, or until its removal is committed.
+            if Some(id) == leader {
+                Listing::Host
+            } else if !is_established(id) || status.member(id).is_some_and(|it| it.hidden) {
+                Listing::Hidden
+            } else if status.membership.is_voter(id) && status.membership.priority(id) > 0 {
+                Listing::Host
+            } else {
+                Listing::Passive
+            }
+        };
+        let members: BTreeSet<_> = status.membership.members.keys().chain(&leader).collect();
+        let listed = |wanted| {
+            let ids = members.iter().filter(|id| listing(***id) == wanted);
+            ids.filter_map(|id| address(**id)).collect()
+        };
         View {
             counter: 0,
             kind,
             member: status.id.0,
             term: status.term.0,
             set_version: set_version(status),
-            hosts,
+            hosts: listed(Listing::Host),
+            passives: listed(Listing::Passive),
+            listing: listing(status.id),
+            tags: status.member(status.id).unwrap_or_default().tags,
             me: self.advertise.clone(),
             primary: leader.and_then(address),
             stopping: false,
@@ -260,6 +294,49 @@ mod tests {
             status.membership.voters.insert(NodeId(id));
         }
         status
+    }
+
+    /// The lists are those of MongoDB 8.0 for the same votes, priorities and hidden flags.
+    #[tokio::test]
+    async fn members_that_cannot_be_elected_are_passive_or_hidden() {
+        let mut status = follower(1, Some(2));
+        let third = status.membership.members.get_mut(&NodeId(3));
+        third.expect("a member").priority = 0;
+        for (id, non_voting, hidden) in [(4, true, false), (5, true, true), (6, false, false)] {
+            let mut context = node::MemberContext {
+                non_voting,
+                hidden,
+                ..node::MemberContext::default()
+            };
+            context.addresses.client = format!("127.0.0.1:{id}");
+            let member = Member::new(context.encode());
+            status.membership.members.insert(NodeId(id), member);
+        }
+        let view = |id: u64, status: &NodeStatus| {
+            let topology = Topology::new(format!("127.0.0.1:{id}"), runtime());
+            let id = NodeId(id);
+            topology.update(&NodeStatus {
+                id,
+                ..status.clone()
+            });
+            topology.view()
+        };
+        for (id, kind, listing) in [
+            (1, Kind::Secondary, Listing::Host),
+            (3, Kind::Secondary, Listing::Passive),
+            (4, Kind::Secondary, Listing::Passive),
+            (5, Kind::Secondary, Listing::Hidden),
+            (6, Kind::Learner, Listing::Hidden),
+        ] {
+            let view = view(id, &status);
+            assert_eq!((view.kind, view.listing), (kind, listing), "member {id}");
+            assert_eq!(view.hosts, ["127.0.0.1:1", "127.0.0.1:2"]);
+            assert_eq!(view.passives, ["127.0.0.1:3", "127.0.0.1:4"]);
+        }
+        status.leader = Some(NodeId(3));
+        assert_eq!(view(1, &status).passives, ["127.0.0.1:4"]);
+        status.caught_up = false;
+        assert_eq!(view(4, &status).kind, Kind::Recovering);
     }
 
     /// A driver on one thread asks once: an answer from the midst of an election would be its last.

@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use consensus::{DEFAULT_PRIORITY, Payload};
+use consensus::DEFAULT_PRIORITY;
 use peer_transport::Security;
 
 use crate::change_history::HistoryLimits;
+use crate::cluster::tags::{Tags, WriteConcernModes};
 use crate::flow_control::memory::{MemoryBudget, QueueLimits};
 use crate::monitoring::notices::Notices;
 
@@ -52,6 +53,14 @@ pub struct NodeConfig {
     pub history: HistoryLimits,
     /// Who leads if it can: members of a higher priority are handed the lead; 0 never leads.
     pub priority: u32,
+    /// Join as a permanent non-voting member. Has no effect on a directory that is a member.
+    pub non_voting: bool,
+    /// Do not list this member to drivers.
+    pub hidden: bool,
+    /// Labels for read preferences and write concerns.
+    pub tags: Tags,
+    /// The named write concerns that this member defines for the cluster.
+    pub write_concern_modes: WriteConcernModes,
     /// Reads without a round of messages, while clocks are to be trusted; all members must have it
     /// alike.
     pub leases: bool,
@@ -63,15 +72,16 @@ pub struct NodeConfig {
 }
 
 /// The newest formats that this program reads. A cluster uses what all of its members read.
-pub const FEATURE_LEVEL: u32 = 7;
+pub const FEATURE_LEVEL: u32 = 8;
+/// From this level on, no leader promotes a non-voting member, and heartbeat replies carry the
+/// applied index.
+pub const FEATURE_LEVEL_NON_VOTING: u32 = 8;
 /// The lowest level at which operators can hold a cluster: that of the previous release.
 pub const FEATURE_LEVEL_HOLD_MIN: u32 = 6;
 /// From this level on, a data directory records the level that its cluster has reached.
 pub const FEATURE_LEVEL_FLOOR: u32 = 7;
 /// From this level on there are joint memberships, election priorities and replacements.
 pub const FEATURE_LEVEL_MEMBERSHIP: u32 = 2;
-/// The level of a member that says none: the first.
-const FEATURE_LEVEL_FIRST: u32 = 1;
 
 // Which levels read which commands is told where commands are written.
 const _: () = assert!(FEATURE_LEVEL >= state_machine::COMMAND_FEATURE_LEVEL);
@@ -114,6 +124,10 @@ impl NodeConfig {
             archive_dir: None,
             history: HistoryLimits::default(),
             priority: DEFAULT_PRIORITY,
+            non_voting: false,
+            hidden: false,
+            tags: Tags::default(),
+            write_concern_modes: WriteConcernModes::default(),
             leases: false,
             feature_level: FEATURE_LEVEL,
             notices: Notices::default(),
@@ -137,88 +151,4 @@ pub struct Addresses {
     pub peer: String,
     /// Health and metrics, `HOST:PORT`.
     pub admin: String,
-}
-
-/// A member's record: its addresses, the identity of its data directory, and what it can do.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MemberContext {
-    /// Random identity of the member's data directory; makes a repeated join the same join.
-    pub directory: [u8; 16],
-    /// Where it is reached.
-    pub addresses: Addresses,
-    /// The newest formats it reads.
-    pub feature_level: u32,
-    /// The election priority it asks for.
-    pub priority: u32,
-    /// Whether it can prove to know the members' secret.
-    pub has_key_file: bool,
-}
-
-impl Default for MemberContext {
-    fn default() -> Self {
-        MemberContext {
-            directory: [0; 16],
-            addresses: Addresses::default(),
-            feature_level: FEATURE_LEVEL_FIRST,
-            priority: DEFAULT_PRIORITY,
-            has_key_file: false,
-        }
-    }
-}
-
-impl MemberContext {
-    /// What a node of these settings says of itself.
-    pub fn of(config: &NodeConfig, directory: [u8; 16]) -> Self {
-        MemberContext {
-            directory,
-            addresses: config.advertise.clone(),
-            feature_level: config.feature_level,
-            priority: config.priority,
-            has_key_file: config.security.has_key_file(),
-        }
-    }
-
-    /// `key=value` lines; unknown keys are left to newer versions.
-    pub fn encode(&self) -> Payload {
-        let mut text = format!(
-            "directory={}\nclient={}\npeer={}\nadmin={}\n",
-            crate::directory::identity::hex(&self.directory),
-            self.addresses.client,
-            self.addresses.peer,
-            self.addresses.admin
-        );
-        if self.feature_level != FEATURE_LEVEL_FIRST {
-            text.push_str(&format!("feature_level={}\n", self.feature_level));
-        }
-        if self.priority != DEFAULT_PRIORITY {
-            text.push_str(&format!("priority={}\n", self.priority));
-        }
-        if self.has_key_file {
-            text.push_str("key_file=yes\n");
-        }
-        text.into_bytes().into()
-    }
-
-    /// Reads what [`MemberContext::encode`] wrote. Missing keys stay empty.
-    pub fn decode(bytes: &[u8]) -> Self {
-        let text = String::from_utf8_lossy(bytes);
-        let mut context = MemberContext::default();
-        for (key, value) in text.lines().filter_map(|line| line.split_once('=')) {
-            match key {
-                "directory" => {
-                    context.directory = crate::directory::identity::unhex(value).unwrap_or_default()
-                }
-                "client" => context.addresses.client = value.to_owned(),
-                "peer" => context.addresses.peer = value.to_owned(),
-                "admin" => context.addresses.admin = value.to_owned(),
-                "feature_level" => {
-                    context.feature_level = value.parse().unwrap_or(FEATURE_LEVEL_FIRST)
-                }
-                "key_file" => context.has_key_file = value == "yes",
-                "priority" => context.priority = value.parse().unwrap_or(DEFAULT_PRIORITY),
-                _ => {}
-            }
-        }
-        context
-    }
 }

@@ -12,8 +12,10 @@
 //! Assumes: the caller carries out [`Outputs`] in the order of its fields, and feeds back `Durable`
 //! and `Applied`.
 
+mod applied_by;
 mod disk_space;
 mod entry_waiters;
+mod initial_sync;
 mod inputs;
 mod log_retention;
 mod members;
@@ -29,8 +31,10 @@ use std::time::Duration;
 use consensus::{Input, LogIndex, NodeId, Proposal, ProposalId, ReadTicket, Replica, RoleName};
 use peer_transport::PeerAddress;
 
+use applied_by::AppliedBy;
 use disk_space::DiskSpace;
 use entry_waiters::EntryWaiters;
+use initial_sync::InitialSync;
 use transactions::{BlockedWrites, Transactions};
 
 use crate::events::{Event, ProposeOutcome, ReadDone, ReadError, StagedSnapshot};
@@ -78,6 +82,8 @@ pub(crate) struct Core {
     /// The last entry in the log at the start that is still there: up to it anything may have been
     /// known to be committed.
     known_at_start: LogIndex,
+    initial_sync: InitialSync,
+    applied_by: AppliedBy,
     /// Up to where the log is archived; `None` when it is not to be.
     archived: Option<LogIndex>,
     /// A snapshot that consensus is being offered.
@@ -112,6 +118,8 @@ impl Core {
         let removed = LogIndex(replica.first_index().0.saturating_sub(1));
         let known_at_start = replica.last().index;
         Core {
+            initial_sync: InitialSync::of(&replica),
+            applied_by: AppliedBy::default(),
             replica,
             cluster_id,
             log_retained_entries,
@@ -173,9 +181,9 @@ impl Core {
 
     /// Whether all is applied that this member may have known to be committed before it started.
     /// Its own word for that lags behind, so everything in its log counts that no leader has
-    /// replaced since.
+    /// replaced since. A new member must also have finished its initial sync.
     pub fn caught_up(&self) -> bool {
-        self.applied >= self.known_at_start
+        self.applied >= self.known_at_start && self.initial_sync == InitialSync::Done
     }
 
     /// Refuses new work from now on; what is under way still ends.
@@ -203,6 +211,7 @@ impl Core {
             self.tick_pending_changes(ticks, &mut inputs);
             self.tick_disk_space(ticks, &mut out);
             self.promote_caught_up_learner(&mut inputs);
+            self.poll_applied(&mut inputs);
         }
         let effects = self.replica.step_all(inputs);
         self.carry_out(effects, &mut out);
@@ -213,6 +222,8 @@ impl Core {
         }
         self.begin_round(now, &mut out);
         self.drop_waiters_of_a_lost_leadership(ticks, &mut out);
+        self.answer_applied_by(ticks, &mut out);
+        self.initial_sync.advance(&self.replica);
         self.note_changes(ticks, &mut out);
         out
     }
@@ -303,6 +314,7 @@ impl Core {
         let joint = std::mem::replace(&mut self.joint, Waiter::Nobody);
         out.not_applied(joint, ProposeOutcome::Unknown);
         self.abandon_pending_changes(&mut out);
+        self.applied_by.abandon(&mut out);
         self.blocked_writes.stop(&mut out);
         for (_, done) in std::mem::take(&mut self.reads) {
             out.answer(done, Err(ReadError::Stopping));

@@ -98,6 +98,11 @@ pub enum StartError {
         /// What cannot be read.
         what: String,
     },
+    /// A new cluster needs a voter.
+    #[error(
+        "a non-voting member (--learner) cannot initialize a cluster; pass --join HOST:PEERPORT"
+    )]
+    NonVotingFounder,
     /// The cluster does not want this node.
     #[error("the cluster did not admit this node: {reason}")]
     NotAdmitted {

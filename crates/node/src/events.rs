@@ -1,5 +1,6 @@
 //! What the node's threads tell each other.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -109,6 +110,9 @@ pub type ProposeDone = Box<dyn FnOnce(ProposeOutcome) + Send>;
 /// Called once with the index that is safe to read at, on a thread of the node: it must be quick.
 pub type ReadDone = Box<dyn FnOnce(Result<u64, ReadError>) + Send>;
 
+/// Receives the other members that have applied an entry.
+pub type AppliedByDone = Box<dyn FnOnce(BTreeSet<NodeId>) + Send>;
+
 /// Names an open transaction while a member leads. Never used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TransactionId(pub u64);
@@ -214,6 +218,12 @@ pub(crate) enum Event {
     },
     Read {
         done: ReadDone,
+    },
+    /// See [`crate::Node::applied_by`].
+    AppliedBy {
+        index: LogIndex,
+        known: usize,
+        done: AppliedByDone,
     },
     Received(Vec<Envelope>),
     /// A large message of this peer is on its way in.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use consensus::{MembershipChange, NodeId, Payload, RoleName};
+use consensus::{LogIndex, MembershipChange, NodeId, Payload, RoleName};
 use parking_lot::{Mutex, RwLock};
 use peer_transport::{PeerAddress, PeerHealth, Security};
 use state_machine::{Reader, WriteSet};
@@ -15,14 +15,14 @@ use crate::change_history::{
     ChangeBatch, HistoryError, HistoryPart, HistoryPosition, HistorySize, Listener, ReadChanges,
 };
 use crate::cluster::inbound::RequestHandler;
+use crate::cluster::member_context::MemberContext;
 use crate::cluster::peers::Peers;
-use crate::config::MemberContext;
 use crate::directory::space::Space;
 use crate::error::ExitReason;
 use crate::events::{
-    BeginDone, BlockedWrite, Event, HoldDone, HoldOutcome, MembershipDone, MembershipOutcome,
-    ProposeDone, ProposeOutcome, ReadCondition, ReadDone, ReadError, TransactionId,
-    TransactionStart,
+    AppliedByDone, BeginDone, BlockedWrite, Event, HoldDone, HoldOutcome, MembershipDone,
+    MembershipOutcome, ProposeDone, ProposeOutcome, ReadCondition, ReadDone, ReadError,
+    TransactionId, TransactionStart,
 };
 use crate::flow_control::throttle::Throttle;
 use crate::monitoring::metrics::Metrics;
@@ -33,6 +33,10 @@ use crate::workers::housekeeping::ClientDrivesBuild;
 
 /// How long a clean stop waits for another member to take over the lead.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The round trips of a request on a new connection: TCP, TLS, two for the keyfile, the request.
+const REQUEST_ROUND_TRIPS: u32 = 5;
+/// A longer measurement is the result of a stall rather than of distance.
+const REQUEST_ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 
 /// What a running node is made of.
 pub(crate) struct NodeParts {
@@ -270,6 +274,16 @@ impl Node {
         self.parts.waiters.wait(index, done);
     }
 
+    /// On the leader: calls `done` with the other members that have applied `index`, as soon as
+    /// there are more than `known`, and otherwise after a short time or when leadership is lost.
+    /// Members below [`crate::FEATURE_LEVEL_NON_VOTING`] may not report their applied index.
+    pub fn applied_by(&self, index: u64, known: usize, done: AppliedByDone) {
+        let index = LogIndex(index);
+        let event = Event::AppliedBy { index, known, done };
+        // Not offered: a full inbox must not make the caller spin. Each client has at most one.
+        self.parts.inboxes.core.push(event);
+    }
+
     /// The state machine's reading side. Ask again for every request: a snapshot from the leader
     /// replaces it.
     pub fn reader(&self) -> Reader {
@@ -395,7 +409,8 @@ impl Node {
         *self.parts.requests.write() = Some(handler);
     }
 
-    /// Asks the member listening at `peer` a question of `kind`; blocks up to `timeout`.
+    /// Asks the member listening at `peer` a question of `kind`; blocks up to `timeout`, plus the
+    /// round trips that a request to that member takes.
     pub fn ask_peer(
         &self,
         peer: &str,
@@ -403,6 +418,12 @@ impl Node {
         body: &[u8],
         timeout: Duration,
     ) -> Result<Vec<u8>, String> {
+        let mut peers = self.peer_health().into_values();
+        let health = peers.find(|health| health.address.0 == peer);
+        let round_trip = health
+            .and_then(|health| health.round_trip)
+            .unwrap_or_default();
+        let timeout = timeout + round_trip.min(REQUEST_ROUND_TRIP_MAX) * REQUEST_ROUND_TRIPS;
         peer_transport::peer_request(
             &self.parts.security,
             &PeerAddress(peer.to_owned()),

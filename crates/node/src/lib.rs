@@ -45,10 +45,15 @@ pub use change_history::{
 };
 pub use cluster::announce::Announcement;
 pub use cluster::inbound::RequestHandler;
+pub use cluster::member_context::MemberContext;
 pub use cluster::peers::{GROUP, Peers, SnapshotDone};
-pub use config::{Addresses, FEATURE_LEVEL, FEATURE_LEVEL_HOLD_MIN, MemberContext, NodeConfig};
+pub use cluster::tags::{TagCounts, TagError, Tags, WriteConcernModes};
+pub use config::{
+    Addresses, FEATURE_LEVEL, FEATURE_LEVEL_HOLD_MIN, FEATURE_LEVEL_NON_VOTING, NodeConfig,
+};
 pub use consensus::{
-    Member, Membership, MembershipChange, MembershipRefusal, NodeId, RoleName, Term, VOTERS_MAX,
+    MEMBERS_MAX, Member, Membership, MembershipChange, MembershipRefusal, NodeId, RoleName, Term,
+    VOTERS_MAX,
 };
 pub use core::removed_text;
 pub use directory::identity::{Identity, hex, unhex};
@@ -56,8 +61,9 @@ pub use directory::layout::{SPILL as SPILL_DIRECTORY, is_foreign, is_ours};
 pub use directory::space::Space;
 pub use error::{ExitReason, StartError};
 pub use events::{
-    BeginDone, BlockedWrite, HoldDone, HoldOutcome, MembershipDone, MembershipOutcome, ProposeDone,
-    ProposeOutcome, ReadCondition, ReadDone, ReadError, TransactionId, TransactionStart,
+    AppliedByDone, BeginDone, BlockedWrite, HoldDone, HoldOutcome, MembershipDone,
+    MembershipOutcome, ProposeDone, ProposeOutcome, ReadCondition, ReadDone, ReadError,
+    TransactionId, TransactionStart,
 };
 pub use flow_control::memory::{MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MemoryBudget, QueueLimits};
 pub use handle::Node;

@@ -236,9 +236,11 @@ fn message_to_wire(message: Message) -> wire::Message {
         Message::HeartbeatReply {
             read_round,
             disk_full,
+            applied,
         } => wire::Message::HeartbeatReply(wire::HeartbeatReply {
             read_round,
             disk_full,
+            applied: applied.0,
         }),
         Message::ReadIndexRequest { request } => {
             wire::Message::ReadIndexRequest(wire::ReadIndexRequest { request })
@@ -307,6 +309,7 @@ fn message_from_wire(message: wire::Message) -> Result<Message, FrameError> {
         wire::Message::HeartbeatReply(reply) => Message::HeartbeatReply {
             read_round: reply.read_round,
             disk_full: reply.disk_full,
+            applied: LogIndex(reply.applied),
         },
         wire::Message::ReadIndexRequest(request) => Message::ReadIndexRequest {
             request: request.request,

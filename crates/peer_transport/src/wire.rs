@@ -243,6 +243,8 @@ pub struct HeartbeatReply {
     pub read_round: u64,
     #[prost(bool, tag = "2")]
     pub disk_full: bool,
+    #[prost(uint64, tag = "3")]
+    pub applied: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -6,12 +6,16 @@
 
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
-use database::{Acknowledgement, ReadLevel, WriteConcern, values};
+use database::{ReadLevel, WriteConcern, values};
 use state_machine::SessionStamp;
 use state_machine::limits::{DATABASE_NAME_BYTES_MAX, NAMESPACE_BYTES_MAX};
 use wire_protocol::frame::Sequence;
 
 use crate::failure::{Code, Failure};
+
+mod concern;
+
+pub(crate) use concern::{write_concern, write_tag_counts, write_w};
 
 /// The nesting a command may have: a stored document's, and the command around it.
 pub(crate) const COMMAND_NESTING_MAX: usize = 180;
@@ -571,41 +575,5 @@ fn read_level(level: &str) -> Result<Option<ReadLevel>, Failure> {
                 "Enumeration value '{other}' for field 'readConcern.level' is not a valid value."
             ),
         )),
-    }
-}
-
-/// Reads a write concern.
-pub(crate) fn write_concern(value: RawBsonRef<'_>) -> Result<WriteConcern, Failure> {
-    let mut concern = WriteConcern::default();
-    let given = values::document("writeConcern", value)?;
-    for element in values::given(given, &["w", "wtimeout", "wtimeoutMS"]) {
-        let (name, value) = element?;
-        match name {
-            "w" => concern.w = acknowledgement(value)?,
-            "wtimeout" | "wtimeoutMS" => {
-                concern.timeout_ms = u64::try_from(values::integer("wtimeout", value)?)
-                    .ok()
-                    .filter(|ms| *ms > 0);
-            }
-            // Every acknowledged write is on disk on a majority: both are always so.
-            "j" | "fsync" | "provenance" => {}
-            other => return Err(unknown_field("writeConcern", other)),
-        }
-    }
-    Ok(concern)
-}
-
-fn acknowledgement(value: RawBsonRef<'_>) -> Result<Acknowledgement, Failure> {
-    match value {
-        RawBsonRef::String("majority") => Ok(Acknowledgement::Majority),
-        RawBsonRef::String(name) => Ok(Acknowledgement::Tagged(name.to_owned())),
-        RawBsonRef::Document(_) => Err(Failure::not_supported("writeConcern 'w' with tags")),
-        number => match values::integer("w", number)? {
-            members @ 0..=50 => Ok(Acknowledgement::Members(members)),
-            _ => Err(Failure::new(
-                Code::FailedToParse,
-                "w has to be a non-negative number and not greater than 50",
-            )),
-        },
     }
 }

@@ -180,8 +180,22 @@ impl Cluster {
         self.add_member_through(&self.running())
     }
 
+    /// The same, with further arguments of its own.
+    pub fn add_member_with(&mut self, arguments: &[&str]) -> usize {
+        let number = self.plan_member(&self.running());
+        self.set_member_arguments(number, arguments);
+        self.start_member(number);
+        number
+    }
+
     /// The same; it asks these members, dead or alive.
     pub fn add_member_through(&mut self, asked: &[usize]) -> usize {
+        let number = self.plan_member(asked);
+        self.start_member(number);
+        number
+    }
+
+    fn plan_member(&mut self, asked: &[usize]) -> usize {
         let number = self.size();
         let contacts: Vec<&str> = asked.iter().map(|it| self.peer_listen(*it)).collect();
         let join = Some(contacts.join(","));
@@ -195,7 +209,6 @@ impl Cluster {
             arguments: Vec::new(),
             process: None,
         });
-        self.start_member(number);
         number
     }
 

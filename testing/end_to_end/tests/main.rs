@@ -20,6 +20,7 @@ mod files;
 mod full_disk;
 mod membership;
 mod network;
+mod non_voting;
 mod old_drivers;
 mod operator;
 mod readiness;

@@ -125,6 +125,9 @@ pub(crate) fn member_context_seeds() -> Vec<Vec<u8>> {
         feature_level: 2,
         priority: 5,
         has_key_file: true,
+        hidden: true,
+        non_voting: true,
+        ..MemberContext::default()
     };
     vec![context.encode().to_vec()]
 }

@@ -13,7 +13,7 @@ use crate::network::NetworkConditions;
 use crate::world::{CheckResult, DATA_DIR, Death, Event, NodeSettings, World};
 
 /// Most machines of a run.
-const MACHINES_MAX: usize = 7;
+const MACHINES_MAX: usize = 9;
 /// Most voters.
 const VOTERS_MAX: usize = 7;
 
@@ -82,6 +82,10 @@ pub enum Act {
     Remove,
     /// One member is promoted, others removed, in one command.
     Reconfigure,
+    /// A member, voter or learner, is made permanently non-voting.
+    Demote,
+    /// A learner or a non-voting member is promoted.
+    Promote,
     /// A member's disk is lost; an empty machine takes its address.
     Wipe,
     /// The lead is handed on.
@@ -90,10 +94,12 @@ pub enum Act {
     Restart,
 }
 
-const ACTS: [Act; 6] = [
+const ACTS: [Act; 8] = [
     Act::Add,
     Act::Remove,
     Act::Reconfigure,
+    Act::Demote,
+    Act::Promote,
     Act::Wipe,
     Act::Transfer,
     Act::Restart,
@@ -104,6 +110,9 @@ const ACTS: [Act; 6] = [
 pub struct Plan {
     /// Voters to begin with.
     pub members: usize,
+    /// Machines that ask to join as non-voting members once the voters have formed a cluster. If
+    /// there are any, machines that are added later may ask the same.
+    pub non_voters: usize,
     /// How long the faults last.
     pub chaos: Micros,
     /// The kinds that happen.
@@ -145,9 +154,14 @@ impl Plan {
         if random.chance(1, 2) {
             acts.clear();
         }
-        // Who removes members must not lose copies at the same time: too few may be left.
+        // A run that changes the voters must not lose copies as well: too few may be left.
         if random.chance(1, 2) {
-            acts.retain(|act| !matches!(act, Act::Remove | Act::Reconfigure));
+            acts.retain(|act| {
+                !matches!(
+                    act,
+                    Act::Remove | Act::Reconfigure | Act::Demote | Act::Promote
+                )
+            });
         } else {
             acts.retain(|act| *act != Act::Wipe);
             faults.retain(|fault| !matches!(fault, Fault::FlippedBit | Fault::BadTable));
@@ -158,19 +172,22 @@ impl Plan {
             && !faults.contains(&Fault::FlippedBit)
             && !faults.contains(&Fault::BadTable);
         let old = random.chance(1, 4);
+        // The first version, and the last two whose leaders promote every learner.
+        let old_level = [1, 6, 7][random.index(3)];
         let prioritised = random.chance(1, 4);
         let mut drawn = |chance: bool, values: [u32; 2]| -> Vec<u32> {
             let each = |_| values[usize::from(!chance || random.chance(1, 2))];
             (0..MACHINES_MAX).map(each).collect()
         };
-        let mut feature_levels = drawn(old, [1, node::FEATURE_LEVEL]);
+        let mut feature_levels = drawn(old, [old_level, node::FEATURE_LEVEL]);
         if old {
             // The oldest program founds: others let it in no more.
-            feature_levels[0] = 1;
+            feature_levels[0] = old_level;
         }
         let priorities = drawn(prioritised, [3, 1]);
         Plan {
             members,
+            non_voters: [0, 0, 0, 1, 1, 2][random.index(6)],
             chaos: random.within(3_000_000..10_000_000),
             faults,
             fault_pause: random.within(100_000..2_000_000),
@@ -285,7 +302,7 @@ impl Injector {
         Ok(())
     }
 
-    /// As many voters as the others can do without are switched off.
+    /// As many voters as the others can do without are switched off, and all non-voting members.
     fn stop_minority(&mut self, world: &mut World) -> CheckResult {
         let Some(node) = leader(world).and_then(|at| world.machines[at].node.as_ref()) else {
             return Ok(());
@@ -297,7 +314,13 @@ impl Injector {
         let mut voters: Vec<NodeId> = membership.voters.iter().copied().collect();
         self.random.shuffle(&mut voters);
         voters.truncate((voters.len() - 1) / 2);
-        let places: Vec<usize> = voters.iter().filter_map(|id| world.place(*id)).collect();
+        let status = node.status();
+        let non_voters = membership
+            .members
+            .keys()
+            .filter(|id| status.is_non_voting(**id));
+        let stopped = voters.iter().chain(non_voters);
+        let places: Vec<usize> = stopped.filter_map(|id| world.place(*id)).collect();
         for at in places {
             world.hosts[at].off = true;
             world.die(at, Death::PowerLost)?;
@@ -474,7 +497,7 @@ impl Injector {
             .say(world.now, || format!("the operator: {act:?}"));
         match act {
             Act::Add => self.add(world),
-            Act::Remove | Act::Reconfigure => self.change(world, act),
+            Act::Remove | Act::Reconfigure | Act::Demote | Act::Promote => self.change(world, act),
             Act::Wipe => return self.wipe(world),
             Act::Transfer => {
                 if let Some(node) = leader(world).and_then(|at| world.machines[at].node.as_ref()) {
@@ -501,6 +524,7 @@ impl Injector {
             }
             None => return,
         };
+        world.hosts[at].non_voting = self.plan.non_voters > 0 && self.random.chance(1, 2);
         world.plan_start(1_000, at);
     }
 
@@ -508,23 +532,30 @@ impl Injector {
         let Some(node) = leader(world).and_then(|at| world.machines[at].node.as_ref()) else {
             return;
         };
-        let status = node.status();
+        let (node, status) = (node::Node::clone(node), node.status());
         let members: Vec<NodeId> = status.membership.members.keys().copied().collect();
         let Some(member) = self.random.choose(&members).copied() else {
             return;
         };
         let learners = status.membership.members.keys();
         let learners = learners.filter(|id| !status.membership.voters.contains(id));
+        let learners: Vec<NodeId> = learners.copied().take(VOTERS_MAX).collect();
         let change = match act {
             Act::Remove => MembershipChange::Remove(member),
-            _ => MembershipChange::Reconfigure {
-                promote: learners.copied().take(VOTERS_MAX).collect(),
-                remove: members
-                    .iter()
-                    .copied()
-                    .filter(|_| self.random.chance(1, 3))
-                    .collect(),
-            },
+            Act::Demote => status.demotion(member).expect("it is a member"),
+            Act::Promote => {
+                let learner = self.random.choose(&learners).copied().unwrap_or(member);
+                world.promotions_requested.insert(learner);
+                MembershipChange::Promote(learner)
+            }
+            _ => {
+                world.promotions_requested.extend(&learners);
+                let leaving = members.iter().filter(|_| self.random.chance(1, 3));
+                MembershipChange::Reconfigure {
+                    promote: learners.into_iter().collect(),
+                    remove: leaving.copied().collect(),
+                }
+            }
         };
         world
             .trace

@@ -136,13 +136,19 @@ fn form(world: &mut World, plan: Plan) -> CheckResult {
             })
         })
     };
-    match world.run(FORMATION_MAX, formed, nothing)? {
-        true => Ok(()),
-        false => Err(format!("the cluster does not form: {}", positions(world))),
+    if !world.run(FORMATION_MAX, formed, nothing)? {
+        return Err(format!("the cluster does not form: {}", positions(world)));
     }
+    // They join under load and faults; in a cluster of mixed versions, once it is upgraded.
+    for _ in 0..plan.non_voters {
+        let at = world.add_machine(false, node::FEATURE_LEVEL);
+        world.hosts[at].non_voting = true;
+        world.plan_start(1_000, at);
+    }
+    Ok(())
 }
 
-/// Whether every member has applied all that there is.
+/// Whether every member has applied all that there is, and serves reads.
 fn is_at_rest(world: &World) -> bool {
     let Some(node) = leader(world).and_then(|at| world.machines[at].node.as_ref()) else {
         return false;
@@ -157,6 +163,7 @@ fn is_at_rest(world: &World) -> bool {
                 node.replica().id() == *id
                     && node.indices().applied == last.index.0
                     && node.replica().last() == last
+                    && node.status().caught_up
             })
         })
     };

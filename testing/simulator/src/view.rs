@@ -1,7 +1,9 @@
 //! What checkers see: the machines after each step, and the messages.
 
+use std::collections::BTreeSet;
+
 use bson::RawDocumentBuf;
-use consensus::Envelope;
+use consensus::{Envelope, NodeId};
 
 use crate::clock::Micros;
 use crate::machine::Machine;
@@ -12,6 +14,8 @@ pub struct WorldView<'a> {
     pub now: Micros,
     /// Every machine there ever was, by number.
     pub machines: &'a [Machine],
+    /// The members that the operator has ever asked to promote.
+    pub promotions_requested: &'a BTreeSet<NodeId>,
 }
 
 /// What one consumer received from its change stream, over all resumes.

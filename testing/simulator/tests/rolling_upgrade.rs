@@ -33,3 +33,24 @@ fn members_are_replaced_one_after_the_other_under_load() {
         assert_eq!(report.finding, None, "seed {seed}");
     }
 }
+
+#[test]
+fn non_voters_join_and_voters_are_demoted_only_after_the_upgrade() {
+    let settings = Settings {
+        members: Some(3),
+        operations: Some(300),
+        prints: false,
+    };
+    for seed in 0..SEEDS / 2 {
+        let report = run_planned(seed, &settings, checkers::all(), |plan| {
+            plan.feature_levels.fill(node::FEATURE_LEVEL);
+            plan.feature_levels[0] = node::FEATURE_LEVEL_HOLD_MIN;
+            plan.non_voters = 2;
+            plan.acts = vec![Act::Restart, Act::Demote, Act::Demote, Act::Promote];
+            plan.act_pause = 600_000;
+            plan.faults.clear();
+            plan.minority_stays_down = false;
+        });
+        assert_eq!(report.finding, None, "seed {seed}");
+    }
+}

@@ -119,6 +119,7 @@ impl Replica {
         let reply = Message::HeartbeatReply {
             read_round,
             disk_full,
+            applied: self.applied,
         };
         self.send_now(from, reply);
     }

@@ -80,6 +80,8 @@ pub(crate) struct Progress {
     answer_ticks: u32,
     /// Whether this leader ever heard from it.
     heard: bool,
+    /// Its connection was reset, and nothing has arrived from it since.
+    connection_lost: bool,
     /// A member no more since the membership at this index; it is still sent the log up to there, and told that it is committed.
     pub(crate) departs_at: Option<LogIndex>,
     /// The highest commit index the follower was told.
@@ -103,6 +105,7 @@ impl Progress {
             waiting_ticks: 0,
             silent_ticks: 0,
             heard: false,
+            connection_lost: false,
             departs_at: None,
             commit_sent: LogIndex(0),
             disk_full: None,
@@ -120,6 +123,7 @@ impl Progress {
     /// A sign of life.
     pub(crate) fn heard(&mut self) {
         self.heard = true;
+        self.connection_lost = false;
         self.silent_ticks = 0;
         self.answer_ticks = 0;
     }
@@ -138,6 +142,11 @@ impl Progress {
     /// Whether it was heard from within a longest election timeout.
     pub(crate) fn is_recently_active(&self, config: &Config) -> bool {
         self.heard && self.is_in_touch(config)
+    }
+
+    /// Whether it is recently active and not known to be disconnected.
+    pub(crate) fn is_reachable(&self, config: &Config) -> bool {
+        self.is_recently_active(config) && !self.connection_lost
     }
 
     /// Ticks since it was heard from.
@@ -318,6 +327,7 @@ impl Progress {
 
     /// The connection was reset: what was under way is probably lost.
     pub(crate) fn disconnected(&mut self) {
+        self.connection_lost = true;
         if matches!(self.state, State::Snapshot { delivered: None }) {
             return;
         }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::membership::{Member, Membership, MembershipChange, MembershipRefusal, VOTERS_MAX};
+use crate::membership::{
+    MEMBERS_MAX, Member, Membership, MembershipChange, MembershipRefusal, VOTERS_MAX,
+};
 use crate::position::{NodeId, Payload};
 
 impl Membership {
@@ -22,6 +24,10 @@ impl Membership {
                 priority,
             } => next.add_learner(*id, context, *priority)?,
             MembershipChange::Promote(id) => next.promote(*id)?,
+            MembershipChange::Demote { id, context } => {
+                next.demote(*id)?;
+                next.set_member(*id, context, self.priority(*id));
+            }
             MembershipChange::Remove(id) => next.remove(*id)?,
             MembershipChange::UpdateContext {
                 id,
@@ -46,6 +52,9 @@ impl Membership {
         }
         if next.voters.len() > VOTERS_MAX {
             return Err(MembershipRefusal::TooManyVoters);
+        }
+        if next.members.len() > self.members.len().max(MEMBERS_MAX) {
+            return Err(MembershipRefusal::TooManyMembers);
         }
         if !next.voters.iter().any(|id| next.priority(*id) > 0) {
             return Err(MembershipRefusal::NobodyCampaigns);
@@ -95,12 +104,17 @@ impl Membership {
         Ok(())
     }
 
-    fn remove(&mut self, id: NodeId) -> Result<(), MembershipRefusal> {
+    fn demote(&mut self, id: NodeId) -> Result<(), MembershipRefusal> {
         self.require_member(id)?;
         self.voters.remove(&id);
         if self.voters.is_empty() {
             return Err(MembershipRefusal::LastVoter(id));
         }
+        Ok(())
+    }
+
+    fn remove(&mut self, id: NodeId) -> Result<(), MembershipRefusal> {
+        self.demote(id)?;
         self.members.remove(&id);
         Ok(())
     }

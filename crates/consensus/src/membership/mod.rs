@@ -17,6 +17,9 @@ use crate::position::{NodeId, Payload};
 /// The largest number of voters.
 pub const VOTERS_MAX: usize = 7;
 
+/// The largest number of members, voting or not. MongoDB has the same limit.
+pub const MEMBERS_MAX: usize = 50;
+
 /// The election priority of a member that was given none.
 pub const DEFAULT_PRIORITY: u32 = 1;
 
@@ -68,6 +71,13 @@ pub enum MembershipChange {
     },
     /// A learner becomes a voter.
     Promote(NodeId),
+    /// A voter becomes a learner; a learner stays one.
+    Demote {
+        /// Which member.
+        id: NodeId,
+        /// Its new context, in which the host records that it is not to be promoted again.
+        context: Payload,
+    },
     /// A member leaves.
     Remove(NodeId),
     /// A member's addresses or priority change.
@@ -120,10 +130,14 @@ pub enum MembershipRefusal {
         /// The lowest id never used.
         lowest_free: NodeId,
     },
-    /// The last voter cannot be removed.
+    /// The last voter cannot be removed or demoted.
     LastVoter(NodeId),
     /// The cluster would have more than [`VOTERS_MAX`] voters.
     TooManyVoters,
+    /// The cluster would have more than [`MEMBERS_MAX`] members.
+    TooManyMembers,
+    /// The learner is disconnected or silent, so its vote could be needed and never come.
+    Unreachable(NodeId),
     /// The learner's log is too far behind for it to vote: try again.
     NotCaughtUp(NodeId),
     /// Too few of those who would decide afterwards were heard of lately.
@@ -157,11 +171,16 @@ impl fmt::Display for MembershipRefusal {
                 f,
                 "{id} was used before and ids are never reused; the lowest unused id is {lowest_free}"
             ),
-            Self::LastVoter(id) => write!(f, "{id} is the last voter and cannot be removed"),
+            Self::LastVoter(id) => write!(f, "{id} is the last voter and must remain one"),
             Self::TooManyVoters => write!(
                 f,
                 "the cluster would exceed the limit of {VOTERS_MAX} voters"
             ),
+            Self::TooManyMembers => write!(
+                f,
+                "the cluster would exceed the limit of {MEMBERS_MAX} members"
+            ),
+            Self::Unreachable(id) => write!(f, "{id} is unreachable and cannot be promoted"),
             Self::NotCaughtUp(id) => write!(
                 f,
                 "{id} is still catching up and cannot vote yet; try again when its log is near the leader's"

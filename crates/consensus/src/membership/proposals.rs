@@ -50,7 +50,7 @@ impl Replica {
         Ok(self.append_membership(next))
     }
 
-    /// A voter that lacks much of the log would hold up every commit that needs it.
+    /// A voter that is unreachable or lacks much of the log would hold up every commit that needs it.
     fn require_caught_up<'a>(
         &self,
         promoted: impl Iterator<Item = &'a NodeId>,
@@ -60,9 +60,13 @@ impl Replica {
         };
         let needed = LogIndex(self.commit.0.saturating_sub(PROMOTION_LAG_ENTRIES_MAX));
         for id in promoted {
-            let reached = leader.progress.get(id).and_then(Progress::match_index);
+            let progress = leader.progress.get(id);
+            let reached = progress.and_then(Progress::match_index);
             if reached.is_none_or(|reached| reached < needed) {
                 return Err(MembershipRefusal::NotCaughtUp(*id));
+            }
+            if !progress.is_some_and(|progress| progress.is_reachable(&self.config)) {
+                return Err(MembershipRefusal::Unreachable(*id));
             }
         }
         Ok(())
@@ -75,7 +79,7 @@ impl Replica {
         };
         let active = |id: &&NodeId| {
             let progress = leader.progress.get(id);
-            **id == self.config.id || progress.is_some_and(|p| p.is_recently_active(&self.config))
+            **id == self.config.id || progress.is_some_and(|p| p.is_reachable(&self.config))
         };
         let reachable = voters.iter().filter(active).count();
         let needed = voters.len() / 2 + 1;

@@ -19,7 +19,7 @@ const ANSWER_BYTES_MAX: u64 = 64 << 10;
 /// The flags of `health`.
 #[derive(clap::Args, Debug)]
 #[command(
-    long_about = "Check whether a node is ready: it is a voting member and has caught up with the leader. \
+    long_about = "Check whether a node is ready: it is a voter or a permanent non-voting member, and has caught up with the leader. \
 Prints the status, and exits with 0 if the node is ready or 1 if it is not."
 )]
 pub(crate) struct HealthArgs {

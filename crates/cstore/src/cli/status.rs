@@ -1,6 +1,7 @@
 //! `cstore status`: the members, their roles, and how far each has come. `--json` prints the
 //! document whose shape is fixed by the server's `cstoreStatus` command.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use bson::{Bson, Document, RawDocument, rawdoc};
@@ -29,6 +30,15 @@ pub(crate) struct MemberStatus {
     pub voter: bool,
     /// It votes only until the change of the members that is under way is finished.
     pub leaving: bool,
+    /// It is a permanent non-voting member.
+    pub non_voting: bool,
+    pub hidden: bool,
+    pub tags: BTreeMap<String, String>,
+    /// It has not caught up since it started.
+    pub recovering: bool,
+    /// Between it and the leader.
+    pub round_trip_ms: Option<f64>,
+    pub lag_seconds: Option<f64>,
     pub priority: Option<i64>,
     pub held_feature_level: Option<i64>,
     pub listen: String,
@@ -71,16 +81,44 @@ impl MemberStatus {
                 indicatif::HumanBytes(bytes.cast_unsigned())
             );
         }
-        if self.voter || self.leaving {
-            return self.role.clone();
+        let role = if self.non_voting {
+            "non-voting"
+        } else {
+            &self.role
+        };
+        let hidden = if self.hidden { ", hidden" } else { "" };
+        if self.voter || self.leaving || self.non_voting && !self.recovering {
+            return format!("{role}{hidden}");
         }
+        let role = if self.non_voting { role } else { "learner" };
         let applied = self.applied_index.unwrap_or(0);
         match self.lag_entries {
             Some(lag) if lag > 0 => {
-                format!("learner, {}%", 100 * applied / (applied + lag).max(1))
+                format!("{role}, {}%", 100 * applied / (applied + lag).max(1))
             }
-            _ => "learner".to_owned(),
+            _ => role.to_owned(),
         }
+    }
+
+    /// Its tags, as `--tag` takes them.
+    pub(crate) fn tag_list(&self) -> String {
+        let tags = self
+            .tags
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"));
+        tags.collect::<Vec<_>>().join(",")
+    }
+
+    /// Its round trip to the leader, or a dash.
+    pub(crate) fn round_trip(&self) -> String {
+        self.round_trip_ms
+            .map_or("-".to_owned(), |ms| format!("{ms:.1} ms"))
+    }
+
+    /// Its lag in seconds, or a dash.
+    pub(crate) fn lag_time(&self) -> String {
+        self.lag_seconds
+            .map_or("-".to_owned(), |seconds| format!("{seconds:.1} s"))
     }
 
     /// Whether it votes, and for how long.
@@ -127,13 +165,18 @@ pub(crate) fn as_json(document: &Document) -> String {
 
 /// What is to be known besides the members.
 pub(crate) fn notes(document: &Document) -> String {
-    if !document.get_bool("joint").unwrap_or(false) {
-        return String::new();
+    let mut text = String::new();
+    if document.get_bool("joint").unwrap_or(false) {
+        text.push_str(
+            "\nmembership change in progress: commits need a majority of both the old and the new \
+             voters\n",
+        );
     }
-    "\n\
-     membership change in progress: commits need a majority of both the old and the new \
-     voters\n"
-        .to_owned()
+    let warnings = document.get_array("warnings").into_iter().flatten();
+    for warning in warnings.filter_map(Bson::as_str) {
+        text.push_str(&format!("\nwarning: {warning}\n"));
+    }
+    text
 }
 
 /// The members of a status document.
@@ -178,7 +221,13 @@ const NUMBERS: &[(&str, &str)] = &[
 fn member_table(document: &Document) -> Result<String, CliError> {
     let head = ["id", "role", "voter", "address"].into_iter();
     let numbers = NUMBERS.iter().map(|(name, _)| *name);
-    let head = head.chain(numbers).chain(["reachable", "version"]);
+    let has_tags = members(document)?.iter().any(|it| !it.tags.is_empty());
+    // New columns go last, for scripts that select by position.
+    let last = ["reachable", "version", "lag time", "round trip"];
+    let head = head
+        .chain(numbers)
+        .chain(last)
+        .chain(has_tags.then_some("tags"));
     let mut rows = vec![head.map(str::to_owned).collect::<Vec<_>>()];
     for fields in documents(document, "members") {
         let member = member(fields)?;
@@ -186,12 +235,15 @@ fn member_table(document: &Document) -> Result<String, CliError> {
             member.id.to_string(),
             member.part(),
             member.votes().to_owned(),
-            member.listen,
+            member.listen.clone(),
         ];
         let known = |field| integer(fields, field).filter(|_| member.reachable);
         row.extend(NUMBERS.iter().map(|(_, field)| or_dash(known(field))));
         row.push(yes(member.reachable));
-        row.push(fields.get_str("version").unwrap_or_default().to_owned());
+        let version = fields.get_str("version").ok().filter(|it| !it.is_empty());
+        row.push(version.unwrap_or("-").to_owned());
+        row.extend([member.lag_time(), member.round_trip()]);
+        row.extend(has_tags.then(|| member.tag_list()));
         rows.push(row);
     }
     Ok(super::table(&rows))
@@ -384,6 +436,23 @@ mod tests {
             text.contains("\na.b         5          2.00 KiB   100 B"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn tags_round_trips_lag_and_warnings_are_shown() {
+        let mut document = status();
+        let replica = doc! {
+            "id": 4, "role": "learner", "non_voting": true, "hidden": true, "reachable": true,
+            "tags": { "rack": "2", "region": "us" }, "round_trip_ms": 80.25, "lag_seconds": 1.5,
+        };
+        let members = document.get_array_mut("members").expect("there are some");
+        members.push(replica.into());
+        document.insert("warnings", vec!["losing region eu would lose the quorum"]);
+        let text = describe(&document).expect("sound");
+        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains("4 non-voting, hidden no"), "{text}");
+        assert!(words.contains("1.5 s 80.2 ms rack=2,region=us"), "{text}");
+        assert!(text.contains("\nwarning: losing region eu"), "{text}");
     }
 
     #[test]

@@ -124,10 +124,29 @@ pub(crate) struct ServeOptions {
     #[arg(help_heading = "Replication")]
     pub heartbeat_ms: u64,
     /// Election priority: leadership moves to the available member with the highest priority. A
-    /// member with priority 0 becomes leader only if no other member can.
-    #[arg(long, value_name = "N", default_value_t = 1)]
+    /// member with priority 0 becomes leader only if no other member can [default: 1, or 0 with
+    /// --hidden].
+    #[arg(long, value_name = "N")]
     #[arg(help_heading = "Replication")]
-    pub priority: u32,
+    pub priority: Option<u32>,
+    /// Join as a permanent non-voting member (read replica). Applies when the node joins; later,
+    /// use `cstore member demote` or `cstore member promote`.
+    #[arg(long)]
+    #[arg(help_heading = "Replication")]
+    pub learner: bool,
+    /// Do not list this member to drivers; it serves direct connections only.
+    #[arg(long)]
+    #[arg(help_heading = "Replication")]
+    pub hidden: bool,
+    /// Tag this member for read preferences and write concerns, such as region=eu; repeatable.
+    #[arg(long, value_name = "NAME=VALUE", value_delimiter = ',')]
+    #[arg(help_heading = "Replication")]
+    pub tag: Vec<String>,
+    /// Define a write concern for the whole cluster: with twoRegions=region:2, w: "twoRegions"
+    /// waits for members with two distinct values of the tag; repeatable.
+    #[arg(long, value_name = "NAME=TAG:COUNT[,TAG:COUNT]")]
+    #[arg(help_heading = "Replication")]
+    pub write_concern_mode: Vec<String>,
     /// Serve linearizable reads from a leader lease, without a quorum round trip. Assumes bounded
     /// clock drift; must be set identically on all members.
     #[arg(long)]

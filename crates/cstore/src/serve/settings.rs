@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::{HistoryLimits, MEMORY_BYTES_MIN, MemoryBudget, NodeConfig, Notices};
+use node::{HistoryLimits, MEMORY_BYTES_MIN, MemoryBudget, NodeConfig, Notices, TagError};
 use server::{BadLevel, Levels, LogFormat, ProgramLog};
 
 use super::addresses::NodeAddresses;
@@ -79,6 +79,14 @@ pub(crate) enum SettingsError {
     },
     #[error("--log-level: {0}")]
     LogLevel(#[from] BadLevel),
+    #[error("--{flag} {value:?}: {source}")]
+    Tag {
+        flag: &'static str,
+        value: String,
+        source: TagError,
+    },
+    #[error("a hidden member must have priority 0; remove --priority or --hidden")]
+    HiddenWithPriority,
     #[error("--{flag} must be at least {least}")]
     TooSmall { flag: &'static str, least: u64 },
     #[error(
@@ -143,6 +151,12 @@ impl Settings {
             },
             node: NodeConfig {
                 security: members,
+                tags: parse_each("tag", &options.tag, node::Tags::add)?,
+                write_concern_modes: parse_each(
+                    "write-concern-mode",
+                    &options.write_concern_mode,
+                    node::WriteConcernModes::add,
+                )?,
                 ..node_config(options, data_dir, addresses, log.notices())
             },
             log,
@@ -168,7 +182,9 @@ fn node_config(
         election_ticks_min,
         election_ticks_max: election_ticks_min.saturating_mul(2),
         heartbeat_ticks: ticks(options.heartbeat_ms),
-        priority: options.priority,
+        priority: options.priority.unwrap_or(u32::from(!options.hidden)),
+        non_voting: options.learner,
+        hidden: options.hidden,
         leases: options.leases,
         feature_level: options.hold_feature_level.unwrap_or(node::FEATURE_LEVEL),
         snapshot_bytes_per_second: mib(options.snapshot_mib_per_second),
@@ -183,6 +199,23 @@ fn node_config(
         notices,
         ..config
     }
+}
+
+/// Collects the values of a repeatable flag.
+fn parse_each<T: Default>(
+    flag: &'static str,
+    values: &[String],
+    add: fn(&mut T, &str) -> Result<(), TagError>,
+) -> Result<T, SettingsError> {
+    let mut all = T::default();
+    for value in values {
+        add(&mut all, value).map_err(|source| SettingsError::Tag {
+            flag,
+            value: value.clone(),
+            source,
+        })?;
+    }
+    Ok(all)
 }
 
 fn program_log(options: &ServeOptions) -> Result<Arc<ProgramLog>, BadLevel> {
@@ -253,6 +286,9 @@ fn check_limits(options: &ServeOptions) -> Result<(), SettingsError> {
         .is_some_and(|level| !levels.contains(&level))
     {
         return Err(SettingsError::FeatureLevel);
+    }
+    if options.hidden && options.priority.is_some_and(|priority| priority > 0) {
+        return Err(SettingsError::HiddenWithPriority);
     }
     let election_timeout_ms_min = if options.leases { 50 } else { 20 };
     let memtable_kib = options.memtable_kib.unwrap_or(SIZE_KIB_MIN);

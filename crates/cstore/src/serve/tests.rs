@@ -150,6 +150,30 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "priority: 0",
     ),
     (
+        "--learner",
+        "learner = true",
+        "learner = false",
+        "non_voting: true",
+    ),
+    (
+        "--hidden",
+        "hidden = true",
+        "hidden = false",
+        "priority: 0, non_voting: false, hidden: true",
+    ),
+    (
+        "--tag=region=eu,rack=2",
+        r#"tag = ["region=eu", "rack=2"]"#,
+        r#"tag = ["region=us"]"#,
+        r#"Tags({"rack": "2", "region": "eu"})"#,
+    ),
+    (
+        "--write-concern-mode=safe=region:2,rack:3",
+        r#"write_concern_mode = ["safe=region:2,rack:3"]"#,
+        r#"write_concern_mode = ["safe=region:1"]"#,
+        r#"{"safe": TagCounts({"rack": 3, "region": 2})}"#,
+    ),
+    (
         "--hold-feature-level=6",
         "hold_feature_level = 6",
         "hold_feature_level = 7",

@@ -14,7 +14,8 @@ use consensus::RoleName;
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use peer_transport::{JoinReply, JoinRequest, PeerAddress};
 
-use crate::config::{FEATURE_LEVEL, FEATURE_LEVEL_MEMBERSHIP, MemberContext};
+use crate::cluster::member_context::{MemberContext, with_non_voting};
+use crate::config::{FEATURE_LEVEL, FEATURE_LEVEL_MEMBERSHIP};
 use crate::events::Event;
 use crate::handle::Node;
 use crate::monitoring::status::NodeStatus;
@@ -167,7 +168,7 @@ fn is_recorded(status: &NodeStatus, context: &MemberContext) -> bool {
     known.is_some_and(|member| {
         let shown =
             member.priority == context.priority || status.feature_level < FEATURE_LEVEL_MEMBERSHIP;
-        member.context == context.encode() && shown
+        with_non_voting(&member.context, false) == context.encode() && shown
     })
 }
 

@@ -2,6 +2,8 @@
 
 pub(crate) mod announce;
 pub(crate) mod inbound;
+pub(crate) mod member_context;
 pub(crate) mod peers;
 pub(crate) mod pins;
 pub(crate) mod staging;
+pub(crate) mod tags;

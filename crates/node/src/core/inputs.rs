@@ -1,5 +1,7 @@
 //! The way in: what each [`Event`] means to consensus, and what the core notes of it.
 
+use std::collections::BTreeSet;
+
 use consensus::{
     Envelope, Input, LogIndex, Message, PersistPosition, ProposalId, ReadTicket, RoleName,
 };
@@ -48,6 +50,9 @@ impl Core {
             Event::EndTransaction { id } => return self.end_transaction(id, out),
             Event::Read { done } if self.gathers_reads() => return self.waiting_reads.push(done),
             Event::Read { done } => return self.read(done, inputs, out),
+            Event::AppliedBy { index, known, done } => {
+                return self.applied_by.wait(index, known, done);
+            }
             Event::ChangeMembership { change, done } => {
                 return self.change_membership(change, done, inputs, out);
             }
@@ -112,6 +117,10 @@ impl Core {
 
     /// Lets in what this member can take: lost messages are sent again.
     fn receive(&mut self, envelopes: Vec<Envelope>, inputs: &mut Vec<Input>) {
+        for envelope in &envelopes {
+            self.applied_by.observe(envelope);
+            self.initial_sync.observe(envelope);
+        }
         let is_full = self.backlog.is_full();
         let disk_space = &mut self.disk_space;
         let taken = envelopes
@@ -197,6 +206,7 @@ pub(super) fn turn_away(event: Event) -> Option<Answer> {
         Event::HoldDocuments { done, .. } => Box::new(move || done(HoldOutcome::Ended)),
         Event::Read { done } => Box::new(move || done(Err(ReadError::Stopping))),
         Event::ChangeMembership { done, .. } => Box::new(move || done(MembershipOutcome::Stopping)),
+        Event::AppliedBy { done, .. } => Box::new(move || done(BTreeSet::new())),
         _ => return None,
     })
 }

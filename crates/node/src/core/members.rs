@@ -7,15 +7,16 @@
 use std::collections::BTreeMap;
 
 use consensus::{
-    DEFAULT_PRIORITY, Entry, EntryKind, Input, Member, MembershipChange, NodeId, Payload, RoleName,
+    DEFAULT_PRIORITY, Entry, EntryKind, Input, Member, MembershipChange, NodeId, RoleName,
     VOTERS_MAX,
 };
 use crossbeam_channel::Sender;
 use peer_transport::{JoinReply, JoinRequest, PeerAddress};
 
 use super::{Core, Outputs};
+use crate::cluster::member_context::{MemberContext, is_non_voting, with_non_voting};
 use crate::config::{
-    FEATURE_LEVEL_FLOOR, FEATURE_LEVEL_MEMBERSHIP, LEARNER_LAG_MAX, MemberContext,
+    FEATURE_LEVEL_FLOOR, FEATURE_LEVEL_MEMBERSHIP, FEATURE_LEVEL_NON_VOTING, LEARNER_LAG_MAX,
 };
 use crate::events::{MembershipDone, MembershipOutcome, ProposeOutcome};
 use crate::monitoring::status::feature_level_of;
@@ -148,6 +149,21 @@ impl Core {
         Err(JoinReply::Refused { reason })
     }
 
+    /// A member of a lower level could become the leader and promote a non-voting member.
+    fn check_non_voting(&self, non_voting: bool) -> Result<(), JoinReply> {
+        let (level, oldest) = self.feature_level();
+        if !non_voting || level >= FEATURE_LEVEL_NON_VOTING {
+            return Ok(());
+        }
+        let reason = format!(
+            "non-voting members require feature level {FEATURE_LEVEL_NON_VOTING}, and member {} is at \
+             level {level}; upgrade it, or restart it without --hold-feature-level",
+            oldest.unwrap_or(self.replica.id()).0
+        );
+        // Not refused for good: a new cluster reaches its level a moment after it starts.
+        Err(JoinReply::NotNow { reason })
+    }
+
     /// A directory asks to become a member, or a member says where it is reached now.
     pub(super) fn join(
         &mut self,
@@ -233,7 +249,12 @@ impl Core {
     ) -> Result<MembershipChange, JoinReply> {
         self.check_feature_level(context)?;
         let priority = self.priority_for(context);
-        if *member.context == *request.context && member.priority == priority {
+        // Announcements never ask for this, but a repeated request for admission does.
+        let asks_non_voting = context.non_voting && request.replaces.is_none();
+        self.check_non_voting(asks_non_voting)?;
+        let non_voting = asks_non_voting || MemberContext::decode(&member.context).non_voting;
+        let record = with_non_voting(&request.context, non_voting);
+        if member.context == record && member.priority == priority {
             let committed = self.replica.committed_membership().members.get(&id);
             if committed == Some(member) {
                 return Err(self.accepted(id));
@@ -245,7 +266,7 @@ impl Core {
         }
         Ok(MembershipChange::UpdateContext {
             id,
-            context: Payload::from(&request.context[..]),
+            context: record,
             priority,
         })
     }
@@ -258,9 +279,17 @@ impl Core {
         self.check_feature_level(context)?;
         let membership = self.replica.membership();
         let id = NodeId(membership.next_node_id);
-        let payload = Payload::from(&request.context[..]);
+        let predecessor = self.predecessor(request, context);
+        let non_voting = match predecessor {
+            // A repair changes no role, whatever flags the member was once started with.
+            Some(old) if request.replaces.is_some() => is_non_voting(membership, old),
+            Some(old) => context.non_voting || is_non_voting(membership, old),
+            None => context.non_voting,
+        };
+        self.check_non_voting(non_voting)?;
+        let payload = with_non_voting(&request.context, non_voting);
         let priority = self.priority_for(context);
-        let Some(removes) = self.predecessor(request, context) else {
+        let Some(removes) = predecessor else {
             return Ok(MembershipChange::AddLearner {
                 id,
                 context: payload,
@@ -351,21 +380,26 @@ impl Core {
 
     /// A change in a form that some member could not read.
     fn too_new(&self, change: &MembershipChange) -> Option<MembershipOutcome> {
-        let needs = match change {
+        let needed = match change {
             MembershipChange::AddLearner { priority, .. }
-            | MembershipChange::UpdateContext { priority, .. } => *priority != DEFAULT_PRIORITY,
-            MembershipChange::Promote(_) | MembershipChange::Remove(_) => false,
-            MembershipChange::Replace { .. } | MembershipChange::Reconfigure { .. } => true,
+            | MembershipChange::UpdateContext { priority, .. } => {
+                (*priority != DEFAULT_PRIORITY).then_some(FEATURE_LEVEL_MEMBERSHIP)?
+            }
+            MembershipChange::Promote(_) | MembershipChange::Remove(_) => return None,
+            MembershipChange::Replace { .. } | MembershipChange::Reconfigure { .. } => {
+                FEATURE_LEVEL_MEMBERSHIP
+            }
+            MembershipChange::Demote { .. } => FEATURE_LEVEL_NON_VOTING,
         };
         let (level, oldest) = self.feature_level();
-        (needs && level < FEATURE_LEVEL_MEMBERSHIP).then(|| MembershipOutcome::TooOld {
+        (level < needed).then(|| MembershipOutcome::TooOld {
             member: oldest.unwrap_or(self.replica.id()),
             level,
-            needed: FEATURE_LEVEL_MEMBERSHIP,
+            needed,
         })
     }
 
-    /// A learner that has caught up becomes a voter without anybody asking.
+    /// Promotes a learner that has caught up, unless it is a permanent non-voting member.
     pub(super) fn promote_caught_up_learner(&mut self, inputs: &mut Vec<Input>) {
         if !self.writable() {
             return;
@@ -383,6 +417,7 @@ impl Core {
                 && progress
                     .match_index
                     .is_some_and(|index| index.0 + LEARNER_LAG_MAX >= last)
+                && !is_non_voting(membership, *id)
         });
         if let Some((learner, _)) = caught_up {
             self.request_change(MembershipChange::Promote(learner), Waiter::Nobody, inputs);

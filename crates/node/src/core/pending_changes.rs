@@ -4,11 +4,12 @@
 //! of. One that died a moment ago is still counted: a change that makes its vote a necessary one
 //! could never be finished, nor undone. So such a change waits until a majority of the new voters
 //! was heard of after it was asked for; those that stay silent count as gone in the end, and
-//! consensus refuses.
+//! consensus refuses. A learner that is to be promoted must itself be among those heard of.
 
 use consensus::{Input, MembershipChange, NodeId};
 
 use super::{Core, Outputs};
+use crate::cluster::member_context::is_non_voting;
 use crate::events::MembershipOutcome;
 use crate::workers::waiter::Waiter;
 
@@ -48,6 +49,9 @@ impl Core {
     /// Proposes what has waited long enough.
     pub(super) fn tick_pending_changes(&mut self, ticks: u32, inputs: &mut Vec<Input>) {
         for mut pending in std::mem::take(&mut self.pending_changes) {
+            if self.is_overtaken_by_demotion(&pending) {
+                continue;
+            }
             pending.ticks = pending.ticks.saturating_add(ticks);
             match self.is_decided(&pending) {
                 true => self.propose_change(pending, inputs),
@@ -71,6 +75,15 @@ impl Core {
         inputs.push(Input::ProposeMembership { id, change });
     }
 
+    /// Whether this is the automatic promotion of a learner that has been made non-voting since.
+    fn is_overtaken_by_demotion(&self, pending: &PendingChange) -> bool {
+        matches!(
+            (&pending.change, &pending.waiter),
+            (MembershipChange::Promote(id), Waiter::Nobody)
+                if is_non_voting(self.replica.membership(), *id)
+        )
+    }
+
     /// Whether there is nothing to wait for any more: consensus knows the answer.
     fn is_decided(&self, pending: &PendingChange) -> bool {
         let membership = self.replica.membership();
@@ -88,6 +101,9 @@ impl Core {
         };
         let open =
             |id: &NodeId| !proven(id) && progress.get(id).is_some_and(|peer| peer.recently_active);
+        if next.voters.difference(&membership.voters).any(open) {
+            return false;
+        }
         let proven_voters = next.voters.iter().filter(|id| proven(id)).count();
         proven_voters > next.voters.len() / 2 || !next.voters.iter().any(open)
     }

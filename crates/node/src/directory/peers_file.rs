@@ -10,7 +10,7 @@ use std::path::Path;
 use consensus::{Membership, NodeId};
 use platform::Disk;
 
-use crate::config::MemberContext;
+use crate::cluster::member_context::MemberContext;
 use crate::directory::identity::{hex, unhex};
 use crate::directory::small_file;
 use crate::error::StartError;

@@ -191,7 +191,11 @@ impl Chronicle {
             let (voted, votes) = (before.voters.contains(id), after.voters.contains(id));
             match before.members.contains_key(id) {
                 false if votes => tell(new, *id, "joined as a voter"),
+                false if new.is_non_voting(*id) => tell(new, *id, "joined as a non-voting member"),
                 false => tell(new, *id, "joined as a learner"),
+                true if new.is_non_voting(*id) && !old.is_non_voting(*id) => {
+                    tell(new, *id, "demoted to a non-voting member");
+                }
                 true if votes && !voted => tell(new, *id, "promoted to voter"),
                 true => {}
             }

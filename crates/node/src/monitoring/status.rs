@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-use consensus::{LogIndex, Membership, NodeId, RoleName, Term};
+use consensus::{LogIndex, Membership, MembershipChange, NodeId, RoleName, Term};
 use parking_lot::RwLock;
 
-use crate::config::MemberContext;
+use crate::cluster::member_context::{MemberContext, is_non_voting, with_non_voting};
+use crate::cluster::tags::WriteConcernModes;
 use crate::monitoring::metrics::{
     LogCounters, QueueGauges, ReplicatedCounters, ReplicationCounters,
 };
@@ -68,6 +69,32 @@ impl NodeStatus {
             .members
             .get(&id)
             .map(|member| MemberContext::decode(&member.context))
+    }
+
+    /// The records of all members, in order of id.
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, MemberContext)> {
+        let members = self.membership.members.iter();
+        members.map(|(id, member)| (*id, MemberContext::decode(&member.context)))
+    }
+
+    /// Whether `id` is a permanent non-voting member.
+    pub fn is_non_voting(&self, id: NodeId) -> bool {
+        is_non_voting(&self.membership, id)
+    }
+
+    /// The change that makes `id` a permanent non-voting member, if it is a member.
+    pub fn demotion(&self, id: NodeId) -> Option<MembershipChange> {
+        let context = with_non_voting(&self.membership.members.get(&id)?.context, true);
+        Some(MembershipChange::Demote { id, context })
+    }
+
+    /// The named write concerns that any member defines.
+    pub fn write_concern_modes(&self) -> WriteConcernModes {
+        let mut modes = WriteConcernModes::default();
+        for (_, member) in self.members() {
+            modes.merge(member.write_concern_modes);
+        }
+        modes
     }
 }
 

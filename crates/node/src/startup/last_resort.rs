@@ -15,8 +15,8 @@ use state_machine::StateMachine;
 use storage_engine::{Engines, LsmEngines};
 use write_ahead_log::{Examination, WalError, WriteAheadLog, cut_at_damage};
 
+use crate::cluster::member_context::MemberContext;
 use crate::cluster::peers::GROUP;
-use crate::config::MemberContext;
 use crate::directory::engine_dirs;
 use crate::directory::entry_codec::{
     decode_entry, decode_hard_state, decode_membership, encode_hard_state, encode_membership,

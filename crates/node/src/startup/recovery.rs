@@ -13,8 +13,9 @@ use platform::Disk;
 use state_machine::{AppliedPosition, Command, StateMachine};
 use write_ahead_log::{Examination, Extent, RecoveredGroup, Start, WalReader, WriteAheadLog};
 
+use crate::cluster::member_context::MemberContext;
 use crate::cluster::peers::GROUP;
-use crate::config::{MemberContext, NodeConfig};
+use crate::config::NodeConfig;
 use crate::directory::engine_dirs;
 use crate::directory::entry_codec::{
     CodecError, decode_entry, decode_hard_state, decode_membership,

@@ -17,7 +17,8 @@ use consensus::NodeId;
 use peer_transport::{JoinReply, JoinRequest, PeerAddress, TransportError};
 use platform::{Disk, Entropy};
 
-use crate::config::{MemberContext, NodeConfig};
+use crate::cluster::member_context::MemberContext;
+use crate::config::NodeConfig;
 use crate::directory::identity::{Identity, hex, unhex};
 use crate::directory::layout;
 use crate::directory::peers_file::KnownPeers;
@@ -202,9 +203,7 @@ fn ask(
         replaces: repair.was.map(|(id, _)| id),
         ..JoinRequest::fresh(
             repair.directory,
-            MemberContext::of(config, repair.directory)
-                .encode()
-                .to_vec(),
+            MemberContext::of(config, repair.directory).encode_for_admission(config.non_voting),
         )
     };
     let refused = |why: String| StartError::Unrepairable {

@@ -17,8 +17,9 @@ use write_ahead_log::{Examination, Extent, WalError, WriteAheadLog};
 
 use crate::backup;
 use crate::cluster::inbound::Inbound;
+use crate::cluster::member_context::MemberContext;
 use crate::cluster::peers::GROUP;
-use crate::config::{FEATURE_LEVEL, MemberContext, NodeConfig};
+use crate::config::{FEATURE_LEVEL, FEATURE_LEVEL_NON_VOTING, NodeConfig};
 use crate::directory::entry_codec::encode_hard_state;
 use crate::directory::identity::{self, Identity, hex, unhex};
 use crate::directory::{layout, small_file};
@@ -107,7 +108,21 @@ impl Node {
         node.run_by(threads);
         node.announce();
         founding::say_if_alone(&node, config);
+        warn_if_voter_despite_flag(&node, config);
         Ok(node)
+    }
+}
+
+/// `--learner` applies at admission only: a restart must not change the quorum.
+fn warn_if_voter_despite_flag(node: &Node, config: &NodeConfig) {
+    let status = node.status();
+    if config.non_voting && status.membership.voters.contains(&status.id) {
+        let id = status.id.0;
+        let sentence = format!(
+            "--learner applies only when a node joins, and member {id} is a voter; to change that, \
+             run `cstore member demote {id}`"
+        );
+        config.notices.warn(Part::Replication, sentence);
     }
 }
 
@@ -222,7 +237,7 @@ pub(crate) fn identity_of<D: Disk>(
                 .to_owned(),
         });
     }
-    let request = JoinRequest::fresh(directory, context.encode().to_vec());
+    let request = JoinRequest::fresh(directory, context.encode_for_admission(config.non_voting));
     let (cluster_id, node_id) = ask_to_join(config, joiner, &addresses, &request)?;
     let identity = Identity {
         cluster_id,
@@ -249,6 +264,9 @@ pub(crate) fn found_cluster<D: Disk>(
     config: &NodeConfig,
     entropy: &dyn Entropy,
 ) -> Result<Identity, StartError> {
+    if config.non_voting {
+        return Err(StartError::NonVotingFounder);
+    }
     refuse_used_log(disk, config)?;
     let identity = Identity {
         cluster_id: random_id(entropy),
@@ -345,6 +363,12 @@ fn ask_to_join(
             last: reason,
         }
         .into()),
+        JoinReply::Refused { reason } if config.non_voting => Err(StartError::NotAdmitted {
+            reason: format!(
+                "--learner requires feature level {FEATURE_LEVEL_NON_VOTING} on every member, so \
+                 finish the upgrade first (the leader answered: {reason})"
+            ),
+        }),
         JoinReply::Refused { reason } | JoinReply::Removed { reason } => {
             Err(StartError::NotAdmitted { reason })
         }

@@ -5,7 +5,7 @@ use crossbeam_channel::Sender;
 use peer_transport::JoinReply;
 use state_machine::Reply;
 
-use crate::config::MemberContext;
+use crate::cluster::member_context::MemberContext;
 use crate::directory::entry_codec::encode_membership;
 use crate::events::{MembershipDone, MembershipOutcome, ProposeDone, ProposeOutcome};
 

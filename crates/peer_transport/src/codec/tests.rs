@@ -91,6 +91,7 @@ fn message() -> impl Strategy<Value = Message> {
             Message::HeartbeatReply {
                 read_round,
                 disk_full,
+                applied: LogIndex(7),
             }
         }),
         any::<u64>().prop_map(|request| Message::ReadIndexRequest { request }),

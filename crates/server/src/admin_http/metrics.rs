@@ -91,7 +91,7 @@ pub(super) fn render(diagnostics: &Diagnostics) -> String {
         (
             "cstore_members_voting",
             "Number of voting members.",
-            view.hosts.len() as u64,
+            diagnostics.node.status().membership.all_voters().len() as u64,
         ),
         (
             "cstore_last_index",

@@ -1,5 +1,5 @@
-//! `/health/ready`: whether this member counts towards the quorum, so that a rolling restart may
-//! proceed to the next one.
+//! `/health/ready`: whether this member counts towards the quorum or, if it is non-voting, serves
+//! current reads, so that a rolling restart may proceed to the next one.
 //!
 //! A follower cannot tell from its own state how far behind it is: heartbeats report the commit
 //! index only up to the end of its log. So each probe asks the leader for a read index (Raft §8)
@@ -45,10 +45,10 @@ fn known_primary(diagnostics: &Diagnostics) -> Result<String, &'static str> {
 }
 
 fn check_vote(status: &NodeStatus) -> Result<(), &'static str> {
-    if !status.caught_up {
-        Err("starting: replaying the WAL")
-    } else if !status.membership.voters.contains(&status.id) {
+    if !status.membership.voters.contains(&status.id) && !status.is_non_voting(status.id) {
         Err("not a voting member")
+    } else if !status.caught_up {
+        Err("starting: replaying the WAL")
     } else if !status.settled {
         Err("a membership change is in progress")
     } else if status.disk_full.is_some() {

@@ -23,12 +23,20 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
     let settings = &diagnostics.settings;
     let archive = diagnostics.node.archive();
     let recorded = recorded(&status, status.id);
+    let peers = diagnostics.node.peer_health();
+    let leader = status.leader.and_then(|id| peers.get(&id));
+    let round_trip = leader.and_then(|leader| leader.round_trip);
     // Each field by its name: one that is added is not forgotten here.
     MemberStatus {
         id: recorded.id,
         role: role_name(status.role).to_owned(),
         voter: recorded.voter,
         leaving: recorded.leaving,
+        non_voting: recorded.non_voting,
+        hidden: recorded.hidden,
+        tags: recorded.tags,
+        recovering: !status.caught_up,
+        round_trip_ms: round_trip.map(|time| time.as_micros() as f64 / 1_000.0),
         priority: recorded.priority,
         feature_level: recorded.feature_level,
         held_feature_level: diagnostics.node.held_feature_level(),
@@ -51,6 +59,7 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         space: named_numbers(space_report::of_member(diagnostics)),
         reachable: true,
         lag_entries: None,
+        lag_seconds: None,
         error: None,
     }
 }
@@ -68,11 +77,16 @@ fn recorded(status: &NodeStatus, id: NodeId) -> MemberStatus {
     let membership = &status.membership;
     let context = status.member(id).unwrap_or_default();
     let outgoing = membership.outgoing.as_ref();
+    let tags = context.tags.iter();
+    let tags = tags.map(|(name, value)| (name.to_owned(), value.to_owned()));
     MemberStatus {
         id: id.0,
         role: "unknown".to_owned(),
         voter: membership.voters.contains(&id),
         leaving: outgoing.is_some_and(|old| old.contains(&id)) && !membership.voters.contains(&id),
+        non_voting: status.is_non_voting(id),
+        hidden: context.hidden,
+        tags: tags.collect(),
         priority: membership
             .members
             .get(&id)
@@ -129,6 +143,9 @@ fn believe(recorded: &MemberStatus, answer: &[u8], cluster: &str) -> Result<Memb
         id: recorded.id,
         voter: recorded.voter,
         leaving: recorded.leaving,
+        non_voting: recorded.non_voting,
+        hidden: recorded.hidden,
+        tags: recorded.tags,
         priority: recorded.priority,
         feature_level: recorded.feature_level,
         listen: recorded.listen,
@@ -180,9 +197,16 @@ pub(crate) async fn collect(diagnostics: &Arc<Diagnostics>) -> Vec<MemberStatus>
 
 fn note_lag(members: &mut [MemberStatus]) {
     let newest = members.iter().map(|member| member.last_index).max();
+    // Leaders' clocks may disagree, so the newest write is that of the highest index.
+    let furthest = members.iter().max_by_key(|member| member.applied_index);
+    let newest_ms = furthest.and_then(|member| member.written_ms);
     for member in members.iter_mut().filter(|member| member.reachable) {
         let behind = newest.map(|newest| newest.saturating_sub(member.applied_index));
         member.lag_entries = behind;
+        member.lag_seconds = match newest_ms.zip(member.written_ms) {
+            _ if behind == Some(0) => Some(0.0),
+            times => times.map(|(newest, own)| (newest - own).max(0) as f64 / 1_000.0),
+        };
     }
 }
 
@@ -216,6 +240,26 @@ mod tests {
         assert_eq!(heard, expected);
         let other = believe(&recorded, &answer, "d").expect_err("another cluster");
         assert_eq!(other, "the node at b:1 belongs to another cluster (c)");
+    }
+
+    #[test]
+    fn lag_in_seconds_is_the_age_of_the_last_applied_write() {
+        let member = |index, written_ms| MemberStatus {
+            last_index: index,
+            applied_index: index,
+            written_ms,
+            reachable: true,
+            ..MemberStatus::default()
+        };
+        let mut members = [
+            member(90, Some(9_000)),
+            member(40, Some(6_500)),
+            member(3, None),
+            MemberStatus::default(),
+        ];
+        note_lag(&mut members);
+        let lags = members.map(|member| member.lag_seconds);
+        assert_eq!(lags, [Some(0.0), Some(2.5), None, None]);
     }
 
     /// Fields stand in the order in which programs print them; what the asker adds is not part of

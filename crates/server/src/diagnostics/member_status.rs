@@ -3,6 +3,8 @@
 //!
 //! Members of other versions read what they know. Fields are added, never given another meaning.
 
+use std::collections::BTreeMap;
+
 use bson::Document;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +21,17 @@ pub(crate) struct MemberStatus {
     /// It votes until the change of the members that is under way is finished, and is no member
     /// afterwards.
     pub leaving: bool,
+    /// It is a permanent non-voting member, as opposed to a learner that waits for promotion.
+    pub non_voting: bool,
+    /// It is not listed to drivers.
+    pub hidden: bool,
+    /// Its tags.
+    pub tags: BTreeMap<String, String>,
+    /// It has not caught up since it started, and serves no local reads.
+    pub recovering: bool,
+    /// Its last measured round trip to the leader; absent on the leader, and where unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub round_trip_ms: Option<f64>,
     /// Its election priority.
     pub priority: u32,
     /// The newest formats it reads.
@@ -72,6 +85,8 @@ pub(crate) struct MemberStatus {
     pub reachable: bool,
     /// Entries between the newest that any member has and what it has applied.
     pub lag_entries: Option<u64>,
+    /// How much older its last applied write is than the newest that any member has applied.
+    pub lag_seconds: Option<f64>,
     /// Why it has not answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -79,5 +94,5 @@ pub(crate) struct MemberStatus {
 
 impl MemberStatus {
     /// The fields that a member cannot say of itself: who asks adds them.
-    pub(crate) const OF_THE_ASKER: [&str; 3] = ["reachable", "lag_entries", "error"];
+    pub(crate) const OF_THE_ASKER: [&str; 4] = ["reachable", "lag_entries", "lag_seconds", "error"];
 }

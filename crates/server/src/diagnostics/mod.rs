@@ -8,6 +8,7 @@ pub(crate) mod elections;
 pub(crate) mod ended_command;
 pub(crate) mod excerpt;
 pub(crate) mod latencies;
+pub(crate) mod layout_warnings;
 pub(crate) mod member_status;
 pub(crate) mod memory_use;
 pub(crate) mod operation;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
-use database::{Acknowledgement, ReadLevel, WriteConcern, wall_ms};
+use database::{ReadLevel, WriteConcern, wall_ms};
 use document::raw::DocumentWriter;
 use node::Node;
 use parking_lot::Mutex;
@@ -17,7 +17,7 @@ use state_machine::{Namespace, Snapshot};
 
 use crate::command_entry::{Access, Entry};
 use crate::failure::Failure;
-use crate::request::{Request, write_concern};
+use crate::request::{Request, write_concern, write_w};
 
 /// The `_id` of the document.
 pub(crate) const ID: &str = "ReadWriteConcernDefaults";
@@ -127,14 +127,7 @@ impl DefaultWriteConcern {
     /// Writes `defaultWriteConcern`.
     pub(crate) fn write_to(&self, fields: &mut DocumentWriter) {
         fields.open_document("defaultWriteConcern");
-        match &self.meant.w {
-            Acknowledgement::Majority => fields.string("w", "majority"),
-            Acknowledgement::Tagged(name) => fields.string("w", name),
-            // It was read from an int.
-            Acknowledgement::Members(members) => {
-                fields.i32("w", i32::try_from(*members).unwrap_or(i32::MAX));
-            }
-        }
+        write_w(&self.meant.w, fields);
         if let Some(journaled) = self.journaled {
             fields.bool("j", journaled);
         }

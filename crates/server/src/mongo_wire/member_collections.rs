@@ -5,13 +5,14 @@
 use bson::oid::ObjectId;
 use bson::{RawDocumentBuf, rawdoc};
 use document::raw::DocumentWriter;
-use node::NodeStatus;
+use node::{NodeStatus, Tags};
 use state_machine::{ExtendedSnapshot, Namespace, Snapshot};
 
 use super::server::Server;
 use crate::command_entry::{Access, Entry};
 use crate::failure::{Code, Failure};
 use crate::request::Request;
+use crate::request::write_tag_counts;
 use crate::security::{CONFIGURATION, PROFILE};
 
 const LOCAL: &str = "local";
@@ -171,21 +172,17 @@ pub(crate) fn replica_set_config(server: &Server) -> RawDocumentBuf {
     fields.i32("version", server.database.topology.view().set_version);
     fields.i64("term", i64::try_from(status.term.0).unwrap_or(i64::MAX));
     fields.open_array("members");
-    for id in status.membership.members.keys() {
-        let Some(member) = status.member(*id) else {
-            continue;
-        };
-        let voter = status.membership.voters.contains(id);
+    for (id, member) in status.members() {
+        let voter = status.membership.voters.contains(&id);
         fields.push_open_document();
         fields.i32("_id", i32::try_from(id.0).unwrap_or(i32::MAX));
         fields.string("host", &member.addresses.client);
         fields.bool("arbiterOnly", false);
         fields.bool("buildIndexes", true);
-        fields.bool("hidden", !voter);
-        let priority = status.membership.members[id].priority;
+        fields.bool("hidden", member.hidden || !voter && !member.non_voting);
+        let priority = status.membership.priority(id);
         fields.double("priority", if voter { f64::from(priority) } else { 0.0 });
-        fields.open_document("tags");
-        fields.close();
+        write_tags(&member.tags, &mut fields);
         fields.i64("secondaryDelaySecs", 0);
         fields.i32("votes", i32::from(voter));
         fields.close();
@@ -195,6 +192,15 @@ pub(crate) fn replica_set_config(server: &Server) -> RawDocumentBuf {
     fields.bool("writeConcernMajorityJournalDefault", true);
     write_settings(server, &status, &mut fields);
     fields.finish()
+}
+
+/// Writes a member's `tags`.
+pub(crate) fn write_tags(tags: &Tags, fields: &mut DocumentWriter) {
+    fields.open_document("tags");
+    for (name, value) in tags.iter() {
+        fields.string(name, value);
+    }
+    fields.close();
 }
 
 fn write_settings(server: &Server, status: &NodeStatus, fields: &mut DocumentWriter) {
@@ -208,6 +214,9 @@ fn write_settings(server: &Server, status: &NodeStatus, fields: &mut DocumentWri
         server.settings.heartbeat_ms as i64,
     );
     fields.open_document("getLastErrorModes");
+    for (name, counts) in status.write_concern_modes().iter() {
+        write_tag_counts(name, counts, fields);
+    }
     fields.close();
     if let Some(id) = status.cluster_id.first_chunk::<12>() {
         fields.object_id("replicaSetId", ObjectId::from_bytes(*id));

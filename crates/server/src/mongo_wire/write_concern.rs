@@ -1,24 +1,137 @@
 //! Write concerns beyond what every acknowledged write has: on disk on a majority and applied here.
 //!
-//! `w: n` beyond the majority is met once n members have applied the write, so that reads there see
-//! it. A number that no membership can meet, or an unknown tag, is a `writeConcernError`: the write
-//! itself stands. So does one that took effect only after `wtimeout` or `maxTimeMS`.
+//! `w: n` and tagged write concerns are met once enough members, voting or not, have applied the
+//! write, so that reads there see it. A concern that no membership can meet, or an unknown mode, is
+//! a `writeConcernError`: the write itself stands. So does one that took effect only after
+//! `wtimeout` or `maxTimeMS`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bson::RawDocumentBuf;
-use database::{Acknowledgement, WriteConcern};
+use database::{Acknowledgement, WriteConcern, read_point};
 use document::raw::DocumentWriter;
-use tokio::time::{Instant, sleep_until};
+use node::{FEATURE_LEVEL_NON_VOTING, NodeId, NodeStatus, TagCounts, Tags};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::invocation::Invocation;
 use super::server::Server;
 use crate::diagnostics::cluster_status;
 use crate::failure::{Code, WriteConcernError};
+use crate::request::{bounded_name, write_w};
 
-/// How often the members' progress is looked at while waiting for more than a majority.
+/// How often members of an older feature level are asked for their progress.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(20);
+
+/// Which members must have applied a write.
+pub(crate) enum Requirement {
+    /// Any so many.
+    Members(usize),
+    /// Every voter.
+    Voters,
+    /// Members with so many distinct values of each tag.
+    Tags(TagCounts),
+}
+
+impl Requirement {
+    /// What `w` requires beyond a majority, if anything; an error if the members cannot meet it.
+    pub(crate) fn of(
+        w: &Acknowledgement,
+        server: &Server,
+    ) -> Result<Option<Requirement>, WriteConcernError> {
+        let requirement = match w {
+            Acknowledgement::Majority | Acknowledgement::Members(0 | 1) => return Ok(None),
+            Acknowledgement::Members(members) => {
+                Requirement::Members(usize::try_from(*members).unwrap_or(usize::MAX))
+            }
+            Acknowledgement::Tags(counts) => Requirement::Tags(counts.clone()),
+            Acknowledgement::Tagged(name) => {
+                let modes = server.node.status().write_concern_modes();
+                let counts = modes.get(name).ok_or_else(|| {
+                    let message = format!(
+                        "No write concern mode named '{name}' found in replica set configuration"
+                    );
+                    WriteConcernError::new(Code::UnknownReplWriteConcern, message)
+                })?;
+                Requirement::Tags(counts.clone())
+            }
+        };
+        requirement.check_satisfiable(&server.node.status())?;
+        Ok(Some(requirement))
+    }
+
+    fn check_satisfiable(&self, status: &NodeStatus) -> Result<(), WriteConcernError> {
+        let mut message = "Not enough data-bearing nodes".to_owned();
+        if let Requirement::Tags(counts) = self {
+            let tags: Vec<Tags> = status.members().map(|(_, member)| member.tags).collect();
+            let is_unknown = |name: &&String| tags.iter().all(|it| it.get(name).is_none());
+            if let Some(name) = counts.0.keys().find(is_unknown) {
+                let message = format!("No replica set tag key {} in config", bounded_name(name));
+                return Err(WriteConcernError::new(Code::NoSuchKey, message));
+            }
+            message = format!("Not enough nodes match write concern mode \"{counts}\"");
+        }
+        if self.is_met(status, |_| true) {
+            return Ok(());
+        }
+        Err(WriteConcernError::new(
+            Code::UnsatisfiableWriteConcern,
+            message,
+        ))
+    }
+
+    fn is_met(&self, status: &NodeStatus, has_applied: impl Fn(NodeId) -> bool) -> bool {
+        let members = status.membership.members.keys().copied();
+        let members = members.filter(|id| has_applied(*id));
+        match self {
+            Requirement::Members(wanted) => members.count() >= *wanted,
+            Requirement::Voters => status.membership.voters.iter().all(|id| has_applied(*id)),
+            Requirement::Tags(counts) => {
+                let members = members.filter_map(|id| status.member(id));
+                let tags: Vec<Tags> = members.map(|member| member.tags).collect();
+                counts.is_met_by(tags.iter())
+            }
+        }
+    }
+
+    /// Waits until the required members have applied what is applied here. Having it on disk would
+    /// not do: the client may read from any of them next.
+    pub(crate) async fn wait(
+        &self,
+        server: &Arc<Server>,
+        deadline: Option<Instant>,
+    ) -> Result<(), WriteConcernError> {
+        let index = server.node.reader().applied_index();
+        let mut others = BTreeSet::new();
+        loop {
+            let status = server.node.status();
+            if self.is_met(&status, |id| id == status.id || others.contains(&id)) {
+                return Ok(());
+            }
+            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                return Err(timed_out());
+            }
+            // A member may have been removed, or have changed its tags.
+            self.check_satisfiable(&status)?;
+            if !server.database.topology.view().is_primary() {
+                return Err(stepped_down());
+            }
+            if status.feature_level < FEATURE_LEVEL_NON_VOTING {
+                others = ask_older_members(server, index, !others.is_empty()).await;
+                continue;
+            }
+            let reported = read_point::applied_by(&server.database, index, others.len());
+            let reported = match deadline {
+                Some(deadline) => timeout_at(deadline, reported)
+                    .await
+                    .map_err(|_| timed_out())?,
+                None => reported.await,
+            };
+            others = reported.ok_or_else(stepped_down)?;
+        }
+    }
+}
 
 /// What the client asked for, as MongoDB repeats it.
 fn info(concern: &WriteConcern, code: Code) -> Option<RawDocumentBuf> {
@@ -27,14 +140,7 @@ fn info(concern: &WriteConcern, code: Code) -> Option<RawDocumentBuf> {
         info.bool("wtimeout", true);
     }
     info.open_document("writeConcern");
-    match &concern.w {
-        Acknowledgement::Majority => info.string("w", "majority"),
-        Acknowledgement::Tagged(name) => info.string("w", name),
-        Acknowledgement::Members(members) => match i32::try_from(*members) {
-            Ok(members) => info.i32("w", members),
-            Err(_) => info.i64("w", *members),
-        },
-    }
+    write_w(&concern.w, &mut info);
     let timeout_ms = concern.timeout_ms.unwrap_or(0);
     info.i64("wtimeout", i64::try_from(timeout_ms).unwrap_or(i64::MAX));
     info.close();
@@ -43,7 +149,7 @@ fn info(concern: &WriteConcern, code: Code) -> Option<RawDocumentBuf> {
 
 /// Waits until the request's write concern is met; the error if it cannot be or its time is up.
 pub(crate) async fn unmet(invocation: &Invocation<'_>) -> Option<WriteConcernError> {
-    let error = find_unmet(invocation).await?;
+    let error = wait(invocation).await.err()?;
     let concern = &invocation.request.options.write_concern;
     let info = info(concern, error.code);
     Some(WriteConcernError { info, ..error })
@@ -56,28 +162,21 @@ fn timed_out() -> WriteConcernError {
     )
 }
 
-async fn find_unmet(invocation: &Invocation<'_>) -> Option<WriteConcernError> {
+fn stepped_down() -> WriteConcernError {
+    WriteConcernError::new(
+        Code::PrimarySteppedDown,
+        "this member lost its leadership while waiting for replication",
+    )
+}
+
+async fn wait(invocation: &Invocation<'_>) -> Result<(), WriteConcernError> {
     let concern = &invocation.request.options.write_concern;
     if invocation.context.write.is_late() {
-        return Some(timed_out());
+        return Err(timed_out());
     }
-    let wanted = match &concern.w {
-        Acknowledgement::Majority | Acknowledgement::Members(0 | 1) => return None,
-        Acknowledgement::Tagged(name) => {
-            return Some(WriteConcernError::new(
-                Code::UnknownReplWriteConcern,
-                format!("No write concern mode named '{name}' found in replica set configuration"),
-            ));
-        }
-        Acknowledgement::Members(members) => usize::try_from(*members).unwrap_or(usize::MAX),
+    let Some(requirement) = Requirement::of(&concern.w, invocation.server)? else {
+        return Ok(());
     };
-    let members = invocation.server.node.status().membership.members.len();
-    if wanted > members {
-        return Some(WriteConcernError::new(
-            Code::UnsatisfiableWriteConcern,
-            "Not enough data-bearing nodes",
-        ));
-    }
     let deadline = concern
         .timeout_ms
         .map(|ms| Instant::now() + Duration::from_millis(ms));
@@ -85,39 +184,18 @@ async fn find_unmet(invocation: &Invocation<'_>) -> Option<WriteConcernError> {
         .into_iter()
         .chain(invocation.context.deadline.map(Instant::from))
         .min();
-    missed_by(invocation.server, wanted, deadline).await
+    requirement.wait(invocation.server, deadline).await
 }
 
-/// Waits until so many members have applied what is applied here; the error if they have not by
-/// then.
-pub(crate) async fn missed_by(
-    server: &Arc<Server>,
-    wanted: usize,
-    deadline: Option<Instant>,
-) -> Option<WriteConcernError> {
-    let index = server.node.reader().applied_index();
-    while replicated(server, index).await < wanted {
-        let now = Instant::now();
-        if deadline.is_some_and(|deadline| now >= deadline) {
-            return Some(timed_out());
-        }
-        if !server.database.topology.view().is_primary() {
-            return Some(WriteConcernError::new(
-                Code::PrimarySteppedDown,
-                "this member lost its leadership while waiting for replication",
-            ));
-        }
-        sleep_until(now + PROGRESS_PERIOD).await;
+/// The members, this one included, that have applied `index`. Older versions do not report that in
+/// heartbeat replies, so each is sent a status request.
+async fn ask_older_members(server: &Arc<Server>, index: u64, is_retry: bool) -> BTreeSet<NodeId> {
+    if is_retry {
+        sleep(PROGRESS_PERIOD).await;
     }
-    None
-}
-
-/// How many members have applied `index`. On disk alone would not do: who waits for all members
-/// means to read any of them next.
-async fn replicated(server: &Arc<Server>, index: u64) -> usize {
     let reports = cluster_status::collect(&server.diagnostics).await;
-    reports
+    let having = reports
         .iter()
-        .filter(|report| report.reachable && report.applied_index >= index)
-        .count()
+        .filter(|report| report.reachable && report.applied_index >= index);
+    having.map(|report| NodeId(report.id)).collect()
 }

@@ -1,9 +1,11 @@
 //! Membership changes (Raft thesis §4): a leader begins none before the one before it is committed and before it has
 //! committed an entry of its term; one voter changes at a time, or a joint membership comes between; ids are never used twice.
+//! A non-voting member is promoted only on request, and exists only while every member is of a version that knows this.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use consensus::{LogIndex, Membership, NodeId, Replica, RoleName, Term};
+use node::{FEATURE_LEVEL_NON_VOTING, MemberContext};
 
 use crate::view::{CheckResult, Checker, WorldView};
 
@@ -62,6 +64,7 @@ impl Checker for Memberships {
                 return Ok(());
             }
             check_change(replica, before)?;
+            check_non_voters(&before.membership, replica.membership(), view)?;
         }
         let leader = Leader {
             incarnation,
@@ -158,5 +161,25 @@ fn check_change(leader: &Replica, before: &Leader) -> CheckResult {
             "{who} goes from voters {:?}, outgoing {:?}, to {:?}, outgoing {:?}, in one step",
             old.voters, old.outgoing, new.voters, new.outgoing
         )),
+    }
+}
+
+fn check_non_voters(old: &Membership, new: &Membership, view: &WorldView<'_>) -> CheckResult {
+    let record = |of: &Membership, id: &NodeId| MemberContext::decode(&of.members[id].context);
+    let non_voters = |of: &Membership| -> Vec<NodeId> {
+        let is_non_voting = |id: &&NodeId| of.is_learner(**id) && record(of, id).non_voting;
+        of.members.keys().filter(is_non_voting).copied().collect()
+    };
+    let remaining = non_voters(new);
+    for id in non_voters(old) {
+        let is_promoted = new.is_voter(id) && view.promotions_requested.contains(&id);
+        if new.members.contains_key(&id) && !remaining.contains(&id) && !is_promoted {
+            return Err(format!("{id} stops being non-voting without a request"));
+        }
+    }
+    let is_old = |id: &&NodeId| record(new, id).feature_level < FEATURE_LEVEL_NON_VOTING;
+    match (remaining.first(), new.members.keys().find(is_old)) {
+        (Some(id), Some(old)) => Err(format!("{id} is non-voting, and {old} would promote it")),
+        _ => Ok(()),
     }
 }

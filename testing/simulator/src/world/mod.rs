@@ -14,7 +14,7 @@ mod server;
 mod snapshots;
 mod trace;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -68,6 +68,8 @@ pub struct World {
     pub machines: Vec<Machine>,
     /// What the world knows of each machine beside it.
     pub hosts: Vec<Host>,
+    /// The members that the operator has ever asked to promote.
+    pub promotions_requested: BTreeSet<NodeId>,
     /// Who uses the cluster.
     pub clients: Clients,
     /// What happened.
@@ -111,6 +113,7 @@ impl World {
             network: Network::new(random.split("network")),
             machines: Vec::new(),
             hosts: Vec::new(),
+            promotions_requested: BTreeSet::new(),
             clients,
             trace,
             settings,
@@ -280,6 +283,7 @@ impl World {
         let view = WorldView {
             now: self.now,
             machines: &self.machines,
+            promotions_requested: &self.promotions_requested,
         };
         for checker in &mut self.checkers {
             checker.stepped(&view, at)?;
@@ -293,6 +297,7 @@ impl World {
         let view = WorldView {
             now: self.now,
             machines: &self.machines,
+            promotions_requested: &self.promotions_requested,
         };
         for checker in &mut self.checkers {
             checker.at_rest(&view)?;

@@ -55,6 +55,8 @@ pub struct Host {
     pub feature_level: u32,
     /// Who leads if it can.
     pub priority: u32,
+    /// Asks to join as a non-voting member.
+    pub non_voting: bool,
     /// Its directory was emptied since the last start.
     pub wiped: bool,
     /// Something on its disk was changed; the member that was there then.
@@ -127,6 +129,7 @@ impl World {
             stalled_until: 0,
             feature_level,
             priority: 1,
+            non_voting: false,
             wiped: false,
             damaged: None,
             restart_after: None,
@@ -173,6 +176,7 @@ impl World {
         config.leases = self.settings.leases;
         config.feature_level = host.feature_level;
         config.priority = host.priority;
+        config.non_voting = host.non_voting;
         if self.settings.trims_history && self.births.chance(1, 2) {
             config.history.bytes = self.births.below(TRIMMED_HISTORY_BYTES_MAX);
         }
@@ -309,6 +313,7 @@ impl World {
         let view = WorldView {
             now: self.now,
             machines: &self.machines,
+            promotions_requested: &self.promotions_requested,
         };
         for checker in &mut self.checkers {
             checker.started(&view, at, wiped)?;

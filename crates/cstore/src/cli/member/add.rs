@@ -1,8 +1,8 @@
 //! `cstore member add [HOST:PEERPORT]`: follows a node that joins, from its first word to its vote.
 //!
 //! A node asks for itself, by `cstore serve --join`: only it knows its data directory. So this says
-//! how to start it, waits for it, and shows how it catches up; it changes nothing by itself and may
-//! be stopped and run again at any moment.
+//! how to start it, waits for it, and shows how it catches up; it may be stopped and run again at
+//! any moment. Its only change is with `--learner`: it demotes a node that joins without that flag.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -15,7 +15,7 @@ use indicatif::HumanBytes;
 
 use super::super::CliError;
 use super::super::status::MemberStatus;
-use super::{ChangeArgs, Cluster, Conversation};
+use super::{ChangeArgs, Cluster, Conversation, demote};
 
 /// Between two looks at the cluster.
 const LOOK_PERIOD: Duration = Duration::from_millis(200);
@@ -28,7 +28,10 @@ pub(crate) struct AddArgs {
     /// Peer address of the new node [default: the next node that joins]
     #[arg(value_name = "HOST:PEERPORT")]
     peer: Option<String>,
-    /// Time limit for the node to become a voter
+    /// Add a permanent non-voting member (read replica) instead of a voter
+    #[arg(long)]
+    learner: bool,
+    /// Time limit for the node to catch up
     #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
     timeout: u64,
     #[command(flatten)]
@@ -42,20 +45,39 @@ pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
     let mut follower = Follower {
         peer: args.peer.as_deref().map(str::to_ascii_lowercase),
         known,
+        non_voting: args.learner,
         id: None,
         bar: TransferProgress::of(Unit::Pieces, Some(0), args.change.json),
         next_line: Instant::now(),
     };
     if follower.find(&first).is_none() {
-        conversation.say(&instruction(&first, args.peer.as_deref()))?;
+        conversation.say(&instruction(&first, args.peer.as_deref(), args.learner))?;
     }
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
     loop {
         let cluster = conversation.cluster()?;
+        if let Some(member) = follower
+            .find(&cluster)
+            .filter(|it| args.learner && !it.non_voting)
+        {
+            let (id, name) = (member.id, cluster.name(member.id));
+            if member.voter && first.member(id).is_some_and(|it| it.voter) {
+                return Err(CliError::Failed(format!(
+                    "{name} is already a voter; to make it non-voting, run `cstore member demote {id}`"
+                )));
+            }
+            conversation.say(&format!("{name} joined without --learner; demoting it"))?;
+            demote::demote(&mut conversation, id)?;
+            continue;
+        }
         if let Some(member) = follower.look(&conversation, &cluster)? {
             follower.bar.finish();
             let name = cluster.name(member);
-            conversation.say(&format!("{name} is now a voter; {}", cluster.strength()))?;
+            conversation.say(&if cluster.member(member).is_some_and(|it| it.non_voting) {
+                format!("{name} has caught up and serves reads as a non-voting member")
+            } else {
+                format!("{name} is now a voter; {}", cluster.strength())
+            })?;
             return conversation.conclude(&doc! {
                 "added": member,
                 "leader": cluster.leader,
@@ -75,6 +97,8 @@ struct Follower {
     peer: Option<String>,
     /// Members when this began: none of them is the one waited for, unless it is named.
     known: BTreeSet<i64>,
+    /// Whether it is meant to be non-voting.
+    non_voting: bool,
     id: Option<i64>,
     bar: TransferProgress,
     next_line: Instant,
@@ -90,7 +114,7 @@ impl Follower {
         }
     }
 
-    /// Says what is new. Returns the member's id once it votes.
+    /// Says what is new. Returns the member's id once it votes or, if non-voting, serves reads.
     fn look(
         &mut self,
         conversation: &Conversation,
@@ -104,11 +128,20 @@ impl Follower {
             let name = cluster.name(member.id);
             let what = match member.voter {
                 true => format!("{name} is already a member"),
+                false if member.non_voting => format!("{name} joined as a non-voting member"),
                 false => format!("{name} joined as a learner (non-voting until it has caught up)"),
             };
             self.bar.aside(|| conversation.say(&what))?;
         }
-        if member.voter {
+        if member.non_voting && !self.non_voting {
+            return Err(CliError::Failed(format!(
+                "{} is non-voting and will not be promoted automatically; run `cstore member \
+                 promote {}`, or repeat this command with --learner",
+                cluster.name(member.id),
+                member.id
+            )));
+        }
+        if member.voter || member.non_voting && member.reachable && !member.recovering {
             return Ok(Some(member.id));
         }
         self.progress(conversation, cluster, member)?;
@@ -164,12 +197,17 @@ impl Follower {
         CliError::Failed(match self.find(cluster) {
             None => format!(
                 "no node asked to join within {seconds} s. {}",
-                instruction(cluster, self.peer.as_deref())
+                instruction(cluster, self.peer.as_deref(), self.non_voting)
             ),
             Some(member) => format!(
-                "{} is not a voter after {seconds} s: {}. Replication continues in the \
+                "{} is not {} after {seconds} s: {}. Replication continues in the \
                  background; see `cstore status`",
                 cluster.name(member.id),
+                if self.non_voting {
+                    "serving reads"
+                } else {
+                    "a voter"
+                },
                 match member.reachable {
                     true => "it is still catching up",
                     false => "it is unreachable",
@@ -180,7 +218,7 @@ impl Follower {
 }
 
 /// How to start the node that is waited for.
-fn instruction(cluster: &Cluster, peer: Option<&str>) -> String {
+fn instruction(cluster: &Cluster, peer: Option<&str>, non_voting: bool) -> String {
     let contacts: Vec<&str> = cluster
         .members
         .iter()
@@ -194,7 +232,8 @@ fn instruction(cluster: &Cluster, peer: Option<&str>) -> String {
     format!(
         "waiting for the node to join; if it is not running, start it with an empty data \
          directory:\n  \
-         cstore serve --data-dir DIR {listen} --join {}",
-        contacts.join(",")
+         cstore serve --data-dir DIR {listen} --join {}{}",
+        contacts.join(","),
+        if non_voting { " --learner" } else { "" }
     )
 }

@@ -5,6 +5,7 @@
 //! says why and what to do.
 
 mod add;
+mod demote;
 mod list;
 mod promote;
 mod remove;
@@ -24,12 +25,14 @@ use super::{CliError, ClusterArgs};
 pub(crate) enum MemberCommand {
     /// List the members
     List(list::ListArgs),
-    /// Print the command that starts a new member and wait until it becomes a voter
+    /// Print the command that starts a new member and wait until it has caught up
     Add(add::AddArgs),
     /// Remove running or failed members from the cluster
     Remove(remove::RemoveArgs),
-    /// Promote a learner to a voter
+    /// Promote a learner or a non-voting member to a voter
     Promote(promote::PromoteArgs),
+    /// Make a member permanently non-voting; it keeps replicating and serving reads
+    Demote(demote::DemoteArgs),
     /// Transfer leadership to another member
     TransferLeader(transfer::TransferArgs),
 }
@@ -50,6 +53,7 @@ pub(crate) fn run(command: &MemberCommand) -> Result<ExitCode, CliError> {
         MemberCommand::Add(args) => add::run(args),
         MemberCommand::Remove(args) => remove::run(args),
         MemberCommand::Promote(args) => promote::run(args),
+        MemberCommand::Demote(args) => demote::run(args),
         MemberCommand::TransferLeader(args) => transfer::run(args),
     }
 }

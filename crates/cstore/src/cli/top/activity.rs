@@ -17,6 +17,7 @@ pub(super) struct Activity {
     pub term: i64,
     pub leader: Option<i64>,
     pub joint: bool,
+    pub warnings: Vec<String>,
     pub members: Vec<Member>,
     pub course: Course,
     pub collections: Vec<Collection>,

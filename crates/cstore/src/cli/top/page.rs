@@ -98,6 +98,9 @@ fn members(activity: &Activity, width: usize) -> Vec<Line> {
                 known(|it| bytes(&it.space, "disk_free_bytes")),
             ),
             Column::numbers("uptime", 5, known(|it| span(it.uptime_s * 1_000))),
+            Column::numbers("lag time", 7, known(|it| it.status.lag_time())),
+            Column::numbers("round trip", 7, known(|it| it.status.round_trip())),
+            Column::new("tags", 7, column(&|it| it.status.tag_list())),
         ],
         width,
     );
@@ -118,6 +121,8 @@ fn members(activity: &Activity, width: usize) -> Vec<Line> {
             )]);
         }
     }
+    let warnings = activity.warnings.iter();
+    lines.extend(warnings.map(|warning| vec![piece(warning, Style::Bad)]));
     lines
 }
 

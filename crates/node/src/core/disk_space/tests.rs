@@ -37,6 +37,7 @@ fn answers(core: &mut Core, from: NodeId, disk_full: bool) {
         envelope(Message::HeartbeatReply {
             read_round: 0,
             disk_full,
+            applied: LogIndex(0),
         }),
     ];
     drop(step(core, Event::Received(envelopes), 0));
@@ -206,7 +207,8 @@ fn a_full_follower_takes_changes_of_leader_and_few_commands() {
     assert!(out.send_now.iter().any(|it| it.message
         == Message::HeartbeatReply {
             read_round: 7,
-            disk_full: true
+            disk_full: true,
+            applied: LogIndex(0),
         }));
     step(&mut core, says(StoragePart::Engine, None), 0);
     let event = append(&core, &[command()]);

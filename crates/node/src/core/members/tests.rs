@@ -9,6 +9,8 @@ use crate::config::{Addresses, FEATURE_LEVEL};
 use crate::core::tests::{LATER, OTHER, OWN, core_with, from_other, lead, step};
 use crate::events::{ApplyWork, Event, MembershipOutcome};
 
+mod non_voting;
+
 const THIRD: NodeId = NodeId(3);
 
 fn context(directory: u8, peer: &str) -> MemberContext {

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use peer_transport::PeerAddress;
 
 use super::*;
-use crate::config::{Addresses, MemberContext};
+use crate::cluster::member_context::MemberContext;
+use crate::config::Addresses;
 use crate::monitoring::notices::Detail;
 
 const fn ms(milliseconds: u64) -> Duration {

@@ -65,12 +65,13 @@ function drawCharts() {
 }
 
 /** How the cluster is, in one line. */
-function showState({ members, leader, term, joint }) {
+function showState({ members, leader, term, joint, warnings }) {
   const lost = members.filter((member) => !member.reachable);
   const texts = [leader === null ? 'no leader: writes are blocked' : `leader ${leader}, term ${term}`];
   if (lost.length > 0) texts.push(`unreachable: member ${lost.map((member) => member.id).join(', ')}`);
   if (members.some((member) => member.disk_full)) texts.push('a disk is full');
   if (joint) texts.push('membership change in progress');
+  texts.push(...warnings);
   const state = at('state');
   state.textContent = texts.join(' · ');
   state.className = `state ${leader === null ? 'bad' : texts.length > 1 ? 'worried' : 'well'}`;

@@ -36,7 +36,14 @@ function role(member, leader) {
   if (member.id === leader) return 'leader';
   if (member.snapshot_bytes !== undefined) return `receiving snapshot (${bytes(member.snapshot_bytes)})`;
   if (member.leaving) return 'leaving';
-  return member.role;
+  const name = member.non_voting ? 'non-voting' : member.role;
+  return member.hidden ? `${name}, hidden` : name;
+}
+
+function lag({ lag_entries: entries, lag_seconds: seconds }) {
+  if (!(entries > 0)) return 'none';
+  const behind = `${count(entries)} ${entries === 1 ? 'entry' : 'entries'}`;
+  return seconds === undefined || seconds === null ? behind : `${seconds.toFixed(1)} s, ${behind}`;
 }
 
 function troubles(member) {
@@ -53,10 +60,13 @@ export function members({ members: all, leader, member: answering }) {
     const address = member.id === answering ? null : link(member, member.listen);
     return element('span', {}, element('b', {}, String(member.id)), ' ', address ?? member.listen, ...troubles(member));
   };
+  const tags = (member) => Object.entries(member.tags).map(([tag, value]) => `${tag}=${value}`).join(', ');
   const columns = [
     ['member', name, 'long'],
     ['role', (member) => element('span', { class: 'role' }, role(member, leader)), 'role-cell'],
-    ['lag', known((member) => (member.lag_entries > 0 ? `${count(member.lag_entries)} ${member.lag_entries === 1 ? 'entry' : 'entries'}` : 'none')), 'number'],
+    ...(all.some((member) => tags(member) !== '') ? [['tags', tags]] : []),
+    ['round trip', (member) => (member.round_trip_ms === undefined ? '–' : milliseconds(member.round_trip_ms)), 'number'],
+    ['lag', known(lag), 'number'],
     ['writes/s', known((member) => rate(member.writes)), 'number'],
     ['reads/s', known((member) => rate(member.reads)), 'number'],
     ['connections', known((member) => count(member.connections)), 'number'],

@@ -9,8 +9,8 @@ use super::timings::{Counts, Timings};
 
 /// Seconds that are kept: a quarter of an hour, in less than half a megabyte for each member.
 pub(super) const SECONDS_MAX: i64 = 900;
-/// Members that are remembered: as many as may vote, and some that were replaced.
-pub(super) const MEMBERS_MAX: usize = 16;
+/// Members that are remembered: as many as a cluster may have, and some that were replaced.
+pub(super) const MEMBERS_MAX: usize = node::MEMBERS_MAX + 8;
 /// A member's clock may be set back by so much without its history beginning anew.
 const SETBACK_MAX: i64 = 5;
 

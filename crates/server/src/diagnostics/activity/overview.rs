@@ -21,7 +21,7 @@ use super::member_report::{
     SlowCommand,
 };
 use crate::diagnostics::member_status::MemberStatus;
-use crate::diagnostics::{Diagnostics, cluster_status};
+use crate::diagnostics::{Diagnostics, cluster_status, layout_warnings};
 use crate::failure::Failure;
 
 /// How long what was found out is good enough for the next who looks.
@@ -46,6 +46,7 @@ pub(crate) struct Overview {
     leader: Option<u64>,
     /// A change of the members is under way.
     joint: bool,
+    warnings: Vec<String>,
     members: Vec<MemberOverview>,
     transactions: Vec<OpenTransaction>,
     running: Vec<RunningCommand>,
@@ -235,6 +236,7 @@ fn bring_together(
         term: i64::try_from(status.term.0).unwrap_or(i64::MAX),
         leader: status.leader.map(|leader| leader.0),
         joint: status.membership.outgoing.is_some(),
+        warnings: layout_warnings::of(&status),
         members,
         transactions: all.transactions,
         running: all.running,

@@ -54,7 +54,7 @@ pub(super) fn write(server: &Server, fields: &mut DocumentWriter) {
         fields.string("addr", &member.addresses.client);
         fields.bool("ok", peer.connected);
         fields.bool("ismaster", leads);
-        fields.bool("hidden", false);
+        fields.bool("hidden", member.hidden);
         fields.bool("secondary", !leads);
         if let Some(time) = peer.round_trip {
             let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);

@@ -2,7 +2,7 @@
 
 use bson::RawDocument;
 use bson::raw::RawBsonRef;
-use database::{catalog, values};
+use database::{Acknowledgement, catalog, values};
 use document::raw::DocumentWriter;
 use state_machine::{Namespace, check_index_specs};
 
@@ -12,7 +12,7 @@ use super::{Command, CommandFuture};
 use crate::command_entry::{Access, InTransaction};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::mongo_wire::write_concern;
+use crate::mongo_wire::write_concern::Requirement;
 use crate::request::Fields;
 use crate::security::{Needs, actions};
 
@@ -72,7 +72,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 /// them in any case.
 struct CommitQuorum<'a> {
     given: RawBsonRef<'a>,
-    members: usize,
+    requirement: Option<Requirement>,
 }
 
 impl<'a> CommitQuorum<'a> {
@@ -80,21 +80,15 @@ impl<'a> CommitQuorum<'a> {
         let Some(given) = invocation.request.field("commitQuorum")? else {
             return Ok(None);
         };
-        let status = invocation.server.node.status();
-        let membership = &status.membership;
-        let members = match given {
-            RawBsonRef::String("majority") => 0,
-            RawBsonRef::String("votingMembers") => membership.voters.len(),
-            RawBsonRef::String(name) => {
-                return Err(Failure::new(
-                    Code::UnknownReplWriteConcern,
-                    format!(
-                        "No write concern mode named '{name}' found in replica set configuration"
-                    ),
-                ));
+        let w = match given {
+            RawBsonRef::String("votingMembers") => {
+                let requirement = Some(Requirement::Voters);
+                return Ok(Some(CommitQuorum { given, requirement }));
             }
+            RawBsonRef::String("majority") => Acknowledgement::Majority,
+            RawBsonRef::String(name) => Acknowledgement::Tagged(name.to_owned()),
             number => match values::integer("commitQuorum", number)? {
-                members @ 0..=50 => members as usize,
+                members @ 0..=50 => Acknowledgement::Members(members),
                 _ => {
                     return Err(Failure::new(
                         Code::FailedToParse,
@@ -103,29 +97,28 @@ impl<'a> CommitQuorum<'a> {
                 }
             },
         };
-        if members > membership.members.len() {
-            return Err(Failure::new(
+        match Requirement::of(&w, invocation.server) {
+            Ok(requirement) => Ok(Some(CommitQuorum { given, requirement })),
+            Err(error) if error.code == Code::UnsatisfiableWriteConcern => Err(Failure::new(
                 Code::UnsatisfiableCommitQuorum,
                 "Not enough data-bearing nodes to satisfy commit quorum",
-            ));
+            )),
+            Err(error) => Err(Failure::new(error.code, error.message)),
         }
-        Ok(Some(CommitQuorum { given, members }))
     }
 
     async fn wait(&self, invocation: &Invocation<'_>) -> Result<(), Failure> {
-        let (server, deadline) = (
-            invocation.server,
-            invocation.context.deadline.map(Into::into),
-        );
-        match write_concern::missed_by(server, self.members, deadline).await {
-            None => Ok(()),
-            Some(missed) => Err(Failure::new(
-                missed.code,
-                format!(
-                    "the indexes are built on a majority, not yet on {} members: {}",
-                    self.members, missed.message
-                ),
-            )),
-        }
+        let Some(requirement) = &self.requirement else {
+            return Ok(());
+        };
+        let deadline = invocation.context.deadline.map(Into::into);
+        let outcome = requirement.wait(invocation.server, deadline).await;
+        outcome.map_err(|missed| {
+            let message = format!(
+                "the indexes are built on a majority, but not yet on the commit quorum: {}",
+                missed.message
+            );
+            Failure::new(missed.code, message)
+        })
     }
 }

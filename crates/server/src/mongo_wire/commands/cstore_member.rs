@@ -1,10 +1,11 @@
 //! Changes of who is a member, for `cstore member`: `cstoreRemoveMembers {members}`,
-//! `cstorePromoteMember {member}`, `cstoreTransferLeadership {from, to}`.
+//! `cstorePromoteMember {member}`, `cstoreDemoteMember {member}`,
+//! `cstoreTransferLeadership {from, to}`.
 //!
 //! Only the leader carries them out; any other member answers that it is not primary. Each may be
 //! asked again after an answer got lost, and is to be after `ExceededTimeLimit`: what is done
-//! already is a success. A leader that is to be removed first hands over, and leaves the removal to
-//! its successor.
+//! already is a success. A leader that is to be removed or demoted first transfers leadership, and
+//! leaves the change to its successor.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use bson::raw::RawBsonRef;
 use database::values;
 use document::raw::DocumentWriter;
 use node::{
-    MembershipChange, MembershipOutcome, MembershipRefusal, NodeId, NodeStatus, RoleName,
-    VOTERS_MAX,
+    FEATURE_LEVEL_NON_VOTING, MemberContext, MembershipChange, MembershipOutcome,
+    MembershipRefusal, NodeId, NodeStatus, RoleName, VOTERS_MAX,
 };
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -62,6 +63,21 @@ pub(super) static PROMOTE: Command = Command {
         "promote a learner to voter",
         Needs::Cluster(actions!("replSetConfigure")),
         run_promote,
+    )
+};
+
+pub(super) static DEMOTE: Command = Command {
+    fields: Some(Fields {
+        known: &["member"],
+        refused: &[],
+    }),
+    admin_only: true,
+    is_audited: true,
+    ..Command::new(
+        "cstoreDemoteMember",
+        "make a member permanently non-voting",
+        Needs::Cluster(actions!("replSetConfigure")),
+        run_demote,
     )
 };
 
@@ -121,6 +137,43 @@ fn run_promote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let mut fields = DocumentWriter::new();
         if !already {
             let change = MembershipChange::Promote(id);
+            fields.i64("index", number(change_members(server, change).await?));
+        }
+        fields.bool("already", already);
+        Ok(fields.into())
+    })
+}
+
+fn run_demote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let server = invocation.server;
+        let id = one(invocation, "member")?.ok_or_else(|| invocation.request.missing("member"))?;
+        let status = settled(server).await?;
+        let unknown = || explain(server, MembershipRefusal::UnknownMember(id));
+        let change = status.demotion(id).ok_or_else(unknown)?;
+        // Checked here as well, so that a demotion that will be refused moves no leadership.
+        let too_old = |(_, it): &(_, MemberContext)| it.feature_level < FEATURE_LEVEL_NON_VOTING;
+        if let Some((NodeId(old), member)) = status.members().find(too_old) {
+            return Err(refused(format!(
+                "non-voting members require feature level {FEATURE_LEVEL_NON_VOTING}, and member \
+                 {old} is at level {}; upgrade it, or restart it without --hold-feature-level",
+                member.feature_level
+            )));
+        }
+        if id == status.id {
+            if status.membership.voters.len() == 1 {
+                return Err(refused(format!(
+                    "member {} is the only voter and cannot be demoted; add another voter first",
+                    id.0
+                )));
+            }
+            give_up_lead(server, &status, &BTreeSet::from([id])).await?;
+            // The successor demotes this member, when it is asked again there.
+            return Err(database::ErrorKind::NotLeader.into());
+        }
+        let already = status.is_non_voting(id);
+        let mut fields = DocumentWriter::new();
+        if !already {
             fields.i64("index", number(change_members(server, change).await?));
         }
         fields.bool("already", already);
@@ -234,6 +287,12 @@ fn require_given_out(status: &NodeStatus, gone: &BTreeSet<NodeId>) -> Result<(),
 
 fn require_successor(status: &NodeStatus, to: NodeId) -> Result<(), Failure> {
     require_member(status, to)?;
+    if status.is_non_voting(to) {
+        return Err(refused(format!(
+            "member {0} is non-voting and cannot become leader; run `cstore member promote {0}` first",
+            to.0
+        )));
+    }
     if !status.membership.voters.contains(&to) {
         return Err(refused(format!(
             "member {} is not a voter yet: it is still catching up; see `cstore status`",
@@ -270,10 +329,23 @@ async fn give_up_lead(
             let priority = membership.members[&NodeId(report.id)].priority;
             (priority, report.durable_index)
         });
+    let remaining = reports
+        .iter()
+        .filter(|it| it.voter && !remove.contains(&NodeId(it.id)));
+    let needed = remaining.clone().count() / 2 + 1;
+    let reachable = remaining.filter(|report| report.reachable).count();
     match successor {
+        // The successor would refuse the change, after leadership has moved for nothing.
+        Some(_) if reachable < needed => Err(explain(
+            server,
+            MembershipRefusal::WouldLoseQuorum { reachable, needed },
+        )),
         Some(successor) => hand_over(server, Some(NodeId(successor.id))).await,
         None if membership.voters.iter().all(|id| remove.contains(id)) => {
             Err(explain(server, MembershipRefusal::LastVoter(status.id)))
+        }
+        None if reachable > 0 && !membership.voters.iter().any(|id| stays(&id.0)) => {
+            Err(explain(server, MembershipRefusal::NobodyCampaigns))
         }
         None => Err(refused(format!(
             "member {} is the leader and no remaining voter is reachable to take over; start one of them first",
@@ -379,7 +451,16 @@ fn explain(server: &Server, refusal: MembershipRefusal) -> Failure {
             id.0
         ),
         MembershipRefusal::TooManyVoters => format!(
-            "the cluster already has the maximum of {VOTERS_MAX} voters; remove one with `cstore member remove` first"
+            "the cluster already has the maximum of {VOTERS_MAX} voters; remove or demote one first (`cstore member remove`, `cstore member demote`)"
+        ),
+        MembershipRefusal::Unreachable(id) => format!(
+            "member {} is unreachable and cannot be promoted; start it first",
+            id.0
+        ),
+        MembershipRefusal::NotCaughtUp(id) if server.node.status().is_non_voting(id) => format!(
+            "member {} is too far behind to vote; retry when `cstore status` shows that it has \
+             caught up",
+            id.0
         ),
         MembershipRefusal::NotCaughtUp(id) => format!(
             "member {} is still catching up and cannot vote yet; it will be promoted \

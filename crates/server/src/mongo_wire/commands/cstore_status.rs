@@ -6,7 +6,7 @@ use node::hex;
 use state_machine::{CollectionCounts, Snapshot};
 
 use super::{Command, CommandFuture};
-use crate::diagnostics::cluster_status;
+use crate::diagnostics::{cluster_status, layout_warnings};
 use crate::mongo_wire::invocation::Invocation;
 use crate::security::{Needs, actions};
 
@@ -34,6 +34,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         fields.bool("joint", status.membership.outgoing.is_some());
         fields.i64("feature_level", i64::from(status.feature_level));
+        fields.open_array("warnings");
+        for warning in layout_warnings::of(&status) {
+            fields.push_string(&warning);
+        }
+        fields.close();
         fields.open_array("members");
         for member in &members {
             fields.push_document(&bson::serialize_to_raw_document_buf(member)?);

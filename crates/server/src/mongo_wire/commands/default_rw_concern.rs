@@ -5,12 +5,14 @@ use database::{
     Acknowledgement, ReadLevel, WriteConcern, timestamp_of, values, wall_ms, write_path,
 };
 use document::raw::DocumentWriter;
+use node::FEATURE_LEVEL_NON_VOTING;
 
 use super::{Command, CommandFuture};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::concern_defaults::{self, Concerns, DefaultWriteConcern, ID, write_level};
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::write_concern::Requirement;
 use crate::request::{Fields, unknown_field, write_concern};
 use crate::security::{Needs, actions};
 
@@ -161,15 +163,24 @@ fn changed_write_concern(
         ));
     }
     let meant = write_concern(RawBsonRef::Document(given))?;
-    let members = invocation.server.node.status().membership.members.len();
+    let status = invocation.server.node.status();
+    let members = status.membership.members.len();
     match &meant.w {
         Acknowledgement::Members(0) => Err(Failure::bad_value(
             "Unacknowledged write concern is not suitable for the default write concern",
         )),
-        Acknowledgement::Tagged(name) => Err(Failure::new(
-            Code::UnknownReplWriteConcern,
-            format!("No write concern mode named '{name}' found in replica set configuration"),
-        )),
+        // An older member that became the leader would not enforce it.
+        Acknowledgement::Tagged(_) | Acknowledgement::Tags(_)
+            if status.feature_level < FEATURE_LEVEL_NON_VOTING =>
+        {
+            Err(Failure::new(
+                Code::UnknownReplWriteConcern,
+                format!(
+                    "a default write concern with tags requires feature level \
+                     {FEATURE_LEVEL_NON_VOTING} on every member"
+                ),
+            ))
+        }
         Acknowledgement::Members(wanted)
             if usize::try_from(*wanted).is_ok_and(|wanted| wanted > members) =>
         {
@@ -181,7 +192,9 @@ fn changed_write_concern(
                 ),
             ))
         }
-        _ => {
+        w => {
+            Requirement::of(w, invocation.server)
+                .map_err(|error| Failure::new(error.code, error.message))?;
             let journaled = match given.get("j")? {
                 Some(value) => Some(values::boolean("j", value)?),
                 None => None,

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bson::oid::ObjectId;
 use bson::raw::{RawBsonRef, RawDocument};
-use database::topology::{Kind, View};
+use database::topology::{Kind, Listing, View};
 use database::{timestamp_of, values, wall_ms};
 use document::raw::DocumentWriter;
 use tokio::time::Instant;
@@ -22,6 +22,7 @@ use crate::command_entry::{Class, Threads};
 use crate::failure::{Code, Failure};
 use crate::limits;
 use crate::mongo_wire::invocation::{Answer, Invocation, Watch};
+use crate::mongo_wire::member_collections::write_tags;
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::session::Session;
@@ -298,23 +299,37 @@ fn write_membership(server: &Server, view: &View, fields: &mut DocumentWriter) {
     }
     fields.string("setName", &server.settings.replica_set);
     fields.i32("setVersion", view.set_version);
-    fields.open_array("hosts");
-    for host in &view.hosts {
-        fields.push_string(host);
-    }
-    fields.close();
-    if let Some(primary) = &view.primary {
-        fields.string("primary", primary);
-    }
-    fields.string("me", &view.me);
+    write_listing(view, fields);
     if view.is_primary() {
         fields.object_id("electionId", election_id(view));
     }
-    if view.kind == Kind::Learner {
+    write_last_write(server, view, fields);
+}
+
+/// The members that drivers may use, and this member's place among them.
+pub(super) fn write_listing(view: &View, fields: &mut DocumentWriter) {
+    let mut list = |name, addresses: &[String]| {
+        fields.open_array(name);
+        addresses.iter().for_each(|it| fields.push_string(it));
+        fields.close();
+    };
+    list("hosts", &view.hosts);
+    if !view.passives.is_empty() {
+        list("passives", &view.passives);
+    }
+    if let Some(primary) = &view.primary {
+        fields.string("primary", primary);
+    }
+    if view.listing != Listing::Host {
         fields.bool("passive", true);
+    }
+    if view.listing == Listing::Hidden {
         fields.bool("hidden", true);
     }
-    write_last_write(server, view, fields);
+    if !view.tags.is_empty() {
+        write_tags(&view.tags, fields);
+    }
+    fields.string("me", &view.me);
 }
 
 fn write_last_write(server: &Server, view: &View, fields: &mut DocumentWriter) {

@@ -162,6 +162,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &cstore_backup::NEXT,
     &cstore_backup::END,
     &cstore_hash::COMMAND,
+    &cstore_member::DEMOTE,
     &cstore_member::PROMOTE,
     &cstore_member::REMOVE,
     &cstore_member::TRANSFER,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use database::{timestamp_of, wall_ms};
 use document::raw::DocumentWriter;
+use node::NodeId;
 
 use super::{Command, CommandFuture};
 use crate::diagnostics::cluster_status;
@@ -25,13 +26,13 @@ pub(super) static COMMAND: Command = Command {
 };
 
 /// MongoDB's member states.
-fn state(report: &MemberStatus, recovering: bool) -> (i32, &'static str) {
+fn state(report: &MemberStatus) -> (i32, &'static str) {
     if !report.reachable {
         return (8, "(not reachable/healthy)");
     }
-    match (report.role.as_str(), report.voter) {
+    match (report.role.as_str(), report.voter || report.non_voting) {
         ("leader", _) => (1, "PRIMARY"),
-        (_, true) if recovering => (3, "RECOVERING"),
+        (_, true) if report.recovering => (3, "RECOVERING"),
         (_, true) => (2, "SECONDARY"),
         (_, false) => (5, "STARTUP2"),
     }
@@ -83,9 +84,7 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
     let term = i64::try_from(status.term.0).unwrap_or(i64::MAX);
     fields.string("set", &server.settings.replica_set);
     fields.date("date", wall_ms());
-    // Of the others it is not known.
-    let recovering = |report: &MemberStatus| report.id == status.id.0 && !status.caught_up;
-    let state = |report: &MemberStatus| state(report, recovering(report));
+    let peers = server.node.peer_health();
     let mine = reports.iter().find(|report| report.id == status.id.0);
     fields.i32("myState", mine.map_or(0, |report| state(report).0));
     fields.i64("term", term);
@@ -123,6 +122,12 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
             let date = report.written_ms.unwrap_or(unknown);
             fields.date("optimeDate", date);
             fields.date("lastAppliedWallTime", date);
+        }
+        if let Some(time) = peers.get(&NodeId(report.id)).and_then(|it| it.round_trip) {
+            fields.i64(
+                "pingMs",
+                i64::try_from(time.as_millis()).unwrap_or(i64::MAX),
+            );
         }
         write_source(fields, report, leader);
         fields.i32("configVersion", version);

@@ -5,6 +5,7 @@ use node::REPLICATION_MICROS_BOUNDS;
 
 use super::{DocumentWriter, Source, number};
 use crate::diagnostics::elections::Attempts;
+use crate::mongo_wire::commands::hello;
 
 pub(super) fn write_elections(source: &Source<'_>, fields: &mut DocumentWriter) {
     let counts = source.server.diagnostics.elections.counts();
@@ -42,15 +43,7 @@ pub(super) fn write_members(source: &Source<'_>, fields: &mut DocumentWriter) {
     // Its older name, which `mongostat` looks for.
     fields.bool("ismaster", view.is_primary());
     fields.bool("secondary", view.kind == Kind::Secondary);
-    fields.open_array("hosts");
-    for host in &view.hosts {
-        fields.push_string(host);
-    }
-    fields.close();
-    if let Some(primary) = &view.primary {
-        fields.string("primary", primary);
-    }
-    fields.string("me", &view.me);
+    hello::write_listing(&view, fields);
     let replication = &source.metrics.replication;
     fields.open_document("commitLatency");
     fields.i64("totalMicros", number(replication.total_micros));

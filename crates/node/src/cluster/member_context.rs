@@ -1,0 +1,210 @@
+//! A member's record in the membership: `key=value` lines that are opaque to consensus.
+//!
+//! A member announces its own record, and the leader stores it verbatim, so that keys of newer
+//! versions survive. The one exception is `non_voting`: the leader sets it at admission or on
+//! demotion, and announcements do not change it.
+
+use std::fmt::Write as _;
+
+use consensus::{DEFAULT_PRIORITY, Membership, NodeId, Payload};
+
+use super::tags::{Tags, WriteConcernModes};
+use crate::config::{Addresses, NodeConfig};
+use crate::directory::identity::{hex, unhex};
+
+/// The feature level of a record that names none.
+const FEATURE_LEVEL_FIRST: u32 = 1;
+const NON_VOTING_LINE: &str = "non_voting=yes";
+/// Ends a non-voter's join request. A leader that would ignore `non_voting` and promote the member
+/// reads this as a version that is too old, and refuses it. This version skips the line.
+const OLDER_LEADER_GUARD_LINE: &str = "feature_level=0";
+
+/// A member's record: its addresses, the identity of its data directory, and what it can do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberContext {
+    /// Random identity of the member's data directory; makes a repeated join the same join.
+    pub directory: [u8; 16],
+    /// Where it is reached.
+    pub addresses: Addresses,
+    /// The newest formats it reads.
+    pub feature_level: u32,
+    /// The election priority it asks for.
+    pub priority: u32,
+    /// Whether it can prove to know the members' secret.
+    pub has_key_file: bool,
+    /// It is not listed to drivers.
+    pub hidden: bool,
+    /// Labels for read preferences and write concerns.
+    pub tags: Tags,
+    /// The named write concerns that it defines.
+    pub write_concern_modes: WriteConcernModes,
+    /// It is never promoted automatically. Stays set after an operator promotes it; see
+    /// [`is_non_voting`].
+    pub non_voting: bool,
+}
+
+impl Default for MemberContext {
+    fn default() -> Self {
+        MemberContext {
+            directory: [0; 16],
+            addresses: Addresses::default(),
+            feature_level: FEATURE_LEVEL_FIRST,
+            priority: DEFAULT_PRIORITY,
+            has_key_file: false,
+            hidden: false,
+            tags: Tags::default(),
+            write_concern_modes: WriteConcernModes::default(),
+            non_voting: false,
+        }
+    }
+}
+
+impl MemberContext {
+    /// The record that a member with these settings announces.
+    pub fn of(config: &NodeConfig, directory: [u8; 16]) -> Self {
+        MemberContext {
+            directory,
+            addresses: config.advertise.clone(),
+            feature_level: config.feature_level,
+            priority: config.priority,
+            has_key_file: config.security.has_key_file(),
+            hidden: config.hidden,
+            tags: config.tags.clone(),
+            write_concern_modes: config.write_concern_modes.clone(),
+            non_voting: false,
+        }
+    }
+
+    /// The record with which a new directory asks for admission.
+    pub(crate) fn encode_for_admission(&self, non_voting: bool) -> Vec<u8> {
+        let mut record = with_non_voting(&self.encode(), non_voting).to_vec();
+        if non_voting {
+            record.extend_from_slice(OLDER_LEADER_GUARD_LINE.as_bytes());
+            record.push(b'\n');
+        }
+        record
+    }
+
+    /// `key=value` lines; unknown keys are left to newer versions.
+    pub fn encode(&self) -> Payload {
+        let mut text = format!(
+            "directory={}\nclient={}\npeer={}\nadmin={}\n",
+            hex(&self.directory),
+            self.addresses.client,
+            self.addresses.peer,
+            self.addresses.admin
+        );
+        let mut line = |line: std::fmt::Arguments<'_>| {
+            writeln!(text, "{line}").expect("writing to a string cannot fail");
+        };
+        if self.feature_level != FEATURE_LEVEL_FIRST {
+            line(format_args!("feature_level={}", self.feature_level));
+        }
+        if self.priority != DEFAULT_PRIORITY {
+            line(format_args!("priority={}", self.priority));
+        }
+        if self.has_key_file {
+            line(format_args!("key_file=yes"));
+        }
+        if self.hidden {
+            line(format_args!("hidden=yes"));
+        }
+        for (name, value) in self.tags.iter() {
+            line(format_args!("tag={name}={value}"));
+        }
+        for (name, counts) in self.write_concern_modes.iter() {
+            line(format_args!("write_concern_mode={name}={counts}"));
+        }
+        if self.non_voting {
+            line(format_args!("{NON_VOTING_LINE}"));
+        }
+        text.into_bytes().into()
+    }
+
+    /// Reads what [`MemberContext::encode`] wrote. Missing and invalid keys keep their defaults.
+    pub fn decode(bytes: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(bytes);
+        let mut context = MemberContext::default();
+        let lines = text.lines().filter(|line| *line != OLDER_LEADER_GUARD_LINE);
+        for (key, value) in lines.filter_map(|line| line.split_once('=')) {
+            match key {
+                "directory" => context.directory = unhex(value).unwrap_or_default(),
+                "client" => context.addresses.client = value.to_owned(),
+                "peer" => context.addresses.peer = value.to_owned(),
+                "admin" => context.addresses.admin = value.to_owned(),
+                "feature_level" => {
+                    context.feature_level = value.parse().unwrap_or(FEATURE_LEVEL_FIRST)
+                }
+                "key_file" => context.has_key_file = value == "yes",
+                "priority" => context.priority = value.parse().unwrap_or(DEFAULT_PRIORITY),
+                "hidden" => context.hidden = value == "yes",
+                "tag" => drop(context.tags.add(value)),
+                "write_concern_mode" => drop(context.write_concern_modes.add(value)),
+                "non_voting" => context.non_voting = value == "yes",
+                _ => {}
+            }
+        }
+        context
+    }
+}
+
+/// The encoded `record` as the leader stores it, with `non_voting` set as given.
+pub(crate) fn with_non_voting(record: &[u8], non_voting: bool) -> Payload {
+    let text = String::from_utf8_lossy(record);
+    let announced = text
+        .lines()
+        .filter(|line| ![NON_VOTING_LINE, OLDER_LEADER_GUARD_LINE].contains(line));
+    let lines = announced.chain(non_voting.then_some(NON_VOTING_LINE));
+    let stored: String = lines.flat_map(|line| [line, "\n"]).collect();
+    stored.into_bytes().into()
+}
+
+/// Whether `id` is a permanent non-voting member, as opposed to a voter or a learner that is
+/// waiting for promotion.
+pub(crate) fn is_non_voting(membership: &Membership, id: NodeId) -> bool {
+    membership.is_learner(id) && MemberContext::decode(&membership.members[&id].context).non_voting
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tagged() -> MemberContext {
+        let mut context = MemberContext {
+            feature_level: 8,
+            hidden: true,
+            ..MemberContext::default()
+        };
+        context.tags.add("site=São Paulo").expect("valid");
+        let modes = &mut context.write_concern_modes;
+        modes.add("safe=region:2,rack:3").expect("valid");
+        context
+    }
+
+    #[test]
+    fn a_record_survives_encoding_and_the_leaders_mark() {
+        let marked = MemberContext {
+            non_voting: true,
+            ..tagged()
+        };
+        assert_eq!(MemberContext::decode(&marked.encode()), marked);
+        assert_eq!(with_non_voting(&tagged().encode(), true), marked.encode());
+        assert_eq!(with_non_voting(&marked.encode(), false), tagged().encode());
+        assert_eq!(&*with_non_voting(b"newer=key\n", false), b"newer=key\n");
+    }
+
+    /// Releases up to feature level 7 take the last `feature_level` line of a record.
+    #[test]
+    fn a_non_voter_looks_too_old_to_a_leader_that_would_promote_it() {
+        let request = tagged().encode_for_admission(true);
+        let text = String::from_utf8_lossy(&request);
+        let mut levels = text
+            .lines()
+            .filter_map(|it| it.strip_prefix("feature_level="));
+        assert_eq!(levels.next_back(), Some("0"));
+        let decoded = MemberContext::decode(&request);
+        assert_eq!((decoded.feature_level, decoded.non_voting), (8, true));
+        assert_eq!(with_non_voting(&request, true), decoded.encode());
+        assert_eq!(tagged().encode_for_admission(false), &*tagged().encode());
+    }
+}

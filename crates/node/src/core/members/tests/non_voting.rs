@@ -1,0 +1,189 @@
+//! Permanent non-voting members: admission, promotion, initial sync, and their applied index.
+
+use consensus::{Entry, LogPosition, Term};
+
+use super::*;
+
+fn non_voting(context: MemberContext) -> MemberContext {
+    MemberContext {
+        non_voting: true,
+        ..context
+    }
+}
+
+/// The other member answers after every tick.
+fn pass_in_touch(core: &mut Core, ticks: u32) {
+    for _ in 0..ticks {
+        acknowledge(core);
+        pass(core, 1);
+    }
+}
+
+#[test]
+fn only_an_operator_promotes_a_non_voting_member() {
+    let mut core = leader_and_a_silent_learner(&non_voting(context(2, "b:1")));
+    pass_in_touch(&mut core, 50);
+    let moved = JoinRequest {
+        member: Some(OTHER),
+        ..fresh(&context(2, "c:1"))
+    };
+    let (_, membership) = join(&mut core, moved);
+    assert_eq!(peer_address(&membership.members[&OTHER]).0, "c:1");
+    pass_in_touch(&mut core, 50);
+    assert!(is_non_voting(core.replica.membership(), OTHER));
+    change(&mut core, MembershipChange::Promote(OTHER));
+    pass_in_touch(&mut core, 10);
+    assert!(core.replica.membership().is_voter(OTHER));
+}
+
+#[test]
+fn a_demotion_cancels_an_automatic_promotion_that_is_waiting() {
+    let mut core = leader_and_a_silent_learner(&context(2, "b:1"));
+    pass_in_touch(&mut core, 1);
+    assert_eq!(core.pending_changes.len(), 1);
+    let context = non_voting(context(2, "b:1")).encode();
+    change(&mut core, MembershipChange::Demote { id: OTHER, context });
+    pass_in_touch(&mut core, 50);
+    assert!(is_non_voting(core.replica.membership(), OTHER));
+}
+
+/// One voter and one learner: promoting a dead learner would end the quorum for good.
+#[test]
+fn a_learner_that_disconnects_or_falls_silent_is_not_promoted() {
+    for disconnects in [true, false] {
+        let mut core = core_with(0, members(1, &[context(1, "a:1"), context(2, "b:1")]));
+        lead(&mut core);
+        acknowledge(&mut core);
+        if disconnects {
+            step(&mut core, Event::Disconnected(OTHER), 0);
+        }
+        let (outcome, _) = change(&mut core, MembershipChange::Promote(OTHER));
+        pass(&mut core, 100);
+        let refused = MembershipOutcome::Refused(MembershipRefusal::Unreachable(OTHER));
+        assert_eq!(outcome.lock().expect("one thread").take(), Some(refused));
+        assert!(core.replica.membership().is_learner(OTHER));
+    }
+}
+
+#[test]
+fn non_voting_members_require_the_feature_level() {
+    let older = MemberContext {
+        feature_level: FEATURE_LEVEL_NON_VOTING - 1,
+        ..context(2, "b:1")
+    };
+    let mut core = leader_and_a_silent_learner(&older);
+    let before = core.replica.membership().clone();
+    let request = JoinRequest::fresh([9; 16], context(9, "c:1").encode_for_admission(true));
+    let (answer, _) = join(&mut core, request);
+    let Some(JoinReply::NotNow { reason }) = answer else {
+        panic!("{answer:?}");
+    };
+    assert!(reason.contains("member 2 is at level 7"), "{reason}");
+    let context = non_voting(older).encode();
+    let (outcome, _) = change(&mut core, MembershipChange::Demote { id: OTHER, context });
+    let outcome = outcome.lock().expect("one thread").take();
+    assert!(
+        matches!(outcome, Some(MembershipOutcome::TooOld { .. })),
+        "{outcome:?}"
+    );
+    assert_eq!(*core.replica.membership(), before);
+}
+
+#[test]
+fn a_replacement_keeps_the_role_of_the_member_that_it_replaces() {
+    // Whether the old member was non-voting, the flag of the new one, whether it is a repair.
+    for (was, asks, is_repair, expected) in [
+        (true, false, false, true),
+        (true, false, true, true),
+        (false, true, false, true),
+        (false, true, true, false),
+    ] {
+        let mut core = leader_and_a_silent_learner(&MemberContext {
+            non_voting: was,
+            ..context(2, "b:1")
+        });
+        let request = JoinRequest {
+            replaces: is_repair.then_some(OTHER),
+            ..JoinRequest::fresh([9; 16], context(9, "b:1").encode_for_admission(asks))
+        };
+        join(&mut core, request.clone());
+        let (repeated, membership) = join(&mut core, request);
+        assert!(
+            matches!(repeated, Some(JoinReply::Accepted { .. })),
+            "{repeated:?}"
+        );
+        assert_eq!(is_non_voting(&membership, THIRD), expected);
+    }
+}
+
+#[test]
+fn a_new_non_voting_member_serves_reads_once_it_has_applied_the_leaders_commit_index() {
+    let mut core = core_with(1, Membership::default());
+    let mut membership = members(2, &[non_voting(context(1, "a:1")), context(2, "b:1")]);
+    membership.voters.remove(&OWN);
+    let mut append = |index: u64, kind| {
+        let (index, term) = (LogIndex(index), Term(1));
+        let message = Message::AppendRequest {
+            previous: LogPosition {
+                index: index.previous(),
+                term,
+            },
+            entries: vec![Entry { index, term, kind }],
+            commit: LogIndex(3),
+        };
+        let event = from_other(&core, message);
+        step(&mut core, event, 0);
+        let before_apply = core.caught_up();
+        step(&mut core, Event::Applied(index), 0);
+        (before_apply, core.caught_up())
+    };
+    assert_eq!(append(2, EntryKind::Membership(membership)), (false, false));
+    let command = EntryKind::Command(b"write"[..].into());
+    assert_eq!(append(3, command), (false, true));
+}
+
+#[test]
+fn a_member_is_polled_only_while_it_has_an_awaited_entry_and_has_not_applied_it() {
+    let mut core = leader_and_a_silent_learner(&non_voting(context(2, "b:1")));
+    let index = core.replica.commit();
+    let wait = |core: &mut Core| {
+        let (sender, answer) = crossbeam_channel::bounded(1);
+        let done = Box::new(move |members| drop(sender.send(members)));
+        step(
+            core,
+            Event::AppliedBy {
+                index,
+                known: 0,
+                done,
+            },
+            0,
+        );
+        answer
+    };
+    let heartbeats_in_five_ticks = |core: &mut Core| {
+        let sent = (0..5).flat_map(|_| core.process(&mut Vec::new(), 1, LATER).send_now);
+        sent.filter(|it| matches!(it.message, Message::Heartbeat { .. }))
+            .count()
+    };
+    let answer = wait(&mut core);
+    assert_eq!(
+        heartbeats_in_five_ticks(&mut core),
+        1,
+        "only the regular one"
+    );
+    pass(&mut core, 5);
+    assert_eq!(answer.try_recv(), Ok([].into()), "the wait is bounded");
+
+    acknowledge(&mut core);
+    let answer = wait(&mut core);
+    assert!(heartbeats_in_five_ticks(&mut core) >= 5);
+    assert!(answer.is_empty(), "having the entry on disk is not enough");
+    let reply = Message::HeartbeatReply {
+        read_round: 0,
+        disk_full: false,
+        applied: index,
+    };
+    let event = from_other(&core, reply);
+    step(&mut core, event, 0);
+    assert_eq!(answer.try_recv(), Ok([OTHER].into()));
+}

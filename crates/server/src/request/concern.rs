@@ -1,0 +1,97 @@
+//! The BSON form of a write concern.
+
+use bson::raw::{RawBsonRef, RawDocument};
+use database::{Acknowledgement, WriteConcern, values};
+use document::raw::DocumentWriter;
+use node::TagCounts;
+
+use super::{bounded_name, unknown_field};
+use crate::failure::{Code, Failure};
+
+/// Bounds the work that a client can ask for with `w: {tag: count, …}`.
+const TAGS_MAX: usize = 64;
+
+/// Reads a write concern.
+pub(crate) fn write_concern(value: RawBsonRef<'_>) -> Result<WriteConcern, Failure> {
+    let mut concern = WriteConcern::default();
+    let given = values::document("writeConcern", value)?;
+    for element in values::given(given, &["w", "wtimeout", "wtimeoutMS"]) {
+        let (name, value) = element?;
+        match name {
+            "w" => concern.w = acknowledgement(value)?,
+            "wtimeout" | "wtimeoutMS" => {
+                concern.timeout_ms = u64::try_from(values::integer("wtimeout", value)?)
+                    .ok()
+                    .filter(|ms| *ms > 0);
+            }
+            // Every acknowledged write is on disk on a majority: both are always so.
+            "j" | "fsync" | "provenance" => {}
+            other => return Err(unknown_field("writeConcern", other)),
+        }
+    }
+    Ok(concern)
+}
+
+fn acknowledgement(value: RawBsonRef<'_>) -> Result<Acknowledgement, Failure> {
+    match value {
+        RawBsonRef::String("majority") => Ok(Acknowledgement::Majority),
+        RawBsonRef::String(name) => Ok(Acknowledgement::Tagged(name.to_owned())),
+        RawBsonRef::Document(tags) => tag_counts(tags).map(Acknowledgement::Tags),
+        number => match values::integer("w", number)? {
+            members @ 0..=50 => Ok(Acknowledgement::Members(members)),
+            _ => Err(Failure::new(
+                Code::FailedToParse,
+                "w has to be a non-negative number and not greater than 50",
+            )),
+        },
+    }
+}
+
+fn tag_counts(tags: &RawDocument) -> Result<TagCounts, Failure> {
+    let invalid = |message: String| Failure::new(Code::FailedToParse, message);
+    let mut counts = TagCounts::default();
+    for (position, element) in tags.iter().enumerate() {
+        let (name, value) = element?;
+        let name = name.as_str();
+        if position == TAGS_MAX {
+            return Err(invalid(format!("w may name at most {TAGS_MAX} tags")));
+        }
+        let count = values::integer("w", value).map_err(|_| {
+            invalid(format!(
+                "tags must be a single level document with only number values; found: {}",
+                bounded_name(name)
+            ))
+        })?;
+        counts.0.insert(name.to_owned(), count);
+    }
+    if counts.0.is_empty() {
+        return Err(invalid("tagged write concern requires tags".to_owned()));
+    }
+    Ok(counts)
+}
+
+/// Writes the field `w`.
+pub(crate) fn write_w(w: &Acknowledgement, fields: &mut DocumentWriter) {
+    match w {
+        Acknowledgement::Majority => fields.string("w", "majority"),
+        Acknowledgement::Tagged(name) => fields.string("w", name),
+        Acknowledgement::Tags(counts) => write_tag_counts("w", counts, fields),
+        Acknowledgement::Members(members) => write_number("w", *members, fields),
+    }
+}
+
+/// Writes `{tag: count, …}` as the field `name`.
+pub(crate) fn write_tag_counts(name: &str, counts: &TagCounts, fields: &mut DocumentWriter) {
+    fields.open_document(name);
+    for (tag, count) in &counts.0 {
+        write_number(tag, *count, fields);
+    }
+    fields.close();
+}
+
+fn write_number(name: &str, number: i64, fields: &mut DocumentWriter) {
+    match i32::try_from(number) {
+        Ok(number) => fields.i32(name, number),
+        Err(_) => fields.i64(name, number),
+    }
+}

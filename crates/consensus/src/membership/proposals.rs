@@ -46,11 +46,15 @@ impl Replica {
         if next.voters != latest.voters {
             self.require_caught_up(next.voters.difference(&latest.voters))?;
             self.require_quorum(&next.voters)?;
+            let mut promoted = next.voters.difference(&latest.voters);
+            if let Some(id) = promoted.find(|id| !self.reaches(**id)) {
+                return Err(MembershipRefusal::Unreachable(*id));
+            }
         }
         Ok(self.append_membership(next))
     }
 
-    /// A voter that is unreachable or lacks much of the log would hold up every commit that needs it.
+    /// A voter that lacks much of the log would hold up every commit that needs it.
     fn require_caught_up<'a>(
         &self,
         promoted: impl Iterator<Item = &'a NodeId>,
@@ -60,13 +64,9 @@ impl Replica {
         };
         let needed = LogIndex(self.commit.0.saturating_sub(PROMOTION_LAG_ENTRIES_MAX));
         for id in promoted {
-            let progress = leader.progress.get(id);
-            let reached = progress.and_then(Progress::match_index);
+            let reached = leader.progress.get(id).and_then(Progress::match_index);
             if reached.is_none_or(|reached| reached < needed) {
                 return Err(MembershipRefusal::NotCaughtUp(*id));
-            }
-            if !progress.is_some_and(|progress| progress.is_reachable(&self.config)) {
-                return Err(MembershipRefusal::Unreachable(*id));
             }
         }
         Ok(())
@@ -74,19 +74,21 @@ impl Replica {
 
     /// Those who would decide must be there to do so: a change whose majority is away could not even be undone.
     fn require_quorum(&self, voters: &BTreeSet<NodeId>) -> Result<(), MembershipRefusal> {
-        let Role::Leader(leader) = &self.role else {
-            return Ok(());
-        };
-        let active = |id: &&NodeId| {
-            let progress = leader.progress.get(id);
-            **id == self.config.id || progress.is_some_and(|p| p.is_reachable(&self.config))
-        };
-        let reachable = voters.iter().filter(active).count();
+        let reachable = voters.iter().filter(|id| self.reaches(**id)).count();
         let needed = voters.len() / 2 + 1;
         if reachable < needed {
             return Err(MembershipRefusal::WouldLoseQuorum { reachable, needed });
         }
         Ok(())
+    }
+
+    /// Whether `id` is this leader, or a member that answers it and is not known to be disconnected.
+    fn reaches(&self, id: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else {
+            return false;
+        };
+        let progress = leader.progress.get(&id);
+        id == self.config.id || progress.is_some_and(|it| it.is_reachable(&self.config))
     }
 
     fn append_membership(&mut self, next: Membership) -> LogPosition {

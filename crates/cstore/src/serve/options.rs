@@ -124,17 +124,16 @@ pub(crate) struct ServeOptions {
     #[arg(help_heading = "Replication")]
     pub heartbeat_ms: u64,
     /// Election priority: leadership moves to the available member with the highest priority. A
-    /// member with priority 0 becomes leader only if no other member can [default: 1, or 0 with
-    /// --hidden].
-    #[arg(long, value_name = "N")]
+    /// member with priority 0 becomes leader only if no other member can.
+    #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(help_heading = "Replication")]
-    pub priority: Option<u32>,
+    pub priority: u32,
     /// Join as a permanent non-voting member (read replica). Applies when the node joins; later,
     /// use `cstore member demote` or `cstore member promote`.
     #[arg(long)]
     #[arg(help_heading = "Replication")]
     pub learner: bool,
-    /// Do not list this member to drivers; it serves direct connections only.
+    /// Do not list this member to drivers; it serves direct connections only. Implies priority 0.
     #[arg(long)]
     #[arg(help_heading = "Replication")]
     pub hidden: bool,

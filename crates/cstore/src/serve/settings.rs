@@ -182,7 +182,7 @@ fn node_config(
         election_ticks_min,
         election_ticks_max: election_ticks_min.saturating_mul(2),
         heartbeat_ticks: ticks(options.heartbeat_ms),
-        priority: options.priority.unwrap_or(u32::from(!options.hidden)),
+        priority: if options.hidden { 0 } else { options.priority },
         non_voting: options.learner,
         hidden: options.hidden,
         leases: options.leases,
@@ -287,7 +287,7 @@ fn check_limits(options: &ServeOptions) -> Result<(), SettingsError> {
     {
         return Err(SettingsError::FeatureLevel);
     }
-    if options.hidden && options.priority.is_some_and(|priority| priority > 0) {
+    if options.hidden && options.priority > 1 {
         return Err(SettingsError::HiddenWithPriority);
     }
     let election_timeout_ms_min = if options.leases { 50 } else { 20 };

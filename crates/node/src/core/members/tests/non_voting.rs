@@ -49,20 +49,17 @@ fn a_demotion_cancels_an_automatic_promotion_that_is_waiting() {
 
 /// One voter and one learner: promoting a dead learner would end the quorum for good.
 #[test]
-fn a_learner_that_disconnects_or_falls_silent_is_not_promoted() {
-    for disconnects in [true, false] {
-        let mut core = core_with(0, members(1, &[context(1, "a:1"), context(2, "b:1")]));
-        lead(&mut core);
-        acknowledge(&mut core);
-        if disconnects {
-            step(&mut core, Event::Disconnected(OTHER), 0);
-        }
-        let (outcome, _) = change(&mut core, MembershipChange::Promote(OTHER));
-        pass(&mut core, 100);
-        let refused = MembershipOutcome::Refused(MembershipRefusal::Unreachable(OTHER));
-        assert_eq!(outcome.lock().expect("one thread").take(), Some(refused));
-        assert!(core.replica.membership().is_learner(OTHER));
-    }
+fn a_learner_that_has_just_disconnected_is_not_promoted_automatically() {
+    let mut core = leader_and_a_silent_learner(&context(2, "b:1"));
+    // Long enough to prove that it is alive, so that the promotion is proposed at the next tick.
+    pass_in_touch(&mut core, 4);
+    assert_eq!(core.pending_changes.len(), 1);
+    acknowledge(&mut core);
+    step(&mut core, Event::Disconnected(OTHER), 0);
+    pass(&mut core, 100);
+    assert!(core.replica.membership().is_learner(OTHER));
+    pass_in_touch(&mut core, 10);
+    assert!(core.replica.membership().is_voter(OTHER));
 }
 
 #[test]

@@ -1,12 +1,110 @@
-//! OP_COMPRESSED: snappy, the one algorithm offered. Expanded messages are bounded like plain ones.
+//! OP_COMPRESSED with snappy, zlib or zstd. Expanded messages are bounded like plain ones.
+//!
+//! As in MongoDB, a client may use any of the three without negotiating it, and the `noop`
+//! compressor is rejected. A message is expanded in one call into a buffer of its declared size,
+//! which also serves as the window: a decoder needs only its fixed-size tables besides.
+
+use std::io::Write as _;
+
+use flate2::{Decompress, FlushDecompress, Status};
 
 use super::frame::{self, Compressed, FrameError, HEADER_BYTES, Header};
 
-/// The names a client may ask for, and that `hello` answers with.
-pub const OFFERED: &[&str] = &["snappy"];
-const SNAPPY_ID: u8 = 1;
-/// Snappy's densest element encodes 64 bytes in 3. A larger claim is rejected before allocating.
-const EXPANSION_MAX: usize = 22;
+/// Replies are compressed on the thread that serves the connection, so both levels favor speed.
+/// Level 1 of zlib would use fixed Huffman codes.
+const ZLIB_LEVEL: u32 = 2;
+const ZSTD_LEVEL: i32 = 1;
+
+/// A compression algorithm; the discriminant is its id on the wire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Compressor {
+    /// Snappy's raw format.
+    Snappy = 1,
+    /// RFC 1950.
+    Zlib = 2,
+    /// RFC 8878.
+    Zstd = 3,
+}
+
+impl Compressor {
+    /// Every supported algorithm.
+    pub const ALL: [Compressor; 3] = [Self::Snappy, Self::Zlib, Self::Zstd];
+
+    /// The name in `hello` and in connection strings.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Snappy => "snappy",
+            Self::Zlib => "zlib",
+            Self::Zstd => "zstd",
+        }
+    }
+
+    /// The format's highest ratio of expanded to compressed size.
+    pub const fn expansion_max(self) -> usize {
+        match self {
+            // 64 bytes in 3.
+            Self::Snappy => 22,
+            // 258 bytes in 2 bits.
+            Self::Zlib => 1032,
+            // 128 KiB in 4 bytes.
+            Self::Zstd => 32_768,
+        }
+    }
+
+    fn compress(self, content: &[u8]) -> Option<Vec<u8>> {
+        match self {
+            Self::Snappy => snap::raw::Encoder::new().compress_vec(content).ok(),
+            Self::Zlib => {
+                let level = flate2::Compression::new(ZLIB_LEVEL);
+                let mut encoder = flate2::write::ZlibEncoder::new(Vec::new(), level);
+                encoder.write_all(content).ok()?;
+                encoder.finish().ok()
+            }
+            Self::Zstd => zstd::bulk::compress(content, ZSTD_LEVEL).ok(),
+        }
+    }
+
+    /// The number of bytes written; `None` if `data` is corrupt or does not fit.
+    fn decompress(self, data: &[u8], out: &mut [u8]) -> Option<usize> {
+        match self {
+            Self::Snappy => snap::raw::Decoder::new().decompress(data, out).ok(),
+            Self::Zlib => {
+                let mut decoder = Decompress::new(true);
+                let status = decoder.decompress(data, out, FlushDecompress::Finish);
+                (status.ok()? == Status::StreamEnd).then(|| decoder.total_out() as usize)
+            }
+            // The streaming decoder would allocate the window that the sender asks for.
+            Self::Zstd => zstd::bulk::decompress_to_buffer(data, out).ok(),
+        }
+    }
+}
+
+/// What an OP_COMPRESSED declares.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Declared {
+    /// The algorithm, which the reply uses too.
+    pub compressor: Compressor,
+    /// The size of the expanded message, header included.
+    pub length: usize,
+}
+
+/// Reads the declaration from the `start` of a message, so that memory can be reserved for it.
+/// Rejects a size that no message of `header.length` bytes can expand to.
+pub fn declared(header: Header, start: &[u8]) -> Result<Declared, FrameError> {
+    let shell = frame::parse_compressed(start)?;
+    let compressor = Compressor::ALL
+        .into_iter()
+        .find(|compressor| *compressor as u8 == shell.compressor)
+        .ok_or(FrameError::Compressor(shell.compressor))?;
+    let missing_bytes = header.length.saturating_sub(start.len());
+    if shell.original_bytes / compressor.expansion_max() > shell.data.len() + missing_bytes {
+        return Err(FrameError::Compressed);
+    }
+    Ok(Declared {
+        compressor,
+        length: HEADER_BYTES + shell.original_bytes,
+    })
+}
 
 /// Expands `message` into `expanded` as the plain message it stands for, header included.
 pub fn expand(
@@ -14,16 +112,13 @@ pub fn expand(
     message: &[u8],
     expanded: &mut Vec<u8>,
 ) -> Result<Header, FrameError> {
+    if message.len() < header.length {
+        return Err(FrameError::Truncated("compressed data"));
+    }
+    let Declared { compressor, length } = declared(header, message)?;
     let shell: Compressed<'_> = frame::parse_compressed(message)?;
-    if shell.compressor != SNAPPY_ID {
-        return Err(FrameError::Compressor(shell.compressor));
-    }
-    let named = snap::raw::decompress_len(shell.data).map_err(|_| FrameError::Compressed)?;
-    if named != shell.original_bytes || named / EXPANSION_MAX > shell.data.len() {
-        return Err(FrameError::Compressed);
-    }
-    let length = HEADER_BYTES + shell.original_bytes;
     expanded.clear();
+    expanded.reserve_exact(length);
     frame::write_header(
         expanded,
         length,
@@ -32,86 +127,34 @@ pub fn expand(
         shell.original_opcode,
     );
     expanded.resize(length, 0);
-    let written = snap::raw::Decoder::new()
-        .decompress(shell.data, &mut expanded[HEADER_BYTES..])
-        .map_err(|_| FrameError::Compressed)?;
-    if written != shell.original_bytes {
+    let written = compressor.decompress(shell.data, &mut expanded[HEADER_BYTES..]);
+    if written != Some(shell.original_bytes) {
         return Err(FrameError::Compressed);
     }
     Header::parse(expanded)
 }
 
 /// Appends `message`, a plain OP_MSG with its header, compressed.
-pub fn compress(out: &mut Vec<u8>, message: &[u8], request_id: i32, response_to: i32) {
+pub fn compress(
+    out: &mut Vec<u8>,
+    compressor: Compressor,
+    message: &[u8],
+    request_id: i32,
+    response_to: i32,
+) {
     let content = &message[HEADER_BYTES..];
-    let data = match snap::raw::Encoder::new().compress_vec(content) {
-        Ok(data) => data,
-        Err(_) => {
-            out.extend_from_slice(message);
-            return;
-        }
+    let Some(data) = compressor.compress(content) else {
+        out.extend_from_slice(message);
+        return;
     };
     let original = i32::try_from(content.len()).expect("replies are bounded far below 2 GiB");
     let length = HEADER_BYTES + 9 + data.len();
     frame::write_header(out, length, request_id, response_to, frame::OP_COMPRESSED);
     out.extend_from_slice(&frame::OP_MSG.to_le_bytes());
     out.extend_from_slice(&original.to_le_bytes());
-    out.push(SNAPPY_ID);
+    out.push(compressor as u8);
     out.extend_from_slice(&data);
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_compressed_message_expands_to_itself() {
-        let body = b"\x0f\x00\x00\x00\x10ping\x00\x01\x00\x00\x00\x00";
-        let mut plain = Vec::new();
-        frame::write_message(&mut plain, 5, 0, 0, body);
-        let mut compressed = Vec::new();
-        compress(&mut compressed, &plain, 5, 0);
-        let header = Header::parse(&compressed).expect("sound header");
-        let mut expanded = Vec::new();
-        let inner = expand(header, &compressed, &mut expanded).expect("sound data");
-        assert_eq!(inner.opcode, frame::OP_MSG);
-        assert_eq!(expanded, plain);
-    }
-
-    #[test]
-    fn an_impossible_expansion_allocates_nothing() {
-        let mut plain = Vec::new();
-        frame::write_message(&mut plain, 5, 0, 0, &vec![0; 1 << 20]);
-        let mut compressed = Vec::new();
-        compress(&mut compressed, &plain, 5, 0);
-        let header = Header::parse(&compressed).expect("sound header");
-        let mut expanded = Vec::new();
-        assert!(expand(header, &compressed[..40], &mut expanded).is_err());
-        assert_eq!(expanded.capacity(), 0);
-        assert!(expand(header, &compressed, &mut expanded).is_ok());
-    }
-
-    #[test]
-    fn data_that_expands_to_another_size_is_refused() {
-        let mut bytes = Vec::new();
-        let data = snap::raw::Encoder::new()
-            .compress_vec(&[0; 100])
-            .expect("compresses");
-        frame::write_header(
-            &mut bytes,
-            HEADER_BYTES + 9 + data.len(),
-            1,
-            0,
-            frame::OP_COMPRESSED,
-        );
-        bytes.extend_from_slice(&frame::OP_MSG.to_le_bytes());
-        bytes.extend_from_slice(&99i32.to_le_bytes());
-        bytes.push(SNAPPY_ID);
-        bytes.extend_from_slice(&data);
-        let header = Header::parse(&bytes).expect("sound header");
-        assert_eq!(
-            expand(header, &bytes, &mut Vec::new()),
-            Err(FrameError::Compressed)
-        );
-    }
-}
+mod tests;

@@ -277,6 +277,20 @@ def transactions(client, things):
 
 
 @part
+def compression(client, things):
+    text = "".join(f"line {n} of a compressible document\n" for n in range(30_000))
+    for name in ("snappy", "zlib", "zstd"):
+        with pymongo.MongoClient(sys.argv[1], compressors=name) as compressing:
+            before = compressing.admin.command("serverStatus")["network"]
+            compressing.daily.things.insert_one({"_id": name, "text": text})
+            assert compressing.daily.things.find_one_and_delete({"_id": name})["text"] == text
+            after = compressing.admin.command("serverStatus")["network"]
+        # The driver silently sends plain messages if negotiation fails.
+        for counter in ("bytesIn", "bytesOut"):
+            assert 0 < after[counter] - before[counter] < len(text) / 2, (name, counter, before, after)
+
+
+@part
 def administration(client, things):
     assert "daily" in client.list_database_names()
     assert client.daily.list_collection_names() == ["things"]

@@ -24,7 +24,7 @@ fn released(name: &str) -> PathBuf {
 /// Puts a packed directory where a member will look for its own.
 fn unpack(name: &str, directory: &Path) {
     let packed = File::open(released(&format!("{name}.tar.zst"))).expect("it is committed");
-    let unpacked = ruzstd::decoding::StreamingDecoder::new(packed).expect("Zstandard");
+    let unpacked = zstd::Decoder::new(packed).expect("Zstandard");
     let beside = directory.parent().expect("members share a directory");
     let mut archive = tar::Archive::new(unpacked);
     archive.unpack(beside).expect("an archive");

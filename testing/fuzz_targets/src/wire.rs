@@ -2,7 +2,7 @@
 
 use bson::raw::RawDocument;
 
-use wire_protocol::compression;
+use wire_protocol::compression::{self, Compressor};
 use wire_protocol::frame::MESSAGE_BYTES_MAX;
 use wire_protocol::frame::{self, HEADER_BYTES, Header, OP_COMPRESSED, OP_MSG, OP_QUERY};
 
@@ -76,9 +76,15 @@ pub(crate) fn message_seeds() -> Vec<Vec<u8>> {
     query.extend_from_slice(&[0, 0, 0, 0, 1, 0, 0, 0]);
     query.extend_from_slice(bson::rawdoc! { "hello": 1 }.as_bytes());
     set_length(&mut query);
-    let mut compressed = Vec::new();
-    compression::compress(&mut compressed, &sequence, 1, 0);
-    vec![plain, sequence, sealed, query, compressed]
+    let compressed = Compressor::ALL.map(|compressor| {
+        let mut message = Vec::new();
+        compression::compress(&mut message, compressor, &sequence, 1, 0);
+        message
+    });
+    [plain, sequence, sealed, query]
+        .into_iter()
+        .chain(compressed)
+        .collect()
 }
 
 fn set_length(message: &mut [u8]) {

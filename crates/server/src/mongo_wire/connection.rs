@@ -15,7 +15,7 @@ use database::{ClientId, containment};
 use node::{Notice, Part, Severity};
 use platform::panics;
 use tokio::net::TcpStream;
-use wire_protocol::compression;
+use wire_protocol::compression::{self, Compressor};
 use wire_protocol::frame::{self, FrameError, OP_MSG, OP_QUERY};
 
 use super::budget::CopyPermits;
@@ -201,8 +201,8 @@ impl Connection<'_> {
                 let then = std::mem::replace(&mut reply.then, NextStep::Continue);
                 if !silent && !matches!(then, NextStep::Close) {
                     let more = matches!(then, NextStep::Stream(_) | NextStep::Repeat(_));
-                    let compress = message.was_compressed && reply.may_compress;
-                    self.push_message(answered, reply, more, compress);
+                    let compressor = message.compressor.filter(|_| reply.may_compress);
+                    self.push_message(answered, reply, more, compressor);
                 }
                 Ok(then)
             }
@@ -237,13 +237,19 @@ impl Connection<'_> {
     }
 
     /// Queues a reply and returns its request id.
-    fn push_message(&mut self, response_to: i32, reply: Reply, more: bool, compress: bool) -> i32 {
+    fn push_message(
+        &mut self,
+        response_to: i32,
+        reply: Reply,
+        more: bool,
+        compressor: Option<Compressor>,
+    ) -> i32 {
         let id = self.take_request_id();
         let flags = if more { frame::MORE_TO_COME } else { 0 };
-        if compress {
+        if let Some(compressor) = compressor {
             let mut plain = Vec::new();
             frame::write_message(&mut plain, id, response_to, flags, &reply.body);
-            compression::compress(&mut self.io.output, &plain, id, response_to);
+            compression::compress(&mut self.io.output, compressor, &plain, id, response_to);
         } else {
             frame::write_message(&mut self.io.output, id, response_to, flags, &reply.body);
         }
@@ -273,7 +279,7 @@ impl Connection<'_> {
                 return Err(Ending::Closed);
             }
             let more = matches!(reply.then, NextStep::Stream(_));
-            response_to = self.push_message(response_to, reply, more, false);
+            response_to = self.push_message(response_to, reply, more, None);
             self.io.flush().await?;
             if !more {
                 return Ok(());

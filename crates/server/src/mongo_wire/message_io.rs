@@ -11,8 +11,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use database::spool::{SpoolWriter, Spooled};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use wire_protocol::compression;
-use wire_protocol::frame::{self, FrameError, HEADER_BYTES, Header, OP_COMPRESSED};
+use wire_protocol::compression::{self, Compressor, Declared};
+use wire_protocol::frame::{FrameError, HEADER_BYTES, Header, OP_COMPRESSED};
 
 use super::budget::{ExecutionReservation, Reservation};
 use super::clients::Client;
@@ -23,6 +23,10 @@ use crate::limits::{IDLE_BUFFER_BYTES_MAX, READ_BYTES_MIN, STALL_TIMEOUT, UNCOUN
 
 /// The buffer of a large message grows by this factor whenever it is full.
 const GROWTH_FACTOR: usize = 4;
+
+/// With `--auth`, the highest ratio of expanded to received bytes before authentication. Otherwise
+/// 2 KB of zstd could occupy 48 MB of the transfer pool.
+const UNAUTHENTICATED_EXPANSION_MAX: usize = Compressor::Snappy.expansion_max();
 
 /// Why a connection ends.
 pub(super) enum Ending {
@@ -55,7 +59,7 @@ impl From<FrameError> for Ending {
 pub(super) struct Incoming {
     pub header: Header,
     pub bytes: Bytes,
-    pub was_compressed: bool,
+    pub compressor: Option<Compressor>,
     _memory: Memory,
 }
 
@@ -101,12 +105,12 @@ impl<'s> MessageIo<'s> {
         self.fill(HEADER_BYTES).await?;
         let mut header = Header::parse(&self.input)?;
         self.fill(header.length.min(UNCOUNTED_BYTES_MAX)).await?;
-        let was_compressed = header.opcode == OP_COMPRESSED;
+        let mut compressor = None;
         let mut peak_bytes = header.length;
-        if was_compressed {
-            let start = &self.input[..header.length.min(UNCOUNTED_BYTES_MAX)];
-            let expanded = frame::parse_compressed(start)?.original_bytes;
-            peak_bytes = peak_bytes.max(HEADER_BYTES + expanded);
+        if header.opcode == OP_COMPRESSED {
+            let declared = self.permitted_expansion(header)?;
+            compressor = Some(declared.compressor);
+            peak_bytes = peak_bytes.max(declared.length);
         }
         let (mut bytes, memory) = if peak_bytes <= UNCOUNTED_BYTES_MAX {
             (
@@ -125,7 +129,7 @@ impl<'s> MessageIo<'s> {
         if self.input.is_empty() && header.length + self.input.capacity() > IDLE_BUFFER_BYTES_MAX {
             self.input = BytesMut::new();
         }
-        if was_compressed {
+        if compressor.is_some() {
             let mut expanded = Vec::new();
             header = compression::expand(header, &bytes, &mut expanded)?;
             bytes = expanded.into();
@@ -133,9 +137,21 @@ impl<'s> MessageIo<'s> {
         Ok(Incoming {
             header,
             bytes,
-            was_compressed,
+            compressor,
             _memory: memory,
         })
+    }
+
+    /// Checks the declared size of the compressed message that starts `input`.
+    fn permitted_expansion(&self, header: Header) -> Result<Declared, Ending> {
+        let start = &self.input[..header.length.min(UNCOUNTED_BYTES_MAX)];
+        let declared = compression::declared(header, start)?;
+        let unauthenticated_max =
+            (header.length * UNAUTHENTICATED_EXPANSION_MAX).max(UNCOUNTED_BYTES_MAX);
+        if declared.length > unauthenticated_max && self.lacks_login() {
+            return Err(Ending::Protocol);
+        }
+        Ok(declared)
     }
 
     /// Receives `length` bytes and reserves `peak_bytes`, the larger of the message's compressed
@@ -211,10 +227,14 @@ impl<'s> MessageIo<'s> {
 
     /// With `--auth`, only authenticated clients may use the disk and the execution pool.
     fn require_login(&self) -> Result<(), Ending> {
-        if self.server.settings.auth && self.client.id.user.is_none() {
+        if self.lacks_login() {
             return Err(Ending::Overloaded);
         }
         Ok(())
+    }
+
+    fn lacks_login(&self) -> bool {
+        self.server.settings.auth && self.client.id.user.is_none()
     }
 
     /// Reads until `input` holds `bytes` of a message that has begun.

@@ -80,7 +80,7 @@ pub enum FrameError {
     #[error("checksum mismatch")]
     Checksum,
     /// The compressor id is not supported.
-    #[error("compression algorithm {0} was not negotiated")]
+    #[error("compression algorithm {0} is not supported")]
     Compressor(u8),
     /// The compressed data is corrupt.
     #[error("decompressed size does not match the declared size")]

@@ -15,7 +15,7 @@ use database::topology::{Kind, View};
 use database::{timestamp_of, values, wall_ms};
 use document::raw::DocumentWriter;
 use tokio::time::Instant;
-use wire_protocol::compression;
+use wire_protocol::compression::Compressor;
 
 use super::{Command, CommandFuture, sasl};
 use crate::command_entry::{Class, Threads};
@@ -238,19 +238,24 @@ async fn write_first_step(invocation: &Invocation<'_>, fields: &mut DocumentWrit
     }
 }
 
-/// The compressors both sides know, in the client's order.
+/// The compressors both sides know, in the client's order. Omitted if there are none.
 fn write_compression(body: &RawDocument, fields: &mut DocumentWriter) -> Result<(), Failure> {
     let Some(asked) = body.get("compression")? else {
         return Ok(());
     };
-    fields.open_array("compression");
+    let mut is_open = false;
     for name in values::array("compression", asked)? {
         let name = values::string("compression", name?)?;
-        if compression::OFFERED.contains(&name) {
+        if Compressor::ALL.iter().any(|known| known.name() == name) {
+            if !std::mem::replace(&mut is_open, true) {
+                fields.open_array("compression");
+            }
             fields.push_string(name);
         }
     }
-    fields.close();
+    if is_open {
+        fields.close();
+    }
     Ok(())
 }
 

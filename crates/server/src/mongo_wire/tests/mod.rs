@@ -6,6 +6,7 @@ mod admin_port;
 mod any_values;
 mod authorization;
 mod change_streams;
+mod compression;
 mod containment;
 mod cursor_ends;
 mod cursor_limits;

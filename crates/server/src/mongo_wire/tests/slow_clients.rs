@@ -6,7 +6,8 @@ use bson::{Document, doc};
 use database::ClientId;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
-use wire_protocol::{compression, frame};
+use wire_protocol::compression::{self, Compressor};
+use wire_protocol::frame;
 
 use super::harness::{TestClient, TestServer};
 use crate::mongo_wire::budget::Reservation;
@@ -49,9 +50,9 @@ fn insert_message(document: &Document) -> Vec<u8> {
     message
 }
 
-fn compressed(message: &[u8]) -> Vec<u8> {
+fn compressed(compressor: Compressor, message: &[u8]) -> Vec<u8> {
     let mut compressed = Vec::new();
-    compression::compress(&mut compressed, message, 1, 0);
+    compression::compress(&mut compressed, compressor, message, 1, 0);
     compressed
 }
 
@@ -167,20 +168,23 @@ async fn unread_replies_are_spooled_and_can_be_read_later() {
 async fn a_compressed_message_is_charged_at_its_expanded_size() {
     let server = TestServer::start().await;
     let mut admin = server.connect().await;
-    // The lock keeps the insert running.
-    admin
-        .command(&doc! {"fsync": 1, "lock": true, "$db": "admin"})
-        .await;
-    let mut client = server.connect().await;
-    client
-        .send(&compressed(&insert_message(&document(0, MIB))))
-        .await;
-    until(|| server.server.budget.taken() >= MIB).await;
-    admin
-        .command(&doc! {"fsyncUnlock": 1, "$db": "admin"})
-        .await;
-    until(|| server.server.budget.taken() == 0).await;
-    assert!(batch(&admin.command(&find(0)).await) == [&document(0, MIB)]);
+    for (id, compressor) in (0..).zip(Compressor::ALL) {
+        // The lock keeps the insert running.
+        admin
+            .command(&doc! {"fsync": 1, "lock": true, "$db": "admin"})
+            .await;
+        let mut client = server.connect().await;
+        client
+            .send(&compressed(compressor, &insert_message(&document(id, MIB))))
+            .await;
+        until(|| server.server.budget.taken() >= MIB).await;
+        admin
+            .command(&doc! {"fsyncUnlock": 1, "$db": "admin"})
+            .await;
+        until(|| server.server.budget.taken() == 0).await;
+        assert!(batch(&admin.command(&find(id)).await) == [&document(id, MIB)]);
+        until(|| server.server.budget.taken() == 0).await;
+    }
     server.stop().await;
 }
 
@@ -211,7 +215,7 @@ async fn unauthenticated_clients_use_neither_spool_nor_execution_pool() {
     let _taken = shrink_transfer_pool(&server, 0);
     let document = document(0, MIB);
     let message = insert_message(&document);
-    for message in [&message, &compressed(&message)] {
+    for message in [&message, &compressed(Compressor::Snappy, &message)] {
         let mut stranger = server.connect().await;
         stranger.send(message).await;
         assert_eq!(stranger.reply().await, None);

@@ -46,6 +46,8 @@ pub struct NodeConfig {
     pub log_retained_bytes: u64,
     /// Bytes per second at which a snapshot is streamed to a member.
     pub snapshot_bytes_per_second: u64,
+    /// When replication traffic to other members is compressed.
+    pub peer_compression: peer_transport::Compression,
     /// Where the committed log is archived; `None`: nowhere.
     pub archive_dir: Option<PathBuf>,
     /// How long changes are kept for those who watch.
@@ -111,6 +113,7 @@ impl NodeConfig {
             log_retained_entries: 50_000,
             log_retained_bytes: 512 << 20,
             snapshot_bytes_per_second: 16 << 20,
+            peer_compression: peer_transport::Compression::default(),
             archive_dir: None,
             history: HistoryLimits::default(),
             priority: DEFAULT_PRIORITY,

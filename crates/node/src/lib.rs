@@ -67,7 +67,9 @@ pub use monitoring::metrics::{
 };
 pub use monitoring::notices::{Detail, Notice, Notices, Part, Severity};
 pub use monitoring::status::{Indices, NodeStatus, Observer};
-pub use peer_transport::{KeyFile, KeyFileError, NothingTellsMembers, Security};
+pub use peer_transport::{
+    Compression as PeerCompression, KeyFile, KeyFileError, NothingTellsMembers, Security,
+};
 pub use startup::embedded::EmbeddedNode;
 pub use startup::founding::{Founding, found};
 pub use startup::last_resort::{

@@ -235,6 +235,10 @@ impl FrameReader {
         self.body_bytes_max = body_bytes_max;
     }
 
+    pub fn body_bytes_max(&self) -> usize {
+        self.body_bytes_max
+    }
+
     /// Waits for bytes, which need not be whole enough to be understood; `Closed` at the end of the stream.
     pub fn wait(&mut self) -> Result<(), ConnectionError> {
         loop {

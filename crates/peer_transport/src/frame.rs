@@ -82,10 +82,12 @@ pub enum Kind {
     Challenge = 17,
     /// That proof.
     Proof = 18,
+    /// A `Messages` or `Reply` frame, compressed; sent only to a peer that accepts it.
+    Compressed = 19,
 }
 
 impl Kind {
-    fn from_byte(byte: u8) -> Option<Kind> {
+    pub(crate) fn from_byte(byte: u8) -> Option<Kind> {
         use Kind::*;
         let all = [
             Hello,
@@ -106,6 +108,7 @@ impl Kind {
             Pong,
             Challenge,
             Proof,
+            Compressed,
         ];
         all.into_iter().find(|kind| *kind as u8 == byte)
     }

@@ -30,7 +30,14 @@ pub struct PeerIntroduction {
     pub address: PeerAddress,
 }
 
-/// The dialler's half, on a connection that was just opened. Returns the acceptor's feature level.
+/// What the acceptor supports.
+#[derive(Clone, Copy, Debug)]
+pub struct Capabilities {
+    pub feature_level: u32,
+    pub accepts_compression: bool,
+}
+
+/// The dialler's half, on a connection that was just opened.
 pub fn dialler(
     opened: &mut Opened,
     address: &PeerAddress,
@@ -38,7 +45,7 @@ pub fn dialler(
     expected: NodeId,
     purpose: Purpose,
     timeout: Duration,
-) -> Result<u32, ConnectionError> {
+) -> Result<Capabilities, ConnectionError> {
     let hello = wire::Hello {
         cluster_id: Bytes::copy_from_slice(&identity.cluster_id),
         node_id: identity.node_id.0,
@@ -79,6 +86,7 @@ pub fn acceptor(
                 node_id: identity.node_id.0,
                 version,
                 feature_level: identity.feature_level,
+                accepts_compression: true,
             };
             send(channel, Kind::HelloReply, &reply)?;
             Ok(introduced)
@@ -187,7 +195,7 @@ fn judge_reply(
     address: &PeerAddress,
     identity: &Identity,
     expected: NodeId,
-) -> Result<u32, ConnectionError> {
+) -> Result<Capabilities, ConnectionError> {
     if *reply.cluster_id != identity.cluster_id {
         let reason = foreign_cluster(address, &reply.cluster_id, &identity.cluster_id);
         return Err(ConnectionError::Refused(reason));
@@ -206,7 +214,10 @@ fn judge_reply(
         );
         return Err(ConnectionError::Refused(reason));
     }
-    Ok(reply.feature_level)
+    Ok(Capabilities {
+        feature_level: reply.feature_level,
+        accepts_compression: reply.accepts_compression,
+    })
 }
 
 fn foreign_cluster(address: &PeerAddress, theirs: &[u8], ours: &[u8]) -> String {

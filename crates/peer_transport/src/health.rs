@@ -45,6 +45,10 @@ pub struct PeerHealth {
     pub feature_level: Option<u32>,
     /// Bytes handed to the system for it.
     pub bytes_sent: u64,
+    /// Bytes of appends that were compressed for it, before compression.
+    pub compression_input_bytes: u64,
+    /// The same appends after compression.
+    pub compression_output_bytes: u64,
     /// Messages handed to the system for it.
     pub messages_sent: u64,
     /// Messages dropped: the queue was full, or the connection broke with them unsent.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use consensus::{Envelope, GroupId, NodeId};
 
+use crate::compression::Decompressor;
 use crate::connection::{self, Channel, ConnectionError, FrameReader};
 use crate::frame::{self, BATCH_BYTES_TARGET, BODY_BYTES_MAX, Frame, FrameError, Kind};
 use crate::opening::{self, Opened};
@@ -68,7 +69,9 @@ fn converse(
     shared.check_proof(registered, &channel)?;
     let connection_id = registered.id;
     match opening.kind {
-        Kind::Join | Kind::Request => request::answer(&channel, opening, &*shared.handler),
+        Kind::Join | Kind::Request => {
+            request::answer(&channel, opening, &*shared.handler, shared.compression)
+        }
         Kind::Hello => {
             let introduced = handshake::acceptor(&channel, opening, &shared.identity)?;
             shared.heard(introduced.node_id);
@@ -106,7 +109,8 @@ fn converse(
     }
 }
 
-/// Hands over messages until the connection ends; what one read brought goes up in one call.
+/// Hands over messages until the connection ends. Those of one read go up in one call, or in
+/// several if they expand beyond [`BATCH_BYTES_TARGET`].
 fn read_messages(
     channel: &Channel,
     reader: &mut FrameReader,
@@ -114,6 +118,7 @@ fn read_messages(
     peer: NodeId,
 ) -> Result<(), ConnectionError> {
     let mut batch: Vec<Envelope> = Vec::new();
+    let mut decompressor = Decompressor::default();
     let mut last_heard = Instant::now();
     loop {
         reader.wait()?;
@@ -123,7 +128,9 @@ fn read_messages(
             shared.handler.heard(peer);
         }
         let mut batch_group = GroupId(0);
+        let mut batch_bytes = 0;
         while let Some(frame) = reader.arrived()? {
+            let frame = decompressor.expand(frame, reader.body_bytes_max())?;
             if frame.kind == Kind::Ping {
                 answer_ping(channel, &frame)?;
                 continue;
@@ -135,18 +142,22 @@ fn read_messages(
                 }
                 .into());
             }
+            let frame_bytes = frame.body.len();
             let envelopes = codec::decode_messages(frame.body).inspect_err(|error| {
                 if matches!(error, FrameError::NewerEntry { .. }) {
                     shared.handler.unreadable(error.to_string());
                 }
             })?;
             check_ends(&envelopes, peer, shared.identity.node_id)?;
-            if frame.group != batch_group && !batch.is_empty() {
+            let ends_batch = frame.group != batch_group || batch_bytes >= BATCH_BYTES_TARGET;
+            if ends_batch && !batch.is_empty() {
+                batch_bytes = 0;
                 shared
                     .handler
                     .received(batch_group, std::mem::take(&mut batch));
             }
             batch_group = frame.group;
+            batch_bytes += frame_bytes;
             batch.extend(envelopes);
         }
         if !batch.is_empty() {

@@ -5,9 +5,13 @@
 //! writes it with one call. A second thread waits for the connection to end, so that a reset is noticed at once, and reads
 //! the answers to pings; nothing else ever comes.
 //!
+//! Only the writer thread of the append connection compresses. The sending thread, which is the
+//! host's consensus thread, queues every batch that may be compressed.
+//!
 //! While dialling, messages queue; while pausing between attempts they are dropped: Raft's would be stale by then.
 
 use std::collections::VecDeque;
+use std::io;
 use std::net::Shutdown;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,8 +21,11 @@ use consensus::{Envelope, GroupId, NodeId};
 use parking_lot::{Condvar, Mutex};
 
 use crate::back_off::BackOff;
+use crate::compression::Compressor;
+use crate::compression_policy::{LinkPolicy, SavingsMonitor};
 use crate::connection::{self, Channel, ConnectionError, FrameReader};
 use crate::frame::{self, BATCH_BYTES_TARGET, BODY_BYTES_MAX, Frame, FrameError, Kind};
+use crate::handshake::Capabilities;
 use crate::opening::{self, Opened};
 use crate::transport::{Shared, spawn};
 use crate::wire::{self, Purpose};
@@ -40,6 +47,7 @@ pub struct Lane {
     address: PeerAddress,
     purpose: Purpose,
     limits: Limits,
+    policy: Arc<LinkPolicy>,
     state: Mutex<State>,
     wake: Condvar,
     counters: Counters,
@@ -52,6 +60,8 @@ pub struct LaneHealth {
     pub last_error: Option<String>,
     pub feature_level: Option<u32>,
     pub bytes_sent: u64,
+    pub compression_input_bytes: u64,
+    pub compression_output_bytes: u64,
     pub messages_sent: u64,
     pub messages_dropped: u64,
     pub round_trip: Option<Duration>,
@@ -79,7 +89,16 @@ struct State {
     dial_soon: bool,
     since: Instant,
     last_error: Option<String>,
-    feature_level: Option<u32>,
+    /// From the latest handshake.
+    peer: Option<Capabilities>,
+}
+
+/// Turns queued messages into the frames of one connection.
+struct BatchEncoder<'a> {
+    lane: &'a Lane,
+    peer: Capabilities,
+    compressor: Compressor,
+    savings: SavingsMonitor,
 }
 
 struct QueuedMessage {
@@ -97,6 +116,8 @@ enum Phase {
 #[derive(Default)]
 struct Counters {
     bytes_sent: AtomicU64,
+    compression_input_bytes: AtomicU64,
+    compression_output_bytes: AtomicU64,
     messages_sent: AtomicU64,
     messages_dropped: AtomicU64,
     /// Of the last ping answered; 0 = none yet.
@@ -105,12 +126,19 @@ struct Counters {
 }
 
 impl Lane {
-    pub fn new(id: NodeId, address: PeerAddress, purpose: Purpose, limits: Limits) -> Arc<Lane> {
+    pub fn new(
+        id: NodeId,
+        address: PeerAddress,
+        purpose: Purpose,
+        limits: Limits,
+        policy: Arc<LinkPolicy>,
+    ) -> Arc<Lane> {
         Arc::new(Lane {
             id,
             address,
             purpose,
             limits,
+            policy,
             state: Mutex::new(State {
                 phase: Phase::Dialling,
                 queue: VecDeque::new(),
@@ -122,7 +150,7 @@ impl Lane {
                 dial_soon: false,
                 since: Instant::now(),
                 last_error: None,
-                feature_level: None,
+                peer: None,
             }),
             wake: Condvar::new(),
             counters: Counters::default(),
@@ -137,8 +165,10 @@ impl Lane {
             self.count_dropped(envelopes.len());
             return;
         }
+        let is_cheap = bytes <= DIRECT_BYTES_MAX
+            && !state.peer.is_some_and(|peer| self.compresses(peer, bytes));
         match &state.phase {
-            Phase::Connected(channel) if state.idle() && bytes <= DIRECT_BYTES_MAX => {
+            Phase::Connected(channel) if state.idle() && is_cheap => {
                 let channel = channel.clone();
                 self.send_directly(&mut state, &channel, group, envelopes);
             }
@@ -149,6 +179,13 @@ impl Lane {
                 self.wake.notify_one();
             }
         }
+    }
+
+    fn compresses(&self, peer: Capabilities, batch_bytes: usize) -> bool {
+        self.purpose == Purpose::Bulk
+            && peer.accepts_compression
+            && self.policy.compresses(batch_bytes)
+            && Compressor::fits(batch_bytes)
     }
 
     fn send_directly(
@@ -252,8 +289,16 @@ impl Lane {
             },
             since: state.since,
             last_error: state.last_error.clone(),
-            feature_level: state.feature_level,
+            feature_level: state.peer.map(|peer| peer.feature_level),
             bytes_sent: self.counters.bytes_sent.load(Ordering::Relaxed),
+            compression_input_bytes: self
+                .counters
+                .compression_input_bytes
+                .load(Ordering::Relaxed),
+            compression_output_bytes: self
+                .counters
+                .compression_output_bytes
+                .load(Ordering::Relaxed),
             messages_sent: self.counters.messages_sent.load(Ordering::Relaxed),
             messages_dropped: self.counters.messages_dropped.load(Ordering::Relaxed),
             round_trip: (round_trip > 0).then(|| Duration::from_nanos(round_trip)),
@@ -265,8 +310,8 @@ impl Lane {
         let mut back_off = BackOff::new(self.limits.back_off_min, self.limits.back_off_max);
         while self.start_dialling() {
             match self.connect(&shared) {
-                Ok((Opened { channel, reader }, feature_level)) => {
-                    if !self.connected(&channel, feature_level) {
+                Ok((Opened { channel, reader }, peer)) => {
+                    if !self.connected(&channel, peer) {
                         return;
                     }
                     // Asked for while this connection was being made.
@@ -276,7 +321,7 @@ impl Lane {
                     back_off.reset();
                     let watcher = self.watch(&shared, &channel, reader);
                     if watcher.is_some() {
-                        self.write_until_ended(&shared, &channel);
+                        self.write_until_ended(&shared, &channel, peer);
                     }
                     let _ = channel.stream().shutdown(Shutdown::Both);
                     // Joined so that an old connection's end is reported before the next one starts.
@@ -298,14 +343,14 @@ impl Lane {
         !state.removed
     }
 
-    fn connect(&self, shared: &Shared) -> Result<(Opened, u32), ConnectionError> {
+    fn connect(&self, shared: &Shared) -> Result<(Opened, Capabilities), ConnectionError> {
         let mut opened = opening::dial(
             &shared.security,
             &self.address,
             self.limits.connect_timeout,
             self.limits.unacknowledged_timeout,
         )?;
-        let feature_level = handshake::dialler(
+        let peer = handshake::dialler(
             &mut opened,
             &self.address,
             &shared.identity,
@@ -313,15 +358,18 @@ impl Lane {
             self.purpose,
             self.limits.connect_timeout,
         )?;
-        Ok((opened, feature_level))
+        Ok((opened, peer))
     }
 
-    fn connected(&self, channel: &Channel, feature_level: u32) -> bool {
+    fn connected(&self, channel: &Channel, peer: Capabilities) -> bool {
+        if self.purpose == Purpose::Messages {
+            self.policy.forget_round_trips();
+        }
         let mut state = self.state.lock();
         state.phase = Phase::Connected(channel.clone());
         state.since = Instant::now();
         state.last_error = None;
-        state.feature_level = Some(feature_level);
+        state.peer = Some(peer);
         !state.removed
     }
 
@@ -365,6 +413,8 @@ impl Lane {
         let pong: wire::Ping = codec::decode_body(Kind::Pong, frame.body)?;
         let now = nanos(shared.uptime());
         let round_trip = now.saturating_sub(pong.sent_nanos).max(1);
+        self.policy
+            .record_round_trip(Duration::from_nanos(round_trip));
         self.counters
             .round_trip_nanos
             .store(round_trip, Ordering::Relaxed);
@@ -389,7 +439,13 @@ impl Lane {
         }
     }
 
-    fn write_until_ended(&self, shared: &Shared, channel: &Channel) {
+    fn write_until_ended(&self, shared: &Shared, channel: &Channel, peer: Capabilities) {
+        let mut encoder = BatchEncoder {
+            lane: self,
+            peer,
+            compressor: Compressor::default(),
+            savings: SavingsMonitor::default(),
+        };
         let mut buffer = Vec::new();
         let mut batch = Vec::new();
         let mut next_ping = (self.purpose == Purpose::Messages).then(Instant::now);
@@ -418,9 +474,11 @@ impl Lane {
                 next_ping = Some(Instant::now() + PING_INTERVAL);
                 encode_ping(&mut buffer, shared);
             }
-            encode_batch(&mut buffer, &mut batch);
-            channel.seal(&mut buffer, sealed);
-            if connection::write_bytes(channel.stream(), &buffer).is_err() {
+            let written = encoder.encode(&mut buffer, &mut batch).and_then(|()| {
+                channel.seal(&mut buffer, sealed);
+                connection::write_bytes(channel.stream(), &buffer)
+            });
+            if written.is_err() {
                 self.count_dropped(count);
                 let _ = channel.stream().shutdown(Shutdown::Both);
                 self.state.lock().writing = false;
@@ -493,23 +551,53 @@ impl State {
     }
 }
 
-/// Encodes the batch as few frames: one per run of the same group, split at about [`BATCH_BYTES_TARGET`].
-fn encode_batch(buffer: &mut Vec<u8>, batch: &mut Vec<QueuedMessage>) {
-    buffer.reserve(batch.iter().map(|queued| queued.bytes).sum());
-    let mut waiting = batch.drain(..).peekable();
-    while let Some(first) = waiting.next() {
-        let group = first.group;
-        let mut bytes = first.bytes;
-        let mut envelopes = vec![first.envelope];
-        while let Some(next) =
-            waiting.next_if(|next| next.group == group && bytes + next.bytes <= BATCH_BYTES_TARGET)
-        {
-            bytes += next.bytes;
-            envelopes.push(next.envelope);
+impl BatchEncoder<'_> {
+    /// Encodes the batch as few frames: one per run of the same group, split at about
+    /// [`BATCH_BYTES_TARGET`].
+    fn encode(&mut self, buffer: &mut Vec<u8>, batch: &mut Vec<QueuedMessage>) -> io::Result<()> {
+        buffer.reserve(batch.iter().map(|queued| queued.bytes).sum());
+        let mut waiting = batch.drain(..).peekable();
+        while let Some(first) = waiting.next() {
+            let group = first.group;
+            let mut bytes = first.bytes;
+            let mut envelopes = vec![first.envelope];
+            while let Some(next) = waiting
+                .next_if(|next| next.group == group && bytes + next.bytes <= BATCH_BYTES_TARGET)
+            {
+                bytes += next.bytes;
+                envelopes.push(next.envelope);
+            }
+            if self.lane.compresses(self.peer, bytes) && !self.savings.skips(bytes) {
+                self.compress(buffer, group, envelopes)?;
+            } else {
+                frame::encode(buffer, Kind::Messages, group, |body| {
+                    codec::encode_messages(body, envelopes)
+                });
+            }
         }
-        frame::encode(buffer, Kind::Messages, group, |body| {
-            codec::encode_messages(body, envelopes)
-        });
+        Ok(())
+    }
+
+    fn compress(
+        &mut self,
+        buffer: &mut Vec<u8>,
+        group: GroupId,
+        envelopes: Vec<Envelope>,
+    ) -> io::Result<()> {
+        let mut body = Vec::new();
+        codec::encode_messages(&mut body, envelopes);
+        let output_bytes = self
+            .compressor
+            .encode(buffer, Kind::Messages, group, &body)?;
+        self.savings.record(body.len(), output_bytes);
+        let counters = &self.lane.counters;
+        counters
+            .compression_input_bytes
+            .fetch_add(body.len() as u64, Ordering::Relaxed);
+        counters
+            .compression_output_bytes
+            .fetch_add(output_bytes as u64, Ordering::Relaxed);
+        Ok(())
     }
 }
 

@@ -29,11 +29,13 @@
 //!
 //! Shape: two connections per direction, one for requests to append and one for the rest. The side that dials writes
 //! messages; the side that accepts reads them and answers pings. A snapshot has a connection of its own.
-//! `docs` of the bytes: [`frame`] (header), [`codec`] (bodies), `opening` (what comes first).
+//! `docs` of the bytes: [`frame`] (header), [`codec`] (bodies), `opening` (what comes first), `compression`.
 #![forbid(unsafe_code)]
 
 mod back_off;
 pub mod codec;
+mod compression;
+mod compression_policy;
 mod connection;
 pub mod frame;
 mod handshake;
@@ -59,6 +61,7 @@ use std::time::Duration;
 
 use consensus::{Envelope, GroupId, NodeId, SnapshotMeta};
 
+pub use compression_policy::Compression;
 pub use health::{PeerHealth, PeerState};
 pub use key_file::{KeyFile, KeyFileError};
 pub use request::{peer_request, request_join};
@@ -139,6 +142,8 @@ pub struct Config {
     pub feature_level: u32,
     /// What is asked of peers before they are listened to.
     pub security: Security,
+    /// When appends and large replies are compressed.
+    pub compression: Compression,
     /// Spreads the pauses before dialling again.
     pub entropy: Arc<dyn platform::Entropy + Send + Sync>,
     /// Bounds of queues and waits.
@@ -148,7 +153,7 @@ pub struct Config {
 /// What the host does with what arrives. Called from the transport's threads; a call that blocks holds up that one
 /// peer's connection (TCP then slows the peer down), nothing else.
 pub trait Handler: Send + Sync + 'static {
-    /// Messages from one peer, in the order sent (see the crate's promise). Everything that one read brought comes in one call.
+    /// Messages from one peer, in the order sent (see the crate's promise). Small messages of one read come in one call.
     fn received(&self, group: GroupId, envelopes: Vec<Envelope>);
 
     /// A peer connected and said where it is reached. A host that does not know that peer yet can name it to

@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 use consensus::{Envelope, GroupId, Message, NodeId};
 use parking_lot::Mutex;
 
+use crate::compression_policy::LinkPolicy;
 use crate::lane::{Lane, LanePhase};
 use crate::transport::{Shared, spawn};
 use crate::wire::Purpose;
-use crate::{Limits, PeerAddress, PeerHealth, PeerState};
+use crate::{Compression, Limits, PeerAddress, PeerHealth, PeerState};
 
 /// A connected peer that says nothing for this long, pings unanswered, is cut off or stands still.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
@@ -33,8 +34,15 @@ pub struct Peer {
 }
 
 impl Peer {
-    pub fn new(id: NodeId, address: PeerAddress, limits: &Limits) -> Arc<Peer> {
-        let lane = |purpose| Lane::new(id, address.clone(), purpose, limits.clone());
+    pub fn new(
+        id: NodeId,
+        address: PeerAddress,
+        limits: &Limits,
+        compression: Compression,
+    ) -> Arc<Peer> {
+        let policy = Arc::new(LinkPolicy::new(compression));
+        let lane =
+            |purpose| Lane::new(id, address.clone(), purpose, limits.clone(), policy.clone());
         Arc::new(Peer {
             id,
             messages: lane(Purpose::Messages),
@@ -123,6 +131,8 @@ impl Peer {
             last_error: last_error.or_else(|| self.snapshot_error.lock().clone()),
             feature_level: messages.feature_level,
             bytes_sent: messages.bytes_sent + bulk.bytes_sent,
+            compression_input_bytes: bulk.compression_input_bytes,
+            compression_output_bytes: bulk.compression_output_bytes,
             messages_sent: messages.messages_sent + bulk.messages_sent,
             messages_dropped: messages.messages_dropped + bulk.messages_dropped,
             last_heard,

@@ -7,12 +7,17 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consensus::GroupId;
+use prost::Message as _;
 
+use crate::compression::{Compressor, Decompressor};
 use crate::connection::{Channel, ConnectionError};
 use crate::frame::{self, BODY_BYTES_MAX, Frame, FrameError, Kind};
 use crate::opening::{self, Opened};
 use crate::security::Security;
-use crate::{Handler, JoinReply, JoinRequest, PeerAddress, TransportError, codec, handshake, wire};
+use crate::{
+    Compression, Handler, JoinReply, JoinRequest, PeerAddress, TransportError, codec, handshake,
+    wire,
+};
 
 /// Bytes of a request or its reply unacknowledged for this long: the connection is broken.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,6 +28,8 @@ const JOIN_ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const JOIN_ATTEMPT_MAX: Duration = Duration::from_secs(10);
 /// Pause after no member could answer: an election may be under way.
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
+/// Smaller replies fit the initial TCP congestion window, so compression saves no round trip.
+const COMPRESSED_REPLY_BYTES_MIN: usize = 12 << 10;
 /// Redirects followed in a row before starting over.
 const REDIRECTS_MAX: usize = 8;
 
@@ -86,6 +93,9 @@ pub fn request_join(
 }
 
 /// Asks the member at `address` a small question of the host's; see [`Handler::request`].
+///
+/// `timeout` applies to each step: connecting, TLS, keyfile authentication and the reply. Together
+/// they take five round trips, which must not use up a timeout meant to detect a dead member.
 pub fn peer_request(
     security: &Security,
     address: &PeerAddress,
@@ -96,6 +106,7 @@ pub fn peer_request(
     let message = wire::Request {
         kind: u32::from(kind),
         body: Bytes::copy_from_slice(body),
+        accepts_compression: true,
     };
     let write = |buffer: &mut Vec<u8>| codec::encode_body(buffer, &message);
     let answer = exchange(
@@ -120,6 +131,7 @@ pub fn answer(
     channel: &Channel,
     opening: Frame,
     handler: &dyn Handler,
+    compression: Compression,
 ) -> Result<(), ConnectionError> {
     let mut buffer = Vec::new();
     match opening.kind {
@@ -135,10 +147,9 @@ pub fn answer(
                 .map_err(|_| codec::malformed(Kind::Request, "a request kind above 255"))?;
             match handler.request(kind, &request.body) {
                 Ok(reply) if reply.len() + frame::HEADER_BYTES < BODY_BYTES_MAX => {
-                    let reply = wire::Reply { body: reply.into() };
-                    frame::encode(&mut buffer, Kind::Reply, GroupId(0), |body| {
-                        codec::encode_body(body, &reply)
-                    });
+                    let may_compress =
+                        request.accepts_compression && compression != Compression::Never;
+                    encode_reply(&mut buffer, reply, may_compress)?;
                 }
                 Ok(reply) => handshake::refuse(
                     channel,
@@ -156,6 +167,19 @@ pub fn answer(
         }
     }
     Ok(channel.write_all(&buffer)?)
+}
+
+fn encode_reply(buffer: &mut Vec<u8>, reply: Vec<u8>, may_compress: bool) -> std::io::Result<()> {
+    let reply = wire::Reply { body: reply.into() };
+    let bytes = reply.encoded_len();
+    if may_compress && bytes >= COMPRESSED_REPLY_BYTES_MIN && Compressor::fits(bytes) {
+        Compressor::default().encode(buffer, Kind::Reply, GroupId(0), &reply.encode_to_vec())?;
+    } else {
+        frame::encode(buffer, Kind::Reply, GroupId(0), |body| {
+            codec::encode_body(body, &reply)
+        });
+    }
+    Ok(())
 }
 
 fn ask_to_join(
@@ -187,7 +211,6 @@ fn exchange(
     expected: Kind,
     timeout: Duration,
 ) -> Result<Frame, TransportError> {
-    let deadline = Instant::now() + timeout;
     let mut buffer = Vec::new();
     frame::encode(&mut buffer, kind, GroupId(0), body);
     let exchanged = (|| {
@@ -197,7 +220,8 @@ fn exchange(
         } = opening::dial(security, address, timeout, UNACKNOWLEDGED_TIMEOUT)?;
         channel.write_all(&buffer)?;
         reader.allow(BODY_BYTES_MAX);
-        reader.next_before(deadline)
+        let answer = reader.next_before(Instant::now() + timeout)?;
+        Ok(Decompressor::default().expand(answer, BODY_BYTES_MAX)?)
     })();
     let address = || address.clone();
     match exchanged {

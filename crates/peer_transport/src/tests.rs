@@ -14,6 +14,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::*;
 
+mod compression;
 mod links;
 mod security;
 
@@ -34,6 +35,8 @@ struct Recorder {
 #[derive(Default)]
 struct Seen {
     envelopes: Vec<Envelope>,
+    /// Calls of `received`.
+    deliveries: usize,
     heard: Vec<NodeId>,
     introduced: Vec<(NodeId, PeerAddress)>,
     disconnected: Vec<NodeId>,
@@ -76,7 +79,10 @@ impl Handler for Host {
     fn received(&self, group: GroupId, envelopes: Vec<Envelope>) {
         self.0.wait_while_stalled();
         assert_eq!(group, GROUP);
-        self.0.note(|seen| seen.envelopes.extend(envelopes));
+        self.0.note(|seen| {
+            seen.envelopes.extend(envelopes);
+            seen.deliveries += 1;
+        });
     }
 
     fn heard(&self, peer: NodeId) {
@@ -180,8 +186,16 @@ fn secured_node(
     limits: Limits,
     security: Security,
 ) -> Node {
-    let recorder = Arc::new(Recorder::default());
-    let config = Config {
+    start(Config {
+        limits,
+        security,
+        ..config(listener, cluster, id)
+    })
+}
+
+/// Without compression, so that a test's byte counts do not depend on the measured round trip.
+fn config(listener: TcpListener, cluster: u8, id: u64) -> Config {
+    Config {
         cluster_id: [cluster; 16],
         node_id: NodeId(id),
         advertise: PeerAddress(
@@ -192,10 +206,15 @@ fn secured_node(
         ),
         listener,
         feature_level: 7,
-        security,
+        security: Security::default(),
+        compression: Compression::Never,
         entropy: Arc::new(platform::OsEntropy),
-        limits,
-    };
+        limits: Limits::default(),
+    }
+}
+
+fn start(config: Config) -> Node {
+    let recorder = Arc::new(Recorder::default());
     let transport =
         Transport::start(config, Arc::new(Host(Arc::clone(&recorder)))).expect("starts");
     let address = PeerAddress(transport.local_address().to_string());
@@ -257,10 +276,14 @@ fn heartbeat(from: u64, to: u64, read_round: u64) -> Envelope {
 }
 
 fn append(from: u64, to: u64, bytes: usize) -> Envelope {
+    append_of(from, to, vec![7; bytes])
+}
+
+fn append_of(from: u64, to: u64, payload: Vec<u8>) -> Envelope {
     let entry = Entry {
         index: LogIndex(2),
         term: Term(1),
-        kind: EntryKind::Command(vec![7; bytes].into()),
+        kind: EntryKind::Command(payload.into()),
     };
     let previous = LogPosition {
         index: LogIndex(1),

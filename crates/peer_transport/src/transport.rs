@@ -17,8 +17,8 @@ use crate::outbound::Peer;
 use crate::security::Security;
 use crate::wire::Purpose;
 use crate::{
-    Config, Handler, Limits, PeerAddress, PeerHealth, SnapshotSource, TransportError, inbound,
-    snapshot_stream,
+    Compression, Config, Handler, Limits, PeerAddress, PeerHealth, SnapshotSource, TransportError,
+    inbound, snapshot_stream,
 };
 
 /// Stack of a transport thread; the decoding of a message nests a few levels only.
@@ -39,6 +39,7 @@ pub struct Transport {
 pub struct Shared {
     pub identity: Identity,
     pub security: Security,
+    pub compression: Compression,
     pub limits: Limits,
     pub handler: Arc<dyn Handler>,
     pub entropy: Arc<dyn platform::Entropy + Send + Sync>,
@@ -82,6 +83,7 @@ impl Transport {
                 address: config.advertise,
             },
             security: config.security,
+            compression: config.compression,
             limits: config.limits,
             handler,
             entropy: config.entropy,
@@ -126,7 +128,7 @@ impl Transport {
             if id == self.shared.identity.node_id || peers.contains_key(&id) {
                 continue;
             }
-            let peer = Peer::new(id, address, &self.shared.limits);
+            let peer = Peer::new(id, address, &self.shared.limits, self.shared.compression);
             // Without threads the peer stays unknown; the next call tries again.
             if peer.start(&self.shared).is_ok() {
                 peers.insert(id, peer);

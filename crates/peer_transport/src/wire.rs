@@ -71,6 +71,9 @@ pub struct HelloReply {
     pub version: u32,
     #[prost(uint32, tag = "4")]
     pub feature_level: u32,
+    /// The dialer may send `Compressed` frames.
+    #[prost(bool, tag = "5")]
+    pub accepts_compression: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -349,6 +352,9 @@ pub struct Request {
     pub kind: u32,
     #[prost(bytes = "bytes", tag = "2")]
     pub body: Bytes,
+    /// The reply may be a `Compressed` frame.
+    #[prost(bool, tag = "3")]
+    pub accepts_compression: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

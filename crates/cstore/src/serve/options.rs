@@ -156,6 +156,10 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "MIB", default_value_t = 16)]
     #[arg(help_heading = "Replication")]
     pub snapshot_mib_per_second: u64,
+    /// When to compress the log entries that this member sends to other members.
+    #[arg(long, value_name = "WHEN", value_enum, default_value_t = PeerCompressionOption::Auto)]
+    #[arg(help_heading = "Replication")]
+    pub peer_compression: PeerCompressionOption,
     /// Maximum size of the WAL retained for lagging members; a member that is further behind
     /// receives a snapshot.
     #[arg(long, value_name = "MIB", default_value_t = 512)]
@@ -223,6 +227,18 @@ pub(crate) enum TransactionLevel {
     Snapshot,
     /// Strict serializability.
     Strict,
+}
+
+/// When replication traffic is compressed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum PeerCompressionOption {
+    /// On links with a round-trip time of 2 ms or more.
+    Auto,
+    /// On all links.
+    Always,
+    /// On no link.
+    Never,
 }
 
 /// How the program's log is written.

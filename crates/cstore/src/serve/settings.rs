@@ -8,12 +8,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::{HistoryLimits, MEMORY_BYTES_MIN, MemoryBudget, NodeConfig, Notices};
+use node::{HistoryLimits, MEMORY_BYTES_MIN, MemoryBudget, NodeConfig, Notices, PeerCompression};
 use server::{BadLevel, Levels, LogFormat, ProgramLog};
 
 use super::addresses::NodeAddresses;
 use super::journal;
-use super::options::{ConfigError, LogFormatOption, ServeOptions, TransactionLevel};
+use super::options::{
+    ConfigError, LogFormatOption, PeerCompressionOption, ServeOptions, TransactionLevel,
+};
 use super::security::{Protection, ProtectionError};
 
 /// Length of a consensus tick.
@@ -172,6 +174,11 @@ fn node_config(
         leases: options.leases,
         feature_level: options.hold_feature_level.unwrap_or(node::FEATURE_LEVEL),
         snapshot_bytes_per_second: mib(options.snapshot_mib_per_second),
+        peer_compression: match options.peer_compression {
+            PeerCompressionOption::Auto => PeerCompression::Auto,
+            PeerCompressionOption::Always => PeerCompression::Always,
+            PeerCompressionOption::Never => PeerCompression::Never,
+        },
         archive_dir: options.archive_dir.clone(),
         history: HistoryLimits {
             bytes: mib(options.change_history_mib),

@@ -180,6 +180,12 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "snapshot_bytes_per_second: 3145728",
     ),
     (
+        "--peer-compression=always",
+        r#"peer_compression = "always""#,
+        r#"peer_compression = "never""#,
+        "peer_compression: Always",
+    ),
+    (
         "--log-retained-mib=0",
         "log_retained_mib = 0",
         "log_retained_mib = 4",

@@ -387,6 +387,7 @@ fn start_transport<D: Disk>(
         listener,
         feature_level: FEATURE_LEVEL,
         security: node.security.clone(),
+        compression: node.peer_compression,
         entropy,
         limits,
     };

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use super::*;
 
 /// Passes bytes on from `address` to `target`, within what the test allows.
-struct Link {
-    address: PeerAddress,
+pub(super) struct Link {
+    pub address: PeerAddress,
     state: Arc<LinkState>,
 }
 
@@ -18,10 +18,17 @@ struct LinkState {
     /// The byte of each connection to damage.
     damaged: AtomicU64,
     changed: (Mutex<()>, Condvar),
+    /// Added in each direction.
+    delay: Duration,
+    accepted: Mutex<Vec<TcpStream>>,
 }
 
 impl Link {
     fn to(target: &PeerAddress) -> Link {
+        Link::with_delay(target, Duration::ZERO)
+    }
+
+    pub fn with_delay(target: &PeerAddress, delay: Duration) -> Link {
         let listener = bind("127.0.0.1:0").expect("a free port");
         let address = PeerAddress(listener.local_addr().expect("bound").to_string());
         let state = Arc::new(LinkState {
@@ -29,11 +36,17 @@ impl Link {
             mute: AtomicBool::new(false),
             damaged: AtomicU64::new(u64::MAX),
             changed: Default::default(),
+            delay,
+            accepted: Mutex::default(),
         });
         let (target, shared) = (target.clone(), Arc::clone(&state));
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 let from = stream.expect("accepts");
+                shared
+                    .accepted
+                    .lock()
+                    .push(from.try_clone().expect("clones"));
                 let to = TcpStream::connect(&target.0).expect("the target listens");
                 let back = (
                     to.try_clone().expect("clones"),
@@ -45,6 +58,12 @@ impl Link {
             }
         });
         Link { address, state }
+    }
+
+    pub fn reset_connections(&self) {
+        for stream in self.state.accepted.lock().drain(..) {
+            let _ = stream.shutdown(Shutdown::Both);
+        }
     }
 
     fn set(&self, change: impl FnOnce(&LinkState)) {
@@ -68,6 +87,7 @@ impl LinkState {
                 self.changed.1.wait(&mut held);
             }
             drop(held);
+            std::thread::sleep(self.delay);
             let damaged = self.damaged.load(Ordering::Acquire) as usize;
             if forward && (passed..passed + count).contains(&damaged) {
                 bytes[damaged - passed] ^= 1;

@@ -281,6 +281,7 @@ fn older_version(id: u64) -> PeerAddress {
                     node_id: id,
                     version: PROTOCOL_VERSION_MAX,
                     feature_level: 1,
+                    accepts_compression: false,
                 };
                 let mut bytes = Vec::new();
                 frame::encode(&mut bytes, frame::Kind::HelloReply, GroupId(0), |body| {

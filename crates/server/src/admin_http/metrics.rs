@@ -276,6 +276,18 @@ fn peers(text: &mut String, diagnostics: &Diagnostics) {
         &|at| Some(all[at].bytes_sent as f64),
     );
     family(
+        "cstore_peer_compression_input_bytes_total",
+        "Bytes of log entries compressed for the peer, before compression.",
+        "counter",
+        &|at| Some(all[at].compression_input_bytes as f64),
+    );
+    family(
+        "cstore_peer_compression_output_bytes_total",
+        "Bytes of log entries compressed for the peer, after compression.",
+        "counter",
+        &|at| Some(all[at].compression_output_bytes as f64),
+    );
+    family(
         "cstore_peer_messages_dropped_total",
         "Messages to the peer dropped because of a full queue or a broken connection.",
         "counter",

@@ -180,6 +180,8 @@ fn health(state: PeerState) -> PeerHealth {
         last_error: (state == PeerState::Unreachable).then(|| "refused".to_owned()),
         feature_level: None,
         bytes_sent: 0,
+        compression_input_bytes: 0,
+        compression_output_bytes: 0,
         messages_sent: 0,
         messages_dropped: 0,
         last_heard: None,

@@ -1,0 +1,162 @@
+//! Decides which appends are compressed: those on a distant link, while they keep shrinking.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Links within a data center are faster than this, and have more bandwidth than a CPU compresses.
+const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(2);
+/// Smaller batches, by [`crate::codec::envelope_bytes`], hold almost nothing but framing.
+const BATCH_BYTES_MIN: usize = 256;
+/// The saving is evaluated after this much input.
+const SAMPLE_BYTES: usize = 64 << 10;
+/// A sample that did not shrink by an eighth suspends compression. The pause starts short, so that
+/// an occasional image does not cost the saving on the documents after it, and doubles from there.
+const PAUSE_BYTES_MIN: usize = 64 << 10;
+const PAUSE_BYTES_MAX: usize = 4 << 20;
+
+/// When a member compresses what it sends. It accepts compressed frames regardless.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Compression {
+    /// Appends to peers with a round-trip time of 2 ms or more, and large replies.
+    #[default]
+    Auto,
+    /// Appends to all peers, and large replies.
+    Always,
+    /// Neither appends nor replies.
+    Never,
+}
+
+/// The decision for one peer. Its control connection measures; its append connection asks.
+pub struct LinkPolicy {
+    compression: Compression,
+    /// The minimum, because a busy CPU delays single pings even on loopback.
+    shortest_round_trip_micros: AtomicU64,
+}
+
+impl LinkPolicy {
+    const UNMEASURED: u64 = u64::MAX;
+
+    pub fn new(compression: Compression) -> Self {
+        LinkPolicy {
+            compression,
+            shortest_round_trip_micros: AtomicU64::new(Self::UNMEASURED),
+        }
+    }
+
+    pub fn record_round_trip(&self, round_trip: Duration) {
+        let micros = u64::try_from(round_trip.as_micros()).unwrap_or(Self::UNMEASURED);
+        self.shortest_round_trip_micros
+            .fetch_min(micros, Ordering::Relaxed);
+    }
+
+    /// After a reconnection, the same host name may lead elsewhere.
+    pub fn forget_round_trips(&self) {
+        self.shortest_round_trip_micros
+            .store(Self::UNMEASURED, Ordering::Relaxed);
+    }
+
+    /// Whether a batch of appends of this size is worth compressing.
+    pub fn compresses(&self, batch_bytes: usize) -> bool {
+        batch_bytes >= BATCH_BYTES_MIN
+            && match self.compression {
+                Compression::Auto => self.is_distant(),
+                Compression::Always => true,
+                Compression::Never => false,
+            }
+    }
+
+    fn is_distant(&self) -> bool {
+        let micros = self.shortest_round_trip_micros.load(Ordering::Relaxed);
+        micros != Self::UNMEASURED && Duration::from_micros(micros) >= DISTANT_ROUND_TRIP
+    }
+}
+
+/// Suspends compression on one connection while its data is incompressible.
+#[derive(Default)]
+pub struct SavingsMonitor {
+    sample_input_bytes: usize,
+    sample_output_bytes: usize,
+    /// The length of the latest pause; 0 after a sample that shrank.
+    pause_bytes: usize,
+    pause_bytes_left: usize,
+}
+
+impl SavingsMonitor {
+    /// Whether this batch is sent uncompressed; if so, it counts towards the end of the pause.
+    pub fn skips(&mut self, batch_bytes: usize) -> bool {
+        let is_paused = self.pause_bytes_left > 0;
+        self.pause_bytes_left = self.pause_bytes_left.saturating_sub(batch_bytes);
+        is_paused
+    }
+
+    pub fn record(&mut self, input_bytes: usize, output_bytes: usize) {
+        self.sample_input_bytes += input_bytes;
+        self.sample_output_bytes += output_bytes;
+        if self.sample_input_bytes < SAMPLE_BYTES {
+            return;
+        }
+        let input = std::mem::take(&mut self.sample_input_bytes);
+        let output = std::mem::take(&mut self.sample_output_bytes);
+        self.pause_bytes = if output > input - input / 8 {
+            (2 * self.pause_bytes).clamp(PAUSE_BYTES_MIN, PAUSE_BYTES_MAX)
+        } else {
+            0
+        };
+        self.pause_bytes_left = self.pause_bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn auto_follows_the_shortest_round_trip_of_the_connection() {
+        let policy = LinkPolicy::new(Compression::Auto);
+        assert!(!policy.compresses(4096), "not measured yet");
+        policy.record_round_trip(Duration::from_millis(80));
+        assert!(policy.compresses(4096) && !policy.compresses(BATCH_BYTES_MIN - 1));
+        policy.record_round_trip(Duration::from_micros(100));
+        policy.record_round_trip(Duration::from_millis(80));
+        assert!(!policy.compresses(4096), "one slow ping is not distance");
+        policy.forget_round_trips();
+        policy.record_round_trip(DISTANT_ROUND_TRIP);
+        assert!(policy.compresses(4096));
+    }
+
+    #[test]
+    fn always_and_never_ignore_the_round_trip() {
+        for (compression, millis) in [(Compression::Always, 0), (Compression::Never, 300)] {
+            let policy = LinkPolicy::new(compression);
+            policy.record_round_trip(Duration::from_millis(millis));
+            assert_eq!(policy.compresses(4096), compression == Compression::Always);
+        }
+    }
+
+    #[test]
+    fn incompressible_data_is_only_sampled_until_it_shrinks_again() {
+        let mut monitor = SavingsMonitor::default();
+        let mut compressed_of = |batches: usize, output_bytes: usize| {
+            let mut compressed = 0;
+            for _ in 0..batches {
+                if !monitor.skips(4096) {
+                    monitor.record(4096, output_bytes);
+                    compressed += 1;
+                }
+            }
+            compressed
+        };
+        let sample = SAMPLE_BYTES / 4096;
+        let pauses = [1, 2, 4, 8, 16, 32, 64, 64];
+        for pause in pauses {
+            assert_eq!(compressed_of((1 + pause) * sample, 4000), sample);
+        }
+        assert_eq!(compressed_of(10 * sample, 3500), 10 * sample);
+        assert_eq!(compressed_of(sample, 4000), sample);
+        assert_eq!(
+            compressed_of(10 * sample, 3500),
+            9 * sample,
+            "a short pause"
+        );
+    }
+}

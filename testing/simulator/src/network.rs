@@ -44,9 +44,14 @@ impl NetworkConditions {
     };
 }
 
+/// The time that a message travels varies by one part in this many around a link's distance.
+const JITTER_PARTS: Micros = 20;
+
 /// The way from one machine to another.
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {
+    /// The mean time that a message travels, in addition to the delay of the conditions.
+    distance: Micros,
     /// Nothing passes.
     cut: bool,
     /// Nothing arrives before this time.
@@ -86,6 +91,14 @@ impl Network {
     /// How messages fare from now on.
     pub fn set_conditions(&mut self, conditions: NetworkConditions) {
         self.conditions = conditions;
+    }
+
+    /// Places two machines this far apart. Messages, pings and connection resets travel the
+    /// distance; snapshots, joins and clients do not.
+    pub fn set_round_trip(&mut self, a: usize, b: usize, round_trip: Micros) {
+        for way in [(a, b), (b, a)] {
+            self.links.entry(way).or_default().distance = round_trip / 2;
+        }
     }
 
     /// Lets nothing pass from one machine to the other, or all again.
@@ -132,10 +145,26 @@ impl Network {
             .within(conditions.delay_min..conditions.delay_max + 1)
     }
 
+    /// A time that the way from one machine to another takes.
+    pub fn delay_between(&mut self, from: usize, to: usize) -> Micros {
+        let distance = self.links.get(&(from, to)).map_or(0, |link| link.distance);
+        if distance == 0 {
+            return self.delay();
+        }
+        let jitter = distance / JITTER_PARTS;
+        self.delay() + self.random.within(distance - jitter..distance + jitter + 1)
+    }
+
+    /// When the last message in order arrives that was sent from one machine to the other.
+    pub fn last_arrival(&self, from: usize, to: usize) -> Micros {
+        let link = self.links.get(&(from, to));
+        link.map_or(0, |link| link.last_arrival)
+    }
+
     /// Decides what becomes of a message.
     pub fn send(&mut self, from: usize, to: usize, now: Micros) -> Delivery {
         let conditions = self.conditions;
-        let mut delay = self.delay();
+        let mut delay = self.delay_between(from, to);
         if self.random.chance(conditions.straggling_permille, 1_000) {
             delay += self.random.within(1_000..400_000);
         }

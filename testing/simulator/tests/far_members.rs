@@ -1,121 +1,237 @@
-//! How many terms it takes to replace a leader that was killed, among members near each other and far apart.
+//! Failover between distant members: the time until the next write is acknowledged, and the number
+//! of terms that it takes.
 //!
-//! More than one means that somebody gave up before the votes could be there, or that two campaigned at once: each such term
-//! is a round trip and more without a leader.
+//! The aim is five round trips after detection, in one term, nine times in ten. Four are the
+//! minimum: pre-vote, vote, the new leader's first entry and the write. Detection ends when the
+//! first voter starts a pre-vote.
+//!
+//! `FAILOVER_SEEDS=25 cargo test -p simulator far_members -- --nocapture` prints a larger sample.
 
 use std::sync::Arc;
 
-use crate::clusters::{SECOND, nothing, until};
+use consensus::{Replica, RoleName};
+use node::ProposeOutcome;
 use parking_lot::Mutex;
 use simulator::clock::Micros;
 use simulator::faults::leader;
-use simulator::network::NetworkConditions;
 use simulator::world::{Death, World};
+use state_machine::Command;
 
-/// Clusters of each kind.
-const SEEDS: u64 = 8;
-/// Leaders killed one after another in one cluster.
-const KILLS: usize = 3;
+use crate::clusters::{SECOND, formed, nothing, unformed, until};
 
-fn term(world: &World, at: usize) -> u64 {
-    let node = world.machines[at].node.as_ref();
-    node.map_or(0, |node| node.replica().term().0)
+const MS: Micros = 1_000;
+/// The time between two writes before a failure, which leave the followers' logs unequal.
+const WRITE_PERIOD: Micros = 20 * MS;
+
+/// The region of each voter.
+type Layout = &'static [usize];
+
+/// Regions 0, 1 and 2 form a triangle with unequal sides. All other pairs are the full round trip
+/// apart.
+const LAYOUTS: [(&str, Layout); 5] = [
+    ("3 equidistant", &[3, 4, 5]),
+    ("1+1+1", &[0, 1, 2]),
+    ("2+1", &[0, 0, 2]),
+    ("5 equidistant", &[3, 4, 5, 6, 7]),
+    ("2+2+1", &[0, 0, 1, 1, 2]),
+];
+
+fn round_trip_between(a: usize, b: usize, longest: Micros) -> Micros {
+    match (a.min(b), a.max(b)) {
+        _ if a == b => 0,
+        (0, 1) => longest * 4 / 10,
+        (1, 2) => longest * 8 / 10,
+        _ => longest,
+    }
 }
 
-/// What it took to replace a leader: terms, and the time until the next one takes writes.
-struct Election {
+/// The seed also decides in which region the first leader is.
+fn cluster(seed: u64, layout: Layout, longest: Micros) -> World {
+    let mut world = unformed(seed, layout.len(), 1, 0);
+    let region = |at: usize| layout[(at + seed as usize) % layout.len()];
+    for a in 0..layout.len() {
+        for b in 0..a {
+            let round_trip = round_trip_between(region(a), region(b), longest);
+            world.network.set_round_trip(a, b, round_trip);
+        }
+    }
+    formed(world)
+}
+
+fn pass(world: &mut World, time: Micros) {
+    let end = world.now + time;
+    world.run(end, |_| false, nothing).expect("no finding");
+}
+
+fn replica(world: &World, at: usize) -> &Replica {
+    world.machines[at].node.as_ref().expect("it runs").replica()
+}
+
+fn write(world: &mut World, at: usize) -> Arc<Mutex<Option<ProposeOutcome>>> {
+    let outcome = Arc::new(Mutex::new(None));
+    let slot = outcome.clone();
+    let node = world.machines[at].node.as_ref().expect("it runs");
+    let done = Box::new(move |outcome| *slot.lock() = Some(outcome));
+    node.propose(Command::time_mark(1).encode(), done);
+    world.poke(at);
+    outcome
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Failure {
+    /// The leader's process dies and its connections are reset.
+    Killed,
+    /// The leader is partitioned without notice, and its messages in flight are lost.
+    CutOff,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Failover {
     terms: u64,
-    time: Micros,
+    detection: Micros,
+    /// From detection until a write is acknowledged.
+    recovery: Micros,
 }
 
-/// Kills one leader after another of a cluster whose members' messages take `way` to arrive.
-fn elections(seed: u64, members: usize, way: Micros) -> Vec<Election> {
-    let mut world = crate::clusters::cluster(seed, members, 1, 0);
-    world.network.set_conditions(NetworkConditions {
-        delay_min: way,
-        delay_max: way + way / 10 + 100,
-        ..NetworkConditions::FAIR
-    });
-    let mut found = Vec::new();
-    for _ in 0..KILLS {
-        // Everybody is up, follows and has heard so.
-        let rest = world.now + 3 * SECOND;
-        world.run(rest, |_| false, nothing).expect("no finding");
-        assert!(until(&mut world, |world| leader(world).is_some()));
-        let old = leader(&world).expect("somebody leads");
-        let (before, since) = (term(&world, old), world.now);
-        world.hosts[old].off = true;
-        world.die(old, Death::Killed).expect("no finding");
-        assert!(until(&mut world, |world| leader(world).is_some()));
-        let new = leader(&world).expect("somebody leads");
-        found.push(Election {
-            terms: term(&world, new) - before,
-            time: world.now - since,
-        });
-        world.hosts[old].off = false;
-        world.plan_start(1_000, old);
+/// Makes a leader under load fail, measures the failover, and brings the member back.
+fn fail_over(world: &mut World, failure: Failure) -> Failover {
+    pass(world, 2 * SECOND);
+    let old = leader(world).expect("the cluster has a leader");
+    for _ in 0..10 {
+        write(world, old);
+        pass(world, WRITE_PERIOD);
     }
-    found
+    let others: Vec<usize> = (0..world.machines.len()).filter(|at| *at != old).collect();
+    let (term, failed_at) = (replica(world, old).term(), world.now);
+    match failure {
+        Failure::Killed => {
+            world.hosts[old].off = true;
+            world.die(old, Death::Killed).expect("no finding");
+        }
+        Failure::CutOff => {
+            for other in &others {
+                world.network.cut(old, *other, true);
+                world.network.cut(*other, old, true);
+            }
+        }
+    }
+    assert!(until(world, |world| {
+        let mut roles = others.iter().map(|at| replica(world, *at).role());
+        roles.any(|role| role == RoleName::PreCandidate)
+    }));
+    let detected_at = world.now;
+    let successor = |world: &World| leader(world).filter(|at| *at != old);
+    let new = loop {
+        assert!(until(world, |world| successor(world).is_some()));
+        let new = successor(world).expect("it was just found");
+        let outcome = write(world, new);
+        assert!(until(world, |_| outcome.lock().is_some()));
+        if matches!(*outcome.lock(), Some(ProposeOutcome::Applied { .. })) {
+            break new;
+        }
+    };
+    let failover = Failover {
+        terms: replica(world, new).term().0 - term.0,
+        detection: detected_at - failed_at,
+        recovery: world.now - detected_at,
+    };
+    world.network.mend();
+    world.hosts[old].off = false;
+    world.plan_start(MS, old);
+    failover
 }
 
-/// Elections that took one term, and all of them; prints what the others took.
-fn in_one_term(members: usize, way: Micros, seeds: u64) -> (usize, usize) {
-    let found: Vec<Election> = (0..seeds)
-        .flat_map(|seed| elections(seed, members, way))
-        .collect();
-    let mut times: Vec<Micros> = found.iter().map(|election| election.time / 1_000).collect();
-    times.sort_unstable();
-    let mut terms: Vec<u64> = found.iter().map(|election| election.terms).collect();
-    terms.sort_unstable();
-    let one = terms.iter().filter(|terms| **terms == 1).count();
-    println!(
-        "{members} members, {} ms there and back: {one} of {} elections in one term, at most {} terms; {} ms in the middle, \
-         {} ms at most",
-        way * 2 / 1_000,
-        terms.len(),
-        terms[terms.len() - 1],
-        times[times.len() / 2],
-        times[times.len() - 1],
-    );
-    (one, terms.len())
+/// Prints a row of the table for each layout and kind of failure, and returns all failovers.
+fn measure(round_trip: Micros) -> Vec<Failover> {
+    let seeds = std::env::var("FAILOVER_SEEDS").map_or(1, |it| it.parse().expect("a number"));
+    let mut all = Vec::new();
+    for (name, layout) in LAYOUTS {
+        let (mut killed, mut cut_off) = (Vec::new(), Vec::new());
+        for seed in 0..seeds {
+            let mut world = cluster(seed, layout, round_trip);
+            for _ in 0..2 {
+                killed.push(fail_over(&mut world, Failure::Killed));
+                cut_off.push(fail_over(&mut world, Failure::CutOff));
+            }
+        }
+        for (failure, found) in [("killed", killed), ("cut off", cut_off)] {
+            let summary = summary(&found, round_trip);
+            println!("{} ms, {name}, {failure}: {summary}", round_trip / MS);
+            all.extend(found);
+        }
+    }
+    println!("{} ms, all: {}", round_trip / MS, summary(&all, round_trip));
+    all
 }
 
-/// A far follower asks the leader, which asks the others: two round trips, which may be longer than an election timeout.
+fn summary(found: &[Failover], round_trip: Micros) -> String {
+    let percentile = |percent: usize, of: fn(&Failover) -> Micros| {
+        let mut times: Vec<Micros> = found.iter().map(of).collect();
+        times.sort_unstable();
+        times[(times.len() * percent).div_ceil(100) - 1]
+    };
+    let [median, high, most] = [50, 90, 100]
+        .map(|percent| percentile(percent, |it| it.recovery) as f64 / round_trip as f64);
+    format!(
+        "of {}, {} in one term and {} within the aim; median detection {} ms; then {median:.1} \
+         (median), {high:.1} (p90), {most:.1} (max) round trips",
+        found.len(),
+        found.iter().filter(|it| it.terms == 1).count(),
+        within_aim(found, round_trip),
+        percentile(50, |it| it.detection) / MS,
+    )
+}
+
+fn within_aim(found: &[Failover], round_trip: Micros) -> usize {
+    let meets = |it: &&Failover| it.terms == 1 && it.recovery <= 5 * round_trip;
+    found.iter().filter(meets).count()
+}
+
+fn assert_aim(round_trip: Micros) {
+    let found = measure(round_trip);
+    let met = within_aim(&found, round_trip);
+    assert!(met * 10 >= found.len() * 9, "{met} of {found:?}");
+}
+
 #[test]
-fn a_read_at_a_far_member_is_answered_however_long_that_takes() {
-    let mut world = crate::clusters::cluster(1, 3, 1, 0);
-    for way in [80_000, 140_000] {
-        world.network.set_conditions(NetworkConditions {
-            delay_min: way,
-            delay_max: way + 1_000,
-            ..NetworkConditions::FAIR
-        });
-        let rest = world.now + 3 * SECOND;
-        world.run(rest, |_| false, nothing).expect("no finding");
-        let leader = leader(&world).expect("somebody leads");
-        let follower = (leader + 1) % 3;
-        let answer = Arc::new(Mutex::new(None));
-        let told = answer.clone();
-        let node = world.machines[follower].node.as_ref().expect("it runs");
-        node.read_index(Box::new(move |read| *told.lock() = Some(read)));
-        world.poke(follower);
-        assert!(until(&mut world, |_| answer.lock().is_some()));
-        assert!(matches!(*answer.lock(), Some(Ok(_))), "{way} us apart");
-    }
+fn failover_meets_the_aim_at_20_ms() {
+    assert_aim(20 * MS);
 }
 
 #[test]
-fn nine_elections_of_ten_take_one_term_however_far_the_members_are() {
-    let clusters = [
-        (3, 200),
-        (3, 80_000),
-        (3, 140_000),
-        (5, 200),
-        (5, 80_000),
-        (5, 140_000),
-    ];
-    let found = clusters.map(|(members, way)| in_one_term(members, way, SEEDS));
-    for ((one, all), cluster) in found.into_iter().zip(clusters) {
-        assert!(one * 10 >= all * 9, "{one} of {all}: {cluster:?}");
-    }
+fn failover_meets_the_aim_at_80_ms() {
+    assert_aim(80 * MS);
+}
+
+#[test]
+fn failover_meets_the_aim_at_150_ms() {
+    assert_aim(150 * MS);
+}
+
+#[test]
+fn failover_meets_the_aim_at_300_ms() {
+    assert_aim(300 * MS);
+}
+
+/// On a LAN, syncs and ticks outweigh the round trips.
+#[test]
+fn failover_on_a_lan_takes_one_term_and_little_more_than_detection() {
+    let found = measure(MS);
+    let quick = |it: &&Failover| it.terms == 1 && it.detection + it.recovery <= 320 * MS;
+    assert!(found.iter().filter(quick).count() * 10 >= found.len() * 9);
+}
+
+/// A follower asks the leader, which asks a quorum: two round trips.
+#[test]
+fn a_read_at_a_distant_follower_is_answered() {
+    let mut world = cluster(1, LAYOUTS[0].1, 300 * MS);
+    pass(&mut world, SECOND);
+    let follower = (leader(&world).expect("the cluster has a leader") + 1) % 3;
+    let answer = Arc::new(Mutex::new(None));
+    let slot = answer.clone();
+    let node = world.machines[follower].node.as_ref().expect("it runs");
+    node.read_index(Box::new(move |read| *slot.lock() = Some(read)));
+    world.poke(follower);
+    assert!(until(&mut world, |_| answer.lock().is_some()));
+    assert!(matches!(*answer.lock(), Some(Ok(_))));
 }

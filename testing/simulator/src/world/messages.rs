@@ -84,8 +84,8 @@ impl World {
         self.network.reset(a, b);
         for (at, other) in [(a, b), (b, a)] {
             if let Some(peer) = self.machines[other].member() {
+                let after = self.network.delay_between(other, at);
                 let at = self.process(at);
-                let after = self.network.delay();
                 self.plan(after, Event::Disconnect { at, peer });
             }
         }

@@ -361,9 +361,14 @@ impl World {
             if other != at && self.machines[other].node.is_some() && !self.network.is_cut(at, other)
             {
                 let peer = member;
+                let after = self.network.delay_between(at, other);
+                let drained = self.network.last_arrival(at, other);
                 let at = self.process(other);
-                let after = self.network.delay();
                 self.plan(after, Event::Disconnect { at, peer });
+                // Each connection reports its end, and the one with the messages does so last.
+                if drained > self.now + after {
+                    self.queue.plan(drained, Event::Disconnect { at, peer });
+                }
             }
         }
         let after = restart_after.unwrap_or_else(|| match self.pace.chance(1, 4) {

@@ -14,6 +14,11 @@ pub fn nothing(_: &mut World, _: Event) -> CheckResult {
 
 /// A cluster of voters near each other, with clients that do so many things.
 pub fn cluster(seed: u64, members: usize, clients: usize, operations: u32) -> World {
+    formed(unformed(seed, members, clients, operations))
+}
+
+/// The machines of a cluster, about to start.
+pub fn unformed(seed: u64, members: usize, clients: usize, operations: u32) -> World {
     let mut random = Random::new(seed);
     let workload = Mixed::new(&mut random.split("workloads"), operations);
     let clients = Clients::new(clients, workload, random.split("clients"));
@@ -31,6 +36,12 @@ pub fn cluster(seed: u64, members: usize, clients: usize, operations: u32) -> Wo
         world.add_machine(at == 0, node::FEATURE_LEVEL);
         world.plan_start(1_000 * (at as Micros + 1), at);
     }
+    world
+}
+
+/// Runs until every machine is a voter.
+pub fn formed(mut world: World) -> World {
+    let members = world.machines.len();
     assert!(until(&mut world, |world| voters_of_leader(world) == members));
     world
 }

@@ -18,6 +18,9 @@ pub struct Config {
     pub election_ticks_min: u32,
     /// The longest election timeout.
     pub election_ticks_max: u32,
+    /// Keeps election timeouts and check-quorum from growing with [`Input::RoundTrip`]. Waits for
+    /// replies allow for the round trip in either case.
+    pub fixed_election_timeout: bool,
     /// A leader is heard of at least this often.
     pub heartbeat_ticks: u32,
     /// Entries in one append request weigh at most this (a single larger entry goes alone).
@@ -51,6 +54,7 @@ impl Config {
             seed,
             election_ticks_min: 15,
             election_ticks_max: 30,
+            fixed_election_timeout: false,
             heartbeat_ticks: 5,
             append_bytes_max: 1 << 20,
             inflight_messages_max: 64,
@@ -170,6 +174,14 @@ pub enum Input {
     /// A message of this peer is arriving but not whole yet. A leader that sends something large is heard, or its heartbeats,
     /// which stand behind it in the connection, would be missed. Promises nothing but that the peer is alive.
     PeerHeard(NodeId),
+    /// A sample of the network round trip to a member. The host measures every member regularly,
+    /// whatever the roles.
+    RoundTrip {
+        /// The member that answered.
+        peer: NodeId,
+        /// The time until its answer, rounded down.
+        ticks: u32,
+    },
     /// The connection to or from this peer was reset.
     PeerDisconnected(NodeId),
     /// The answer to [`crate::Effects::fetch`].

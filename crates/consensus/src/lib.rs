@@ -25,6 +25,7 @@
 //! campaign within two ticks, with quick retries. If the leader lives after all, it and whoever still hears
 //! it refuse, and the next heartbeat ends the matter. Two that campaign at once do not split the vote: the one with the
 //! longer log, or else the higher priority or id, refuses the other its pre-vote.
+//! Timeouts grow with the measured round trips to the leader and the voters ([`Input::RoundTrip`]).
 //! Replicas that saw a silent leader come back, or their own disk take long over a vote, wait longer from then on, within
 //! bounds: on a busy machine every other leader would be as slow.
 //! Voters of a lower priority wait longer, and hand over once a voter of a higher one has been ready for a while.

@@ -13,6 +13,7 @@ use crate::effects::{Effects, Persist};
 use crate::input::{Config, HardState, Input, Recovered};
 use crate::leader_election::patience::Patience;
 use crate::leader_election::priority::Precedence;
+use crate::leader_election::reply_times::ReplyTimes;
 use crate::leader_election::round_trip::RoundTrips;
 use crate::leader_election::timer::{ElectionTimer, TimeoutRange};
 use crate::linearizable_reads::forwarded::ForwardedReads;
@@ -61,6 +62,7 @@ pub struct Replica {
     pub(crate) role: Role,
     pub(crate) precedence: Precedence,
     pub(crate) round_trips: RoundTrips,
+    pub(crate) reply_times: ReplyTimes,
     pub(crate) patience: Patience,
     /// As the host says.
     pub(crate) disk_full: bool,
@@ -155,6 +157,7 @@ impl Replica {
             }),
             precedence: Precedence::default(),
             round_trips: RoundTrips::default(),
+            reply_times: ReplyTimes::default(),
             patience: Patience::default(),
             disk_full: false,
             leader_heard_ticks: 0,
@@ -217,6 +220,7 @@ impl Replica {
                 self.log.evict(self.applied);
             }
             Input::PeerHeard(peer) => self.peer_heard(peer),
+            Input::RoundTrip { peer, ticks } => self.round_trip_measured(peer, ticks),
             Input::PeerDisconnected(peer) => self.peer_disconnected(peer),
             Input::EntriesFetched { to, entries } => self.entries_fetched(to, entries),
             Input::SnapshotSent {
@@ -240,7 +244,7 @@ impl Replica {
 
     fn tick(&mut self) {
         self.durability.tick();
-        self.round_trips.tick(self.config.election_ticks_max);
+        self.reply_times.tick(self.config.election_ticks_max);
         self.patience.tick(&self.config);
         self.tick_forwarded_reads();
         self.tick_precedence();
@@ -269,12 +273,12 @@ impl Replica {
         match message {
             Message::PreVoteRequest { last } => return self.pre_vote_requested(from, term, last),
             Message::PreVoteReply { granted } => {
-                self.round_trips.answered(from);
+                self.reply_times.answered(from);
                 if granted {
                     return self.pre_vote_granted(from, term);
                 }
             }
-            Message::VoteReply { .. } => self.round_trips.answered(from),
+            Message::VoteReply { .. } => self.reply_times.answered(from),
             Message::VoteRequest {
                 transfer: false, ..
             } if (term > self.term || self.config.lease_ticks.is_some()) && self.hears_leader() => {

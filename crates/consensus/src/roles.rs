@@ -10,6 +10,7 @@ use crate::linearizable_reads::forwarded::ForwardedReads;
 use crate::linearizable_reads::lease::Lease;
 use crate::linearizable_reads::rounds::ReadRounds;
 use crate::log_replication::progress::Progress;
+use crate::messages::AppendOutcome;
 use crate::position::{LogIndex, NodeId, PersistPosition};
 
 /// The part a replica plays, as told to others.
@@ -49,6 +50,8 @@ pub(crate) struct PreCandidate {
     pub(crate) timer: ElectionTimer,
     /// A better candidate asks too: this one does not campaign before its timer is due.
     pub(crate) stands_back: bool,
+    /// The request was repeated, so a refusal may still be followed by a grant.
+    pub(crate) repeated: bool,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -57,6 +60,8 @@ pub(crate) struct Candidate {
     pub(crate) timer: ElectionTimer,
     /// The own vote counts once this is durable.
     pub(crate) own_vote_at: PersistPosition,
+    /// Voters' rejections of the first append, sent ahead with their votes.
+    pub(crate) early_rejections: BTreeMap<NodeId, AppendOutcome>,
 }
 
 #[derive(Clone, Debug, Hash)]

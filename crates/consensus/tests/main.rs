@@ -1,6 +1,7 @@
 //! The crate's integration tests, in one executable: they are linked once and run in parallel.
 
 mod cluster;
+mod distant_members;
 mod exploration;
 mod explorer;
 mod golden;

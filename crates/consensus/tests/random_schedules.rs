@@ -347,6 +347,10 @@ impl Schedule {
             _ => {
                 let other = self.dice.pick(&ids).unwrap();
                 self.cluster.step(id, Input::PeerDisconnected(other));
+                // The new connection is measured. Safety must hold whatever the result.
+                let ticks = self.dice.roll(4) as u32;
+                let peer = other;
+                self.cluster.step(id, Input::RoundTrip { peer, ticks });
             }
         }
     }

@@ -29,6 +29,8 @@ pub struct NodeConfig {
     pub election_ticks_min: u32,
     /// Ticks without a leader before an election, upper bound.
     pub election_ticks_max: u32,
+    /// Keeps these bounds from growing with the measured round trip.
+    pub fixed_election_timeout: bool,
     /// Ticks between heartbeats.
     pub heartbeat_ticks: u32,
     /// Bytes of writes kept in memory before they are flushed to tables; bounds replay after a
@@ -103,6 +105,7 @@ impl NodeConfig {
             tick: Duration::from_millis(10),
             election_ticks_min: 15,
             election_ticks_max: 30,
+            fixed_election_timeout: false,
             heartbeat_ticks: 5,
             memtable_bytes: budget.memtable_bytes(),
             log_segment_bytes: 16 << 20,

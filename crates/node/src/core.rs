@@ -312,7 +312,8 @@ impl Core {
 
     fn drop_waiters_of_a_lost_leadership(&mut self, ticks: u32, out: &mut Outputs) {
         let leads = self.replica.role() == RoleName::Leader;
-        for waiter in self.entry_waiters.pass(leads, ticks) {
+        let round_trip = self.replica.voter_round_trip_ticks();
+        for waiter in self.entry_waiters.pass(leads, ticks, round_trip) {
             out.not_applied(waiter, ProposeOutcome::Unknown);
         }
         if !leads {

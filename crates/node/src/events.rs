@@ -218,6 +218,11 @@ pub(crate) enum Event {
     Received(Vec<Envelope>),
     /// A large message of this peer is on its way in.
     Heard(NodeId),
+    /// A peer answered a ping after this many whole ticks.
+    RoundTrip {
+        peer: NodeId,
+        ticks: u32,
+    },
     Disconnected(NodeId),
     /// A peer connected and said where it is reached.
     Introduced {

@@ -339,6 +339,13 @@ impl Node {
         self.parts.gauges.read()
     }
 
+    /// The shortest election timeout in effect: the configured one, extended for the round trip to
+    /// the leader, a lower priority and recent stalls. The leader assumes its farthest voter.
+    pub fn election_timeout(&self) -> Duration {
+        let gauge = &self.parts.gauges.election_timeout_ms;
+        Duration::from_millis(gauge.load(Ordering::Relaxed))
+    }
+
     /// When the newest write was planned that is applied here, milliseconds since 1970; `None`
     /// until one is known. While there are several members it is never older than some ten seconds
     /// on one that has caught up.

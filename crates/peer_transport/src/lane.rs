@@ -369,6 +369,8 @@ impl Lane {
             .round_trip_nanos
             .store(round_trip, Ordering::Relaxed);
         shared.heard(self.id);
+        let time = Duration::from_nanos(round_trip);
+        shared.handler.round_trip(self.id, time);
         Ok(())
     }
 

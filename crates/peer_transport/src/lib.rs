@@ -158,6 +158,10 @@ pub trait Handler: Send + Sync + 'static {
     /// A large message of this peer is on its way in: the peer is alive, though nothing whole has come for a while.
     fn heard(&self, peer: NodeId);
 
+    /// A peer answered a ping after this long. Each peer is pinged when its connection is
+    /// established, and then once a second.
+    fn round_trip(&self, peer: NodeId, time: Duration);
+
     /// A connection from or to this peer broke: most likely its process is gone. Reported once per connection, so several
     /// times for one death.
     fn disconnected(&self, peer: NodeId);

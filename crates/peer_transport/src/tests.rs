@@ -35,6 +35,7 @@ struct Recorder {
 struct Seen {
     envelopes: Vec<Envelope>,
     heard: Vec<NodeId>,
+    measured: Vec<NodeId>,
     introduced: Vec<(NodeId, PeerAddress)>,
     disconnected: Vec<NodeId>,
     snapshot: Vec<u8>,
@@ -81,6 +82,10 @@ impl Handler for Host {
 
     fn heard(&self, peer: NodeId) {
         self.0.note(|seen| seen.heard.push(peer));
+    }
+
+    fn round_trip(&self, peer: NodeId, _: Duration) {
+        self.0.note(|seen| seen.measured.push(peer));
     }
 
     fn introduced(&self, peer: NodeId, address: PeerAddress) {

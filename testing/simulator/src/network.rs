@@ -229,6 +229,13 @@ impl Outbox {
         std::mem::take(&mut *self.outgoing.lock())
     }
 
+    /// The peers of this node, and the machines that it takes them to be on.
+    pub fn machines(&self) -> Vec<(NodeId, usize)> {
+        let addresses = self.addresses.lock();
+        let located = |(id, address): (&NodeId, &PeerAddress)| Some((*id, machine_at(&address.0)?));
+        addresses.iter().filter_map(located).collect()
+    }
+
     /// The machine that this node takes a member to be on.
     pub fn machine_of(&self, member: NodeId) -> Option<usize> {
         let addresses = self.addresses.lock();

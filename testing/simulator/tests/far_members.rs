@@ -8,12 +8,15 @@
 //! `FAILOVER_SEEDS=25 cargo test -p simulator far_members -- --nocapture` prints a larger sample.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use consensus::{Replica, RoleName};
 use node::ProposeOutcome;
 use parking_lot::Mutex;
+use simulator::checkers;
 use simulator::clock::Micros;
-use simulator::faults::leader;
+use simulator::faults::{Fault, leader};
+use simulator::scenario::{Settings, run_planned};
 use simulator::world::{Death, World};
 use state_machine::Command;
 
@@ -35,6 +38,10 @@ const LAYOUTS: [(&str, Layout); 5] = [
     ("5 equidistant", &[3, 4, 5, 6, 7]),
     ("2+2+1", &[0, 0, 1, 1, 2]),
 ];
+
+fn seeds() -> u64 {
+    std::env::var("FAILOVER_SEEDS").map_or(1, |it| it.parse().expect("a number"))
+}
 
 fn round_trip_between(a: usize, b: usize, longest: Micros) -> Micros {
     match (a.min(b), a.max(b)) {
@@ -143,11 +150,10 @@ fn fail_over(world: &mut World, failure: Failure) -> Failover {
 
 /// Prints a row of the table for each layout and kind of failure, and returns all failovers.
 fn measure(round_trip: Micros) -> Vec<Failover> {
-    let seeds = std::env::var("FAILOVER_SEEDS").map_or(1, |it| it.parse().expect("a number"));
     let mut all = Vec::new();
     for (name, layout) in LAYOUTS {
         let (mut killed, mut cut_off) = (Vec::new(), Vec::new());
-        for seed in 0..seeds {
+        for seed in 0..seeds() {
             let mut world = cluster(seed, layout, round_trip);
             for _ in 0..2 {
                 killed.push(fail_over(&mut world, Failure::Killed));
@@ -215,9 +221,10 @@ fn failover_meets_the_aim_at_300_ms() {
 
 /// On a LAN, syncs and ticks outweigh the round trips.
 #[test]
-fn failover_on_a_lan_takes_one_term_and_little_more_than_detection() {
+fn failover_on_a_lan_takes_one_term_and_two_ticks_after_detection() {
     let found = measure(MS);
-    let quick = |it: &&Failover| it.terms == 1 && it.detection + it.recovery <= 320 * MS;
+    let quick =
+        |it: &&Failover| it.terms == 1 && it.detection <= 300 * MS && it.recovery <= 20 * MS;
     assert!(found.iter().filter(quick).count() * 10 >= found.len() * 9);
 }
 
@@ -234,4 +241,40 @@ fn a_read_at_a_distant_follower_is_answered() {
     world.poke(follower);
     assert!(until(&mut world, |_| answer.lock().is_some()));
     assert!(matches!(*answer.lock(), Some(Ok(_))));
+}
+
+/// A lost packet holds up a connection until its retransmission arrives.
+#[test]
+fn a_stall_of_one_round_trip_does_not_depose_a_distant_leader() {
+    let mut world = cluster(1, LAYOUTS[0].1, 300 * MS);
+    pass(&mut world, 2 * SECOND);
+    let old = leader(&world).expect("the cluster has a leader");
+    let term = replica(&world, old).term();
+    for machine in &world.machines {
+        let timeout = machine.node.as_ref().expect("it runs").election_timeout();
+        let expected = Duration::from_millis(490)..=Duration::from_millis(540);
+        assert!(expected.contains(&timeout), "{timeout:?}");
+    }
+    for other in (0..3).filter(|at| *at != old) {
+        let resumes = world.now + (150 + 300) * MS;
+        world.network.clog(old, other, resumes);
+        world.network.clog(other, old, resumes);
+    }
+    let end = world.now + 2 * SECOND;
+    let is_in_doubt = |world: &World| (0..3).any(|at| replica(world, at).leader().is_none());
+    assert_eq!(world.run(end, is_in_doubt, nothing), Ok(false));
+    assert_eq!(replica(&world, old).term(), term);
+}
+
+#[test]
+fn random_faults_between_distant_members_find_nothing() {
+    for seed in 0..3 * seeds() {
+        let way = [40 * MS, 75 * MS, 150 * MS][seed as usize % 3];
+        let report = run_planned(seed, &Settings::default(), checkers::all(), |plan| {
+            plan.conditions.delay_min += way;
+            plan.conditions.delay_max += way;
+            plan.faults.retain(|it| *it != Fault::NetworkConditions);
+        });
+        assert_eq!(report.finding, None, "seed {seed}");
+    }
 }

@@ -7,7 +7,9 @@
 pub(crate) mod full_disk;
 pub(crate) mod patience;
 pub(crate) mod priority;
+pub(crate) mod reply_times;
 pub(crate) mod round_trip;
+mod shortcuts;
 pub(crate) mod timer;
 pub(crate) mod transfer;
 
@@ -34,12 +36,27 @@ impl Replica {
 
     /// Follows `leader`, or nobody yet, in `term`. The vote of the term is kept.
     pub(crate) fn become_follower(&mut self, term: Term, leader: Option<NodeId>) {
-        let timeouts = self.timeouts();
         let timer = match leader {
-            Some(_) => ElectionTimer::ordinary(&mut self.random, timeouts),
-            None => ElectionTimer::without_leader(&mut self.random, timeouts),
+            Some(leader) => self.timer_for_leader(leader),
+            None => {
+                let timeouts = self.timeouts();
+                ElectionTimer::without_leader(&mut self.random, timeouts)
+            }
         };
         self.become_follower_with(term, leader, timer);
+    }
+
+    /// The timer of a follower that has just heard from `leader`.
+    fn timer_for_leader(&mut self, leader: NodeId) -> ElectionTimer {
+        let timeouts = self.timeouts_at_distance(self.round_trips.to(leader));
+        ElectionTimer::ordinary(&mut self.random, timeouts)
+    }
+
+    fn restart_timer(&mut self, leader: NodeId) {
+        let timer = self.timer_for_leader(leader);
+        if let Role::Follower(follower) = &mut self.role {
+            follower.timer = timer;
+        }
     }
 
     fn become_follower_with(&mut self, term: Term, leader: Option<NodeId>, timer: ElectionTimer) {
@@ -139,14 +156,19 @@ impl Replica {
             votes,
             timer,
             stands_back: false,
+            repeated: false,
         }));
+        self.request_pre_votes(self.other_voters());
+        self.count_pre_votes();
+    }
+
+    fn request_pre_votes(&mut self, voters: Vec<NodeId>) {
         let last = self.log.last();
         let term = self.term.next();
-        for to in self.other_voters() {
-            self.round_trips.asked(to);
+        for to in voters {
+            self.reply_times.asked(to);
             self.send_now_in(term, to, Message::PreVoteRequest { last });
         }
-        self.count_pre_votes();
     }
 
     /// Starts a new term and asks for votes. The own vote counts once it is durable; the requests go out
@@ -168,6 +190,7 @@ impl Replica {
             votes: BTreeMap::new(),
             timer,
             own_vote_at,
+            early_rejections: BTreeMap::new(),
         }));
         let last = self.log.last();
         for to in self.other_voters() {
@@ -184,11 +207,14 @@ impl Replica {
         );
         let next = self.log.last_index().next();
         let own = self.config.id;
-        let answer_ticks = self.round_trips.longest();
-        self.round_trips.forget();
+        let reply_ticks = self.reply_times.longest();
+        self.reply_times.forget();
         let members = &self.memberships.latest().members;
         let others = members.keys().filter(|id| **id != own);
-        let progress = others.map(|id| (*id, Progress::awaited(next, answer_ticks)));
+        let progress = others.map(|id| {
+            let answer_ticks = reply_ticks.max(self.round_trips.to(*id));
+            (*id, Progress::awaited(next, answer_ticks))
+        });
         let progress = progress.collect();
         let uncommitted_bytes = self
             .log
@@ -232,6 +258,7 @@ impl Replica {
         let granted = free && last.is_up_to_date_with(own) && yields;
         if free && !granted && self.memberships.latest().is_voter(from) {
             self.precedence.refused_for_log();
+            self.campaign_in_place_of(from);
         }
         if granted {
             let timeouts = self.timeouts();
@@ -280,6 +307,7 @@ impl Replica {
             .vote_outcome(|id| candidate.votes.get(&id).copied());
         match outcome {
             VoteOutcome::Won if candidate.stands_back => {}
+            VoteOutcome::Lost if candidate.repeated => {}
             VoteOutcome::Won if self.may_campaign() => self.campaign(false),
             VoteOutcome::Lost | VoteOutcome::Won => self.retry_later(),
             VoteOutcome::Pending => {}
@@ -303,6 +331,9 @@ impl Replica {
             self.become_follower(self.term, None);
         }
         self.send_after_sync(from, Message::VoteReply { granted });
+        if granted {
+            self.reject_first_append_early(from, last);
+        }
     }
 
     pub(crate) fn vote_replied(&mut self, from: NodeId, granted: bool) {
@@ -323,7 +354,7 @@ impl Replica {
             // Only then do the requests leave, and the wait for their answers begins.
             candidate.timer = candidate.timer.for_vote(&mut self.random, timeouts);
             for to in self.other_voters() {
-                self.round_trips.asked(to);
+                self.reply_times.asked(to);
             }
             self.count_votes();
         }
@@ -341,7 +372,13 @@ impl Replica {
             .latest()
             .vote_outcome(|id| candidate.votes.get(&id).copied());
         match outcome {
-            VoteOutcome::Won => self.become_leader(),
+            VoteOutcome::Won => {
+                let rejections = candidate.early_rejections.clone();
+                self.become_leader();
+                for (from, outcome) in rejections {
+                    self.append_replied(from, outcome);
+                }
+            }
             VoteOutcome::Lost => self.retry_later(),
             VoteOutcome::Pending => {}
         }
@@ -373,17 +410,20 @@ impl Replica {
         if known == Some(self.config.id) || known.is_some_and(|leader| leader != from) {
             return false;
         }
-        let timeouts = self.timeouts();
-        if let Role::Follower(follower) = &mut self.role
+        if let Role::Follower(follower) = &self.role
             && known == Some(from)
         {
             self.patience
                 .came_back(follower.timer.elapsed(), &self.config);
-            follower.timer = ElectionTimer::ordinary(&mut self.random, timeouts);
+            self.restart_timer(from);
         } else {
+            // A non-voter that gave up too early causes no new term that would show its mistake.
+            if !self.memberships.latest().is_voter(self.config.id) {
+                self.patience.still_leads(from, &self.config);
+            }
             self.become_follower(self.term, Some(from));
             self.precedence.leader_found();
-            self.round_trips.forget();
+            self.reply_times.forget();
         }
         self.leader_heard_ticks = 0;
         true
@@ -403,6 +443,8 @@ impl Replica {
         timer.tick();
         if timer.is_due() {
             self.election_due();
+        } else {
+            self.repeat_pre_vote();
         }
     }
 
@@ -429,25 +471,29 @@ impl Replica {
 
     /// Counts as a sign of life, like a heartbeat, and as nothing else.
     pub(crate) fn peer_heard(&mut self, peer: NodeId) {
-        let timeouts = self.timeouts();
-        match &mut self.role {
-            Role::Leader(leader) => {
-                if let Some(progress) = leader.progress.get_mut(&peer) {
-                    self.patience
-                        .came_back(progress.silent_ticks(), &self.config);
-                    progress.heard();
-                }
-            }
-            Role::Follower(follower) if follower.leader == Some(peer) => {
-                follower.timer = ElectionTimer::ordinary(&mut self.random, timeouts);
-            }
+        match &self.role {
+            Role::Leader(_) => self.follower_heard(peer),
+            Role::Follower(follower) if follower.leader == Some(peer) => self.restart_timer(peer),
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
+        }
+    }
+
+    /// A leader has a sign of life from `peer`. Only a voter's silence lengthens its timeouts.
+    pub(crate) fn follower_heard(&mut self, peer: NodeId) {
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(progress) = leader.progress.get_mut(&peer)
+        {
+            if self.memberships.latest().is_voter(peer) {
+                self.patience
+                    .came_back(progress.silent_ticks(), &self.config);
+            }
+            progress.heard();
         }
     }
 
     /// The connection of a peer was reset. If it leads, it is probably gone.
     pub(crate) fn peer_disconnected(&mut self, peer: NodeId) {
-        self.round_trips.disconnected(peer);
+        self.reply_times.disconnected(peer);
         self.follow_disconnect(peer);
         self.patience.disconnected(peer);
     }
@@ -484,16 +530,13 @@ impl Replica {
             return;
         }
         let own = self.config.id;
-        let patience = self
-            .config
-            .election_ticks_max
-            .max(self.patience.silence(&self.config));
+        let patience = self.patience.silence(&self.config);
         let progress = &leader.progress;
         let active = |id| {
             id == own
                 || progress
                     .get(&id)
-                    .is_some_and(|p| p.silent_ticks() < patience)
+                    .is_some_and(|p| p.is_in_touch(&self.config) || p.silent_ticks() < patience)
         };
         if !self.memberships.latest().has_quorum(active) {
             self.become_follower(self.term, None);

@@ -51,6 +51,10 @@ impl Precedence {
         self.needed
     }
 
+    pub(crate) fn is_outranked(&self) -> bool {
+        self.outranked_by > 0
+    }
+
     /// Another voter was refused a vote that it would have had if its log were as long as the own one.
     pub(crate) fn refused_for_log(&mut self) {
         self.needed = true;
@@ -69,12 +73,20 @@ impl Precedence {
 }
 
 impl Replica {
-    /// The lengths of this replica's election timeouts.
+    /// The lengths of this replica's timeouts during an election.
     pub(crate) fn timeouts(&self) -> TimeoutRange {
+        self.timeouts_at_distance(0)
+    }
+
+    /// The lengths of its election timeouts under a leader that is `round_trip` ticks away.
+    pub(crate) fn timeouts_at_distance(&self, round_trip: u32) -> TimeoutRange {
         // Whoever has free disk space goes first.
         let behind = self.precedence.outranked_by + u32::from(self.disk_full);
-        let answer = self.round_trips.longest().max(self.patience.disk());
+        let answer = (self.voter_round_trip_ticks())
+            .saturating_add(self.patience.disk())
+            .max(self.reply_times.longest());
         TimeoutRange::new(&self.config, behind, answer)
+            .longer_by(self.config.extra_silence_ticks(round_trip))
             .at_least(self.patience.silence(&self.config))
     }
 

@@ -1,102 +1,103 @@
-//! How long the others take to answer, as an election that is under way shows it, in ticks.
+//! The network round trip to each other member, and the waits that follow from it, in ticks.
 //!
-//! Timed from the first question that a member has not answered until it does; a question that was repeated since makes the
-//! time too long, never too short. What waits for votes, or for the outcome of another's campaign, waits so much longer:
-//! members far apart would otherwise give up before the answers can be there, and need several terms for what takes one.
-//! Forgotten when a leader is found: the next election measures anew, with pre-votes, which cost no term.
+//! The host measures continuously ([`crate::Input::RoundTrip`]). The estimate is the median of the
+//! latest samples, so a single stall changes nothing. Below one tick it is zero, and every wait is
+//! the configured one.
+//!
+//! A wait for one member follows the round trip to that member, and a wait for an election follows
+//! the farthest voter. A non-voter therefore never delays a voter.
+//!
+//! Safety does not depend on these values. They only lengthen waits, by a bounded time; leases and
+//! the refusal of votes rest on [`Config::election_ticks_min`] alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
+use crate::input::Config;
 use crate::position::NodeId;
+use crate::replica::Replica;
 
-/// What has no answer for so long is lost, in longest election timeouts.
-const LOST_ELECTION_TIMEOUTS: u32 = 2;
+/// The number of samples whose median is the estimate.
+const SAMPLES: usize = 5;
+/// A longer sample shows a stall rather than a distance, and is dropped.
+const SAMPLE_TICKS_MAX: u32 = 100;
 
-/// What an election has shown so far.
+/// The latest samples of one member, oldest first, and their lower median.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RoundTrips {
-    /// Ticks since the first question that each member has not answered.
-    asked: BTreeMap<NodeId, u32>,
-    longest: u32,
+struct Estimate {
+    samples: VecDeque<u32>,
+    median: u32,
 }
+
+impl Estimate {
+    fn add(&mut self, ticks: u32) {
+        if self.samples.len() == SAMPLES {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(ticks);
+        let mut sorted = Vec::from(self.samples.clone());
+        sorted.sort_unstable();
+        self.median = sorted[(sorted.len() - 1) / 2];
+    }
+}
+
+/// The estimates for all members that were measured.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RoundTrips(BTreeMap<NodeId, Estimate>);
 
 impl RoundTrips {
-    /// A question goes out.
-    pub(crate) fn asked(&mut self, peer: NodeId) {
-        self.asked.entry(peer).or_insert(0);
-    }
-
-    /// An answer came, whatever it says.
-    pub(crate) fn answered(&mut self, peer: NodeId) {
-        if let Some(ticks) = self.asked.remove(&peer) {
-            self.longest = self.longest.max(ticks);
-        }
-    }
-
-    /// What was asked went with the connection.
-    pub(crate) fn disconnected(&mut self, peer: NodeId) {
-        self.asked.remove(&peer);
-    }
-
-    pub(crate) fn tick(&mut self, election_ticks_max: u32) {
-        let lost = election_ticks_max.saturating_mul(LOST_ELECTION_TIMEOUTS);
-        self.asked.retain(|_, ticks| {
-            *ticks += 1;
-            *ticks < lost
-        });
-    }
-
-    /// The longest so far, and a quarter for answers that take longer.
-    pub(crate) fn longest(&self) -> u32 {
-        self.longest + self.longest / 4
-    }
-
-    /// The election is over.
-    pub(crate) fn forget(&mut self) {
-        *self = RoundTrips::default();
+    /// The estimate for `peer` plus a quarter for jitter; 0 before the first sample.
+    pub(crate) fn to(&self, peer: NodeId) -> u32 {
+        let median = self.0.get(&peer).map_or(0, |estimate| estimate.median);
+        median + median / 4
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+impl Config {
+    /// How much longer than configured a member at this distance may be silent. One lost packet
+    /// holds up a connection, heartbeats included, for about a round trip.
+    pub(crate) fn extra_silence_ticks(&self, round_trip: u32) -> u32 {
+        if self.fixed_election_timeout {
+            0
+        } else {
+            round_trip
+        }
+    }
+}
 
-    const ELECTION_TICKS_MAX: u32 = 30;
-
-    fn pass(trips: &mut RoundTrips, ticks: u32) {
-        (0..ticks).for_each(|_| trips.tick(ELECTION_TICKS_MAX));
+impl Replica {
+    pub(crate) fn round_trip_measured(&mut self, peer: NodeId, ticks: u32) {
+        if ticks > SAMPLE_TICKS_MAX {
+            return;
+        }
+        // A replica that joins hears its leader before it knows any members.
+        let members = &self.memberships.latest().members;
+        let estimates = &mut self.round_trips.0;
+        estimates.retain(|id, _| *id == peer || members.contains_key(id));
+        estimates.entry(peer).or_default().add(ticks);
     }
 
-    #[test]
-    fn an_answer_is_timed_from_the_first_question_that_had_none() {
-        let (near, far) = (NodeId(2), NodeId(3));
-        let mut trips = RoundTrips::default();
-        trips.asked(near);
-        trips.asked(far);
-        trips.answered(near);
-        assert_eq!(trips.longest(), 0);
-        pass(&mut trips, 10);
-        trips.asked(far);
-        pass(&mut trips, 6);
-        trips.answered(far);
-        assert_eq!(trips.longest(), 16 + 4);
-        trips.asked(far);
-        trips.answered(far);
-        assert_eq!(trips.longest(), 20, "that was the answer to the second");
-        trips.forget();
-        assert_eq!(trips.longest(), 0);
+    /// The ticks to allow for a round trip to `peer`.
+    #[must_use]
+    pub fn round_trip_ticks(&self, peer: NodeId) -> u32 {
+        self.round_trips.to(peer)
     }
 
-    #[test]
-    fn what_is_lost_is_not_timed() {
-        let mut trips = RoundTrips::default();
-        trips.asked(NodeId(2));
-        pass(&mut trips, 2 * ELECTION_TICKS_MAX);
-        trips.answered(NodeId(2));
-        trips.asked(NodeId(2));
-        pass(&mut trips, 5);
-        trips.disconnected(NodeId(2));
-        trips.answered(NodeId(2));
-        assert_eq!(trips.longest(), 0);
+    /// The ticks to allow for a round trip to the farthest voter.
+    #[must_use]
+    pub fn voter_round_trip_ticks(&self) -> u32 {
+        let latest = self.memberships.latest();
+        let voters = self.round_trips.0.keys().filter(|id| latest.is_voter(**id));
+        voters.map(|id| self.round_trips.to(*id)).max().unwrap_or(0)
+    }
+
+    /// The shortest election timeout in effect: how long the leader may be silent before this
+    /// replica gives up on it. A replica that follows no leader assumes the farthest voter.
+    #[must_use]
+    pub fn election_timeout_ticks(&self) -> u32 {
+        let round_trip = match self.leader() {
+            Some(leader) if leader != self.config.id => self.round_trips.to(leader),
+            _ => self.voter_round_trip_ticks(),
+        };
+        self.timeouts_at_distance(round_trip).shortest()
     }
 }

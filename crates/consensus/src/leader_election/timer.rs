@@ -6,8 +6,8 @@
 //! campaigns within a few ticks and, should that fail because the others have not noticed yet or
 //! campaign themselves, tries again soon, a bounded number of times.
 //!
-//! Whoever waits for answers, or for the outcome of another's campaign, waits longer by the round
-//! trip that was measured.
+//! A replica that waits for answers, or for the outcome of another's campaign, waits longer by the
+//! measured round trip to the voters.
 
 use std::hash::{Hash, Hasher};
 
@@ -42,12 +42,19 @@ impl TimeoutRange {
 
     /// The same, but no shorter than `ticks`.
     pub(crate) fn at_least(self, ticks: u32) -> TimeoutRange {
-        let longer = ticks.saturating_sub(self.min);
+        self.longer_by(ticks.saturating_sub(self.min))
+    }
+
+    pub(crate) fn longer_by(self, ticks: u32) -> TimeoutRange {
         TimeoutRange {
-            min: self.min + longer,
-            max: self.max.saturating_add(longer),
+            min: self.min.saturating_add(ticks),
+            max: self.max.saturating_add(ticks),
             ..self
         }
+    }
+
+    pub(crate) fn shortest(self) -> u32 {
+        self.min
     }
 
     /// How long to wait for answers: the round trip and a time within a range.
@@ -71,6 +78,9 @@ const RETRY_TICKS: (u32, u32) = (1, 4);
 /// How long a replica waits for pre-votes, which need no disk, before it asks again: always if it
 /// hurries, else once.
 const PRE_VOTE_TICKS: (u32, u32) = (3, 6);
+/// For how long a pre-vote request to distant voters is repeated. Voters miss their leader at most
+/// a heartbeat interval and some jitter apart.
+const REPEAT_TICKS_MAX: u32 = 8;
 /// How long a hurrying replica waits for votes, which need two syncs.
 const VOTE_TICKS: (u32, u32) = (8, 15);
 
@@ -83,6 +93,8 @@ pub(crate) struct ElectionTimer {
     tries_left: u32,
     /// Pre-votes were asked for without hurry, and are to be asked for again soon.
     asks_again: bool,
+    /// Another replica was granted a pre-vote since the timer was set.
+    yielded: bool,
 }
 
 /// Timers that were set equally long ago count as equal: when each is due is drawn at random.
@@ -101,6 +113,7 @@ impl ElectionTimer {
             timeout,
             tries_left: 0,
             asks_again: false,
+            yielded: false,
         }
     }
 
@@ -120,6 +133,7 @@ impl ElectionTimer {
             timeout: 1,
             tries_left: 0,
             asks_again: false,
+            yielded: false,
         }
     }
 
@@ -131,6 +145,7 @@ impl ElectionTimer {
             timeout: random.between(wait, wait + SPREAD_TICKS_MAX),
             tries_left: HURRIED_TRIES,
             asks_again: false,
+            yielded: false,
         }
     }
 
@@ -148,6 +163,7 @@ impl ElectionTimer {
                 timeout: timeouts.answer_ticks(ticks, random),
                 tries_left: self.tries_left,
                 asks_again: false,
+                yielded: false,
             }
         }
     }
@@ -160,6 +176,7 @@ impl ElectionTimer {
                 timeout: timeouts.answer_ticks(PRE_VOTE_TICKS, random),
                 tries_left: 0,
                 asks_again: true,
+                yielded: false,
             };
         }
         let fewer = ElectionTimer {
@@ -187,10 +204,23 @@ impl ElectionTimer {
         self.hurried_or_ordinary(RETRY_TICKS, random, pause)
     }
 
-    /// Leaves time for the campaign of another replica that was just encouraged.
+    /// Whether to repeat a pre-vote request now: at doubling intervals, until answers can arrive.
+    pub(crate) fn repeats(self, round_trip: u32) -> bool {
+        self.elapsed.is_power_of_two() && self.elapsed <= round_trip.min(REPEAT_TICKS_MAX)
+    }
+
+    /// Leaves time for the campaign of another replica that was just encouraged. The delay is
+    /// bounded, because a replica that cannot hear the answers asks again and again.
     pub(crate) fn yield_to_other(&mut self, random: &mut Random, timeouts: TimeoutRange) {
         let wait = timeouts.answer_ticks(PRE_VOTE_TICKS, random);
-        self.timeout = self.timeout.max(self.elapsed.saturating_add(wait));
+        self.yielded = true;
+        let longest = timeouts.max.saturating_add(timeouts.round_trip);
+        let until = self.elapsed.saturating_add(wait);
+        self.timeout = self.timeout.max(until.min(longest.saturating_mul(2)));
+    }
+
+    pub(crate) fn has_yielded(self) -> bool {
+        self.yielded
     }
 
     /// Waits so much longer.

@@ -1,9 +1,10 @@
 //! Handing leadership over (Raft thesis §3.10).
 //!
 //! The leader refuses proposals, brings its successor's log up to its own, and then asks it to campaign at once.
-//! If the successor does not make it within an election timeout, the leader goes on. A leader whose removal is committed
-//! does not: it first waits until all that it took is committed, so that it can still answer for it, tries one
-//! successor after another, and in the end steps down without one.
+//! If the successor does not make it within an election timeout plus the round trips that this
+//! takes, the leader goes on. A leader whose removal is committed does not: it first waits until
+//! all that it took is committed, so that it can still answer for it, tries one successor after
+//! another, and in the end steps down without one.
 
 use crate::effects::LeadEnd;
 use crate::leader_election::full_disk::HANDOVER_PAUSE_ELECTION_TIMEOUTS;
@@ -12,8 +13,10 @@ use crate::position::{LogIndex, NodeId};
 use crate::replica::Replica;
 use crate::roles::Role;
 
-/// How long a removed leader looks for a successor, in longest election timeouts.
-const DEPARTURE_ELECTION_TIMEOUTS: u32 = 4;
+/// How long a removed leader looks for a successor, in timeouts of a transfer.
+const DEPARTURE_TRANSFER_TIMEOUTS: u32 = 4;
+/// One round trip completes the successor's log, and a second brings back its vote request.
+const TRANSFER_ROUND_TRIPS: u32 = 2;
 
 /// A transfer under way.
 #[derive(Clone, Copy, Debug, Hash)]
@@ -112,12 +115,15 @@ impl Replica {
     pub(crate) fn tick_transfer(&mut self) {
         let election_ticks_max = self.config.election_ticks_max;
         let heartbeat_ticks = self.config.heartbeat_ticks;
+        let timeout =
+            |round_trip: u32| election_ticks_max.saturating_add(TRANSFER_ROUND_TRIPS * round_trip);
+        let farthest = self.voter_round_trip_ticks();
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
         if let Some(departure) = &mut leader.departure {
             departure.elapsed += 1;
-            let patience = election_ticks_max.saturating_mul(DEPARTURE_ELECTION_TIMEOUTS);
+            let patience = timeout(farthest).saturating_mul(DEPARTURE_TRANSFER_TIMEOUTS);
             if departure.elapsed >= patience {
                 self.abdicate(LeadEnd::Removed);
                 return;
@@ -132,7 +138,7 @@ impl Replica {
             .asked
             .map(|ago| ago + 1)
             .filter(|ago| *ago < heartbeat_ticks);
-        if transfer.elapsed >= election_ticks_max {
+        if transfer.elapsed >= timeout(self.round_trips.to(transfer.to)) {
             if let Some(departure) = &mut leader.departure {
                 departure.avoid = Some(transfer.to);
             }

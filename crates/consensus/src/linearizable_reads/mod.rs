@@ -19,6 +19,9 @@ use rounds::Reader;
 pub(crate) const READS_WAITING_MAX: usize = 65_536;
 /// How long a follower's reads wait for a leader that it hears, in longest election timeouts: it may not hear the follower.
 const READ_ELECTION_TIMEOUTS: u32 = 100;
+/// A forwarded read takes a round trip to the leader, the rest of the leader's current round of
+/// confirmation, and a round of its own.
+const FORWARDED_READ_ROUND_TRIPS: u32 = 3;
 
 impl Replica {
     pub(crate) fn read(&mut self, tickets: Vec<ReadTicket>) {
@@ -69,8 +72,10 @@ impl Replica {
     }
 
     pub(crate) fn tick_forwarded_reads(&mut self) {
-        let again_ticks = self.config.election_ticks_max;
-        let ticks_max = again_ticks.saturating_mul(READ_ELECTION_TIMEOUTS);
+        let timeout = self.config.election_ticks_max;
+        let travel_ticks = FORWARDED_READ_ROUND_TRIPS * self.voter_round_trip_ticks();
+        let again_ticks = timeout.saturating_add(travel_ticks);
+        let ticks_max = timeout.saturating_mul(READ_ELECTION_TIMEOUTS);
         let Role::Follower(follower) = &mut self.role else {
             return;
         };

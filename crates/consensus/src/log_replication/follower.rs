@@ -62,7 +62,7 @@ impl Replica {
     }
 
     /// The last position of the own log that may match the leader's, given that `previous` does not.
-    fn conflict_hint(&self, previous: LogPosition) -> LogPosition {
+    pub(crate) fn conflict_hint(&self, previous: LogPosition) -> LogPosition {
         self.log
             .last_index_with_term_at_most(previous.index, previous.term)
             .and_then(|index| self.log.position_at(index))

@@ -151,6 +151,8 @@ impl Replica {
     }
 
     pub(crate) fn append_replied(&mut self, from: NodeId, outcome: AppendOutcome) {
+        self.keep_early_rejection(from, outcome);
+        self.follower_heard(from);
         let last = self.log.last_index();
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -158,9 +160,6 @@ impl Replica {
         let Some(progress) = leader.progress.get_mut(&from) else {
             return;
         };
-        self.patience
-            .came_back(progress.silent_ticks(), &self.config);
-        progress.heard();
         match outcome {
             AppendOutcome::Accepted { match_index } if match_index <= last => {
                 progress.accepted(match_index, &self.log);
@@ -254,7 +253,8 @@ impl Replica {
         if due {
             leader.heartbeat_elapsed = 0;
         }
-        for progress in leader.progress.values_mut() {
+        for (id, progress) in &mut leader.progress {
+            progress.round_trip = self.round_trips.to(*id);
             progress.tick();
         }
         let (commit, config) = (self.commit, &self.config);

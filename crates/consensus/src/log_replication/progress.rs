@@ -78,6 +78,8 @@ pub(crate) struct Progress {
     silent_ticks: u32,
     /// Ticks until its first answer can be there.
     answer_ticks: u32,
+    /// The ticks to allow for a round trip to it.
+    pub(crate) round_trip: u32,
     /// Whether this leader ever heard from it.
     heard: bool,
     /// A member no more since the membership at this index; it is still sent the log up to there, and told that it is committed.
@@ -97,6 +99,7 @@ impl Progress {
     pub(crate) fn awaited(next_index: LogIndex, answer_ticks: u32) -> Progress {
         Progress {
             answer_ticks,
+            round_trip: 0,
             match_index: None,
             next_index,
             state: State::Probe { outstanding: false },
@@ -127,7 +130,8 @@ impl Progress {
     /// Whether a longest election timeout has not passed since it was heard from, or since there was first reason to
     /// expect that: a leader that is not in touch with a quorum steps down.
     pub(crate) fn is_in_touch(&self, config: &Config) -> bool {
-        self.silent_ticks < config.election_ticks_max
+        let extra = config.extra_silence_ticks(self.round_trip);
+        self.silent_ticks < config.election_ticks_max.saturating_add(extra)
     }
 
     /// Ticks since it was heard from, or since its first answer could be there.
@@ -340,7 +344,7 @@ impl Progress {
     /// end of the window should ask how far the follower has come.
     pub(crate) fn alive(&mut self, config: &Config) -> bool {
         self.heard();
-        if self.waiting_ticks < config.heartbeat_ticks {
+        if self.waiting_ticks < config.heartbeat_ticks.saturating_add(self.round_trip) {
             return false;
         }
         match &mut self.state {

@@ -115,10 +115,11 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "N", default_value_t = 20_000)]
     #[arg(help_heading = "Resources")]
     pub connections_max: usize,
-    /// Minimum election timeout; the maximum is twice this value.
-    #[arg(long, value_name = "MS", default_value_t = 150)]
+    /// Minimum election timeout; the maximum is twice this value [default: automatic, 150 plus the
+    /// measured round trip].
+    #[arg(long, value_name = "MS")]
     #[arg(help_heading = "Replication")]
-    pub election_timeout_ms: u64,
+    pub election_timeout_ms: Option<u64>,
     /// Interval between the leader's heartbeats.
     #[arg(long, value_name = "MS", default_value_t = 50)]
     #[arg(help_heading = "Replication")]

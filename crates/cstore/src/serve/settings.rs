@@ -18,6 +18,8 @@ use super::security::{Protection, ProtectionError};
 
 /// Length of a consensus tick.
 const TICK_MS: u64 = 10;
+/// The automatic election timeout on a LAN.
+const AUTOMATIC_ELECTION_TIMEOUT_MS_MIN: u64 = 150;
 /// Smaller segments and memtables would hold little beside their own bookkeeping.
 const SIZE_KIB_MIN: u64 = 16;
 
@@ -122,7 +124,7 @@ impl Settings {
                 replica_set: options.replica_set.clone(),
                 enable_test_commands: options.enable_test_commands,
                 connections_max: options.connections_max,
-                election_timeout_ms: options.election_timeout_ms,
+                election_timeout_ms: election_timeout_ms(options),
                 heartbeat_ms: options.heartbeat_ms,
                 memory: memory(options),
                 auth: options.auth,
@@ -150,6 +152,13 @@ impl Settings {
     }
 }
 
+/// The election timeout before any round trip is added.
+fn election_timeout_ms(options: &ServeOptions) -> u64 {
+    options
+        .election_timeout_ms
+        .unwrap_or(AUTOMATIC_ELECTION_TIMEOUT_MS_MIN)
+}
+
 fn node_config(
     options: &ServeOptions,
     data_dir: PathBuf,
@@ -158,7 +167,7 @@ fn node_config(
 ) -> NodeConfig {
     let ticks =
         |milliseconds: u64| u32::try_from(milliseconds.div_ceil(TICK_MS)).unwrap_or(u32::MAX / 4);
-    let election_ticks_min = ticks(options.election_timeout_ms);
+    let election_ticks_min = ticks(election_timeout_ms(options));
     let peer_listen = addresses.peer_listen.to_string();
     let mut config = NodeConfig::new(data_dir, peer_listen, addresses.advertise);
     config.set_memory(memory(options));
@@ -167,6 +176,7 @@ fn node_config(
         tick: Duration::from_millis(TICK_MS),
         election_ticks_min,
         election_ticks_max: election_ticks_min.saturating_mul(2),
+        fixed_election_timeout: options.election_timeout_ms.is_some(),
         heartbeat_ticks: ticks(options.heartbeat_ms),
         priority: options.priority,
         leases: options.leases,
@@ -261,7 +271,7 @@ fn check_limits(options: &ServeOptions) -> Result<(), SettingsError> {
         ("connections-max", options.connections_max as u64, 1),
         (
             "election-timeout-ms",
-            options.election_timeout_ms,
+            election_timeout_ms(options),
             election_timeout_ms_min,
         ),
         ("heartbeat-ms", options.heartbeat_ms, 10),
@@ -279,10 +289,10 @@ fn check_limits(options: &ServeOptions) -> Result<(), SettingsError> {
             return Err(SettingsError::TooSmall { flag, least });
         }
     }
-    if options.heartbeat_ms >= options.election_timeout_ms {
+    if options.heartbeat_ms >= election_timeout_ms(options) {
         return Err(SettingsError::HeartbeatTooSlow {
             heartbeat_ms: options.heartbeat_ms,
-            election_timeout_ms: options.election_timeout_ms,
+            election_timeout_ms: election_timeout_ms(options),
         });
     }
     Ok(())

@@ -135,7 +135,7 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "--election-timeout-ms=200",
         "election_timeout_ms = 200",
         "election_timeout_ms = 300",
-        "election_ticks_min: 20, election_ticks_max: 40",
+        "election_ticks_min: 20, election_ticks_max: 40, fixed_election_timeout: true",
     ),
     (
         "--heartbeat-ms=70",

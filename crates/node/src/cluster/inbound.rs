@@ -24,6 +24,8 @@ pub(crate) struct Inbound<D: Disk> {
     pub core: Arc<Mailbox<Event>>,
     pub requests: Arc<RwLock<Option<RequestHandler>>>,
     pub staging: Arc<Staging<D>>,
+    /// Length of a consensus tick.
+    pub tick: Duration,
 }
 
 impl<D: Disk> Handler for Inbound<D> {
@@ -37,6 +39,12 @@ impl<D: Disk> Handler for Inbound<D> {
     fn heard(&self, peer: NodeId) {
         // A full inbox drops it: then there is no lack of signs of life.
         self.core.offer(Event::Heard(peer)).ok();
+    }
+
+    fn round_trip(&self, peer: NodeId, time: Duration) {
+        let ticks = time.div_duration_f64(self.tick) as u32;
+        // A full inbox drops the sample; the next one follows in a second.
+        self.core.offer(Event::RoundTrip { peer, ticks }).ok();
     }
 
     fn introduced(&self, peer: NodeId, address: PeerAddress) {

@@ -16,6 +16,8 @@ use crate::workers::waiter::Waiter;
 /// How long those who wait stay in suspense after leadership was lost. Drivers wait meanwhile; a
 /// successor is elected and heard within an election timeout where there is a majority.
 pub(super) const SUSPENSE_TICKS_MAX: u32 = 50;
+/// The round trips added to that: the successor's pre-vote, vote, first commit and its report.
+const SUSPENSE_ROUND_TRIPS: u32 = 4;
 
 /// Waiters in the order of their entries: by term, then by index.
 #[derive(Default)]
@@ -77,15 +79,16 @@ impl EntryWaiters {
         settlement
     }
 
-    /// Time passes; returns those whose suspense has lasted too long.
-    pub fn pass(&mut self, leads: bool, ticks: u32) -> Vec<Waiter> {
+    /// Time passes; returns the waiters whose suspense has lasted too long for voters that are
+    /// `round_trip_ticks` away.
+    pub fn pass(&mut self, leads: bool, ticks: u32, round_trip_ticks: u32) -> Vec<Waiter> {
         if leads || self.led || self.waiters.is_empty() {
             self.suspense_ticks = 0;
         } else {
             self.suspense_ticks = self.suspense_ticks.saturating_add(ticks);
         }
         self.led = leads;
-        if self.suspense_ticks < SUSPENSE_TICKS_MAX {
+        if self.suspense_ticks < SUSPENSE_TICKS_MAX + SUSPENSE_ROUND_TRIPS * round_trip_ticks {
             return Vec::new();
         }
         self.give_up()

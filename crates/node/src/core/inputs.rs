@@ -57,6 +57,7 @@ impl Core {
             // Other members.
             Event::Received(envelopes) => return self.receive(envelopes, inputs),
             Event::Heard(peer) => Input::PeerHeard(peer),
+            Event::RoundTrip { peer, ticks } => Input::RoundTrip { peer, ticks },
             Event::Disconnected(peer) => Input::PeerDisconnected(peer),
             Event::Introduced { peer, address } => return self.introduced(peer, address, out),
             Event::Join { request, reply } => return self.join(request, reply, inputs, out),

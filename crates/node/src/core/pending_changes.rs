@@ -14,8 +14,8 @@ use crate::workers::waiter::Waiter;
 
 /// Changes that wait at once.
 const PENDING_CHANGES_MAX: usize = 16;
-/// What is heard of a voter this soon after a change was asked for may have been on its way
-/// already.
+/// A message that arrives within this time plus a round trip of the request for a change may have
+/// been on its way already.
 const ON_ITS_WAY_TICKS: u32 = 2;
 
 /// A change, and for how long it has waited.
@@ -84,7 +84,8 @@ impl Core {
         let own = self.replica.id();
         let proven = |id: &NodeId| {
             let ago = progress.get(id).and_then(|peer| peer.heard_ticks_ago);
-            *id == own || ago.is_some_and(|ago| ago + ON_ITS_WAY_TICKS < pending.ticks)
+            let on_its_way = ON_ITS_WAY_TICKS + self.replica.round_trip_ticks(*id);
+            *id == own || ago.is_some_and(|ago| ago.saturating_add(on_its_way) < pending.ticks)
         };
         let open =
             |id: &NodeId| !proven(id) && progress.get(id).is_some_and(|peer| peer.recently_active);

@@ -103,6 +103,8 @@ pub(crate) struct Gauges {
     pub written_ms: AtomicI64,
     /// The last applied entry that is no mark of time.
     pub worked: AtomicU64,
+    /// The shortest election timeout in effect.
+    pub election_timeout_ms: AtomicU64,
     /// Reads wait for the next round of proposals.
     pub gathers_reads: AtomicBool,
     /// Whether writes had better say what they write to.

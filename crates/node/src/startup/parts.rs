@@ -123,6 +123,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
         core: inboxes.core.clone(),
         requests: requests.clone(),
         staging: staging.clone(),
+        tick: config.tick,
     };
     let peers = connect(&identity, inbound)?;
 
@@ -395,6 +396,7 @@ fn consensus_config(config: &NodeConfig, identity: &Identity, seed: u64) -> Conf
         seed,
         election_ticks_min: config.election_ticks_min,
         election_ticks_max: config.election_ticks_max,
+        fixed_election_timeout: config.fixed_election_timeout,
         heartbeat_ticks: config.heartbeat_ticks,
         append_bytes_max: APPEND_BYTES_MAX,
         inflight_messages_max: INFLIGHT_MESSAGES_MAX,

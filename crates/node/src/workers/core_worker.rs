@@ -148,6 +148,7 @@ impl<C: Clock> CoreWorker<C> {
     pub fn begin(&mut self) {
         self.next_tick = self.clock.monotonic() + self.tick;
         self.publish(None);
+        self.measure_election_timeout();
         if let Some(first) = self.first.take() {
             let out = self.core.begin(first);
             self.hand_out(out);
@@ -265,7 +266,14 @@ impl<C: Clock> CoreWorker<C> {
         self.hand_out(out);
         if ticks > 0 {
             self.measure_lag();
+            self.measure_election_timeout();
         }
+    }
+
+    fn measure_election_timeout(&self) {
+        let timeout = self.tick * self.core.replica().election_timeout_ticks();
+        let gauge = &self.gauges.election_timeout_ms;
+        gauge.store(timeout.as_millis() as u64, Ordering::Relaxed);
     }
 
     fn measure_lag(&self) {

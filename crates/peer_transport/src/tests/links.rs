@@ -124,6 +124,9 @@ fn a_peer_that_stops_answering_is_seen_to_be_silent() {
         let answered = health.round_trip.is_some() && health.last_heard.is_some();
         answered && health.state == PeerState::Connected
     });
+    a.recorder.wait_for("a round trip", |seen| {
+        seen.measured.contains(&NodeId(2)).then_some(())
+    });
     link.set(|state| state.mute.store(true, Ordering::Release));
     let health = a.wait_for_health(2, "silence", |health| health.state == PeerState::Silent);
     assert!(health.connected);

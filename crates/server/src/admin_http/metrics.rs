@@ -135,8 +135,13 @@ pub(super) fn render(diagnostics: &Diagnostics) -> String {
         "counter",
         diagnostics.elections.won(),
     );
+    // Writing to a string does not fail.
+    let _ = write!(
+        text,
+        "# HELP cstore_election_timeout_seconds Minimum election timeout in effect on this member.\n# TYPE cstore_election_timeout_seconds gauge\ncstore_election_timeout_seconds {}\n",
+        diagnostics.node.election_timeout().as_secs_f64()
+    );
     if let Some(won) = diagnostics.elections.last() {
-        // Writing to a string does not fail.
         let _ = write!(
             text,
             "# HELP cstore_election_seconds Duration of the last election that this member won, from vote request to first commit.\n# TYPE cstore_election_seconds gauge\ncstore_election_seconds {}\n",

@@ -8,6 +8,7 @@ mod consumers;
 mod joins;
 mod messages;
 mod peer_requests;
+mod pings;
 mod processes;
 mod queue;
 mod server;
@@ -180,6 +181,11 @@ impl World {
                 envelope,
             } => self.deliver(from, to, connection, *envelope),
             Event::Disconnect { at, peer } => self.notice_disconnect(at, peer),
+            Event::PingPeers(process) => {
+                self.ping_peers(process);
+                Ok(())
+            }
+            Event::Ping(ping) => self.deliver_ping(ping),
             Event::Flush(process, dir) => self.flush(process, &dir),
             Event::Stream(number) => self.advance_stream(number),
             Event::Start(machine) => self.start(machine),

@@ -314,6 +314,7 @@ impl World {
             checker.started(&view, at, wiped)?;
         }
         self.plan(1_000, Event::Announce(process));
+        self.plan(1_000, Event::PingPeers(process));
         self.settle(at)
     }
 

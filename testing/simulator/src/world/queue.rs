@@ -9,6 +9,7 @@ use peer_transport::JoinRequest;
 
 use super::clients::Attempt;
 use super::peer_requests::PeerExchange;
+use super::pings::Ping;
 use crate::clock::Micros;
 use crate::history::Outcome;
 use crate::workload::{Answer, ClientId};
@@ -69,6 +70,10 @@ pub enum Event {
         /// Whose connection.
         peer: NodeId,
     },
+    /// A process pings its peers.
+    PingPeers(Process),
+    /// A ping or its answer arrives.
+    Ping(Ping),
     /// A sealed part of an engine becomes durable.
     Flush(Process, PathBuf),
     /// The next step of a snapshot's stream.

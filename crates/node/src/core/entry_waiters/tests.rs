@@ -38,8 +38,8 @@ fn places(waiters: Vec<Waiter>, answered: &mpsc::Receiver<usize>) -> Vec<usize> 
 #[test]
 fn the_entry_itself_settles_its_own_waiter_whoever_leads_by_then() {
     let (mut awaited, answered) = waiting(&[at(1, 5), at(1, 6)]);
-    assert!(awaited.pass(true, 1).is_empty());
-    assert!(awaited.pass(false, 1).is_empty(), "deposed, in suspense");
+    assert!(awaited.pass(true, 1, 0).is_empty());
+    assert!(awaited.pass(false, 1, 0).is_empty(), "deposed, in suspense");
     let settled = awaited.settle(at(1, 5));
     assert!(settled.lost.is_empty() && settled.unknown.is_empty());
     assert_eq!(places(vec![settled.own], &answered), [0]);
@@ -88,9 +88,16 @@ fn what_a_snapshot_covers_stays_unknown() {
 #[test]
 fn suspense_ends() {
     let (mut awaited, answered) = waiting(&[at(1, 5)]);
-    assert!(awaited.pass(true, 10 * SUSPENSE_TICKS_MAX).is_empty());
-    assert!(awaited.pass(false, 1).is_empty());
-    assert!(awaited.pass(false, SUSPENSE_TICKS_MAX - 1).is_empty());
-    assert_eq!(places(awaited.pass(false, 1), &answered), [0]);
-    assert!(awaited.pass(false, SUSPENSE_TICKS_MAX).is_empty());
+    assert!(awaited.pass(true, 10 * SUSPENSE_TICKS_MAX, 0).is_empty());
+    assert!(awaited.pass(false, 1, 0).is_empty());
+    assert!(awaited.pass(false, SUSPENSE_TICKS_MAX - 1, 0).is_empty());
+    assert_eq!(places(awaited.pass(false, 1, 0), &answered), [0]);
+    assert!(awaited.pass(false, SUSPENSE_TICKS_MAX, 0).is_empty());
+}
+
+#[test]
+fn suspense_lasts_longer_among_distant_voters() {
+    let (mut awaited, answered) = waiting(&[at(1, 5)]);
+    assert!(awaited.pass(false, SUSPENSE_TICKS_MAX + 119, 30).is_empty());
+    assert_eq!(places(awaited.pass(false, 1, 30), &answered), [0]);
 }

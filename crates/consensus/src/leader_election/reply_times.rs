@@ -1,0 +1,102 @@
+//! How long the other voters take to reply in the election that is under way, in ticks.
+//!
+//! Unlike a ping's round trip, this includes their syncs: a candidate that gave up before slow
+//! disks can have written their votes would only start another term. A reply is timed from the
+//! first unanswered request, so a repeated request makes the time too long, never too short. The
+//! times are forgotten when a leader is found.
+
+use std::collections::BTreeMap;
+
+use crate::position::NodeId;
+
+/// What has no answer for so long is lost, in longest election timeouts.
+const LOST_ELECTION_TIMEOUTS: u32 = 2;
+
+/// What an election has shown so far.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReplyTimes {
+    /// Ticks since the first question that each member has not answered.
+    asked: BTreeMap<NodeId, u32>,
+    longest: u32,
+}
+
+impl ReplyTimes {
+    /// A question goes out.
+    pub(crate) fn asked(&mut self, peer: NodeId) {
+        self.asked.entry(peer).or_insert(0);
+    }
+
+    /// An answer came, whatever it says.
+    pub(crate) fn answered(&mut self, peer: NodeId) {
+        if let Some(ticks) = self.asked.remove(&peer) {
+            self.longest = self.longest.max(ticks);
+        }
+    }
+
+    /// What was asked went with the connection.
+    pub(crate) fn disconnected(&mut self, peer: NodeId) {
+        self.asked.remove(&peer);
+    }
+
+    pub(crate) fn tick(&mut self, election_ticks_max: u32) {
+        let lost = election_ticks_max.saturating_mul(LOST_ELECTION_TIMEOUTS);
+        self.asked.retain(|_, ticks| {
+            *ticks += 1;
+            *ticks < lost
+        });
+    }
+
+    /// The longest so far, and a quarter for answers that take longer.
+    pub(crate) fn longest(&self) -> u32 {
+        self.longest + self.longest / 4
+    }
+
+    /// The election is over.
+    pub(crate) fn forget(&mut self) {
+        *self = ReplyTimes::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ELECTION_TICKS_MAX: u32 = 30;
+
+    fn pass(times: &mut ReplyTimes, ticks: u32) {
+        (0..ticks).for_each(|_| times.tick(ELECTION_TICKS_MAX));
+    }
+
+    #[test]
+    fn an_answer_is_timed_from_the_first_question_that_had_none() {
+        let (near, far) = (NodeId(2), NodeId(3));
+        let mut times = ReplyTimes::default();
+        times.asked(near);
+        times.asked(far);
+        times.answered(near);
+        assert_eq!(times.longest(), 0);
+        pass(&mut times, 10);
+        times.asked(far);
+        pass(&mut times, 6);
+        times.answered(far);
+        assert_eq!(times.longest(), 16 + 4);
+        times.asked(far);
+        times.answered(far);
+        assert_eq!(times.longest(), 20, "that was the answer to the second");
+        times.forget();
+        assert_eq!(times.longest(), 0);
+    }
+
+    #[test]
+    fn what_is_lost_is_not_timed() {
+        let mut times = ReplyTimes::default();
+        times.asked(NodeId(2));
+        pass(&mut times, 2 * ELECTION_TICKS_MAX);
+        times.answered(NodeId(2));
+        times.asked(NodeId(2));
+        pass(&mut times, 5);
+        times.disconnected(NodeId(2));
+        times.answered(NodeId(2));
+        assert_eq!(times.longest(), 0);
+    }
+}

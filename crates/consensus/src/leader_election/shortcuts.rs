@@ -1,0 +1,65 @@
+//! Shortcuts that keep a failover between distant voters to four round trips: pre-vote, vote, the
+//! new leader's first entry, and the first write.
+//!
+//! Each trades a few messages for a wait, and is taken only where a round trip lasts a tick or
+//! more. They use only messages that older releases understand, and none affects safety: pre-votes
+//! bind no replica, and a rejection only tells the leader where to probe next.
+
+use crate::messages::{AppendOutcome, Message};
+use crate::position::{LogPosition, NodeId};
+use crate::replica::Replica;
+use crate::roles::Role;
+
+impl Replica {
+    /// A voter that misses the leader a moment later than this replica refuses the first request.
+    /// Waiting for that refusal before asking again would cost a round trip.
+    pub(super) fn repeat_pre_vote(&mut self) {
+        let Role::PreCandidate(candidate) = &self.role else {
+            return;
+        };
+        if candidate.stands_back || !candidate.timer.repeats(self.voter_round_trip_ticks()) {
+            return;
+        }
+        let mut voters = self.other_voters();
+        voters.retain(|id| candidate.votes.get(id) != Some(&true));
+        self.request_pre_votes(voters);
+        if let Role::PreCandidate(candidate) = &mut self.role {
+            candidate.repeated = true;
+        }
+    }
+
+    /// `refused` has given up on the leader, but its log is shorter than this one. A follower that
+    /// misses the leader too does not wait for the rest of its own timeout.
+    pub(super) fn campaign_in_place_of(&mut self, refused: NodeId) {
+        let Role::Follower(follower) = &self.role else {
+            return;
+        };
+        let is_waiting = follower.leader.is_some() && !follower.timer.has_yielded();
+        let is_preferred = !self.precedence.is_outranked() && !self.disk_full;
+        if is_waiting && is_preferred && self.round_trips.to(refused) > 0 && self.may_campaign() {
+            self.pre_campaign();
+        }
+    }
+
+    /// The first append of `candidate` will follow `last`. A voter that lacks that entry sends the
+    /// rejection with its vote.
+    pub(super) fn reject_first_append_early(&mut self, candidate: NodeId, last: LogPosition) {
+        if self.round_trips.to(candidate) > 0 && self.log.last() != last {
+            let outcome = AppendOutcome::Rejected {
+                previous: last.index,
+                conflict: self.conflict_hint(last),
+            };
+            self.send_after_sync(candidate, Message::AppendReply { outcome });
+        }
+    }
+
+    /// A candidate keeps such a rejection until it has won.
+    pub(crate) fn keep_early_rejection(&mut self, from: NodeId, outcome: AppendOutcome) {
+        if let Role::Candidate(candidate) = &mut self.role
+            && matches!(outcome, AppendOutcome::Rejected { .. })
+            && candidate.votes.contains_key(&from)
+        {
+            candidate.early_rejections.insert(from, outcome);
+        }
+    }
+}

@@ -1,0 +1,314 @@
+//! Timeouts and elections at measured round trips. A tick stands for 10 ms.
+
+use consensus::{
+    AppendOutcome, Config, Effects, Input, LogIndex, Membership, Message, NodeId, ReadTicket,
+    Recovered, Replica, RoleName,
+};
+
+use crate::cluster::voters;
+use crate::single::{ONE, THREE, TWO, accept, position, receive, replica_of, step, sync, win};
+
+const FOUR: NodeId = NodeId(4);
+/// 300 ms.
+const FAR: u32 = 30;
+/// [`FAR`] with its margin for jitter.
+const FAR_ALLOWED: u32 = 37;
+/// The shortest election timeout on a LAN.
+const TIMEOUT: u32 = 15;
+
+fn measure(replica: &mut Replica, peer: NodeId, ticks: u32) {
+    let _ = step(replica, Input::RoundTrip { peer, ticks });
+}
+
+/// The messages that this many ticks send.
+fn tick(replica: &mut Replica, ticks: u32) -> Vec<(NodeId, Message)> {
+    let sent = (0..ticks).flat_map(|_| step(replica, Input::Tick).send_now);
+    sent.map(|it| (it.to, it.message)).collect()
+}
+
+fn ticks_until(replica: &mut Replica, over: impl Fn(&Replica) -> bool) -> u32 {
+    let found = (1..1_000).find(|_| {
+        tick(replica, 1);
+        over(replica)
+    });
+    found.expect("it happens within 1,000 ticks")
+}
+
+/// A heartbeat of member 2, the leader of term 1.
+fn heartbeat(replica: &mut Replica) {
+    let heartbeat = Message::Heartbeat {
+        commit: LogIndex(0),
+        read_round: 0,
+    };
+    let _ = receive(replica, TWO, 1, heartbeat);
+}
+
+fn four_members_with_non_voter(id: NodeId) -> Membership {
+    let mut membership = voters(4);
+    membership.voters.remove(&id);
+    membership
+}
+
+fn tuned(tune: impl FnOnce(&mut Config)) -> Replica {
+    let mut config = Config::new(ONE, 7);
+    tune(&mut config);
+    let recovered = Recovered {
+        membership: voters(3),
+        ..Recovered::default()
+    };
+    Replica::new(config, recovered).0
+}
+
+/// Makes replica 1 the leader, with its first entry on member 2.
+fn lead(replica: &mut Replica) {
+    let won = win(replica, &[TWO]);
+    let _ = sync(replica, &won);
+    let last = replica.last().index.0;
+    let _ = accept(replica, TWO, last);
+}
+
+#[test]
+fn the_election_timeout_follows_the_round_trip_to_the_leader() {
+    let mut replica = replica_of(voters(3), 1, &[]);
+    measure(&mut replica, THREE, FAR);
+    heartbeat(&mut replica);
+    assert_eq!(replica.election_timeout_ticks(), TIMEOUT);
+    measure(&mut replica, TWO, FAR);
+    heartbeat(&mut replica);
+    assert_eq!(replica.election_timeout_ticks(), TIMEOUT + FAR_ALLOWED);
+    let waited = ticks_until(&mut replica, |it| it.leader().is_none());
+    assert!((TIMEOUT..=2 * TIMEOUT).contains(&(waited - FAR_ALLOWED)));
+}
+
+#[test]
+fn the_estimate_ignores_stalls_and_follows_lasting_changes() {
+    let mut replica = replica_of(voters(3), 1, &[]);
+    let mut after = |samples: &[u32]| {
+        for ticks in samples {
+            measure(&mut replica, TWO, *ticks);
+        }
+        replica.round_trip_ticks(TWO)
+    };
+    assert_eq!(after(&[0, 0, 0, 0, 0]), 0);
+    // The pings of a five-second pause are answered together.
+    assert_eq!(after(&[u32::MAX, 450, 350, 250, 150, 50]), 0);
+    assert_eq!(after(&[FAR, FAR, FAR]), FAR_ALLOWED);
+    assert_eq!(after(&[0, 0]), FAR_ALLOWED);
+    assert_eq!(after(&[0]), 0);
+}
+
+#[test]
+fn check_quorum_follows_the_round_trip_unless_the_timeout_is_fixed() {
+    for (fixed, extra) in [(false, FAR_ALLOWED), (true, 0)] {
+        let mut replica = tuned(|config| config.fixed_election_timeout = fixed);
+        lead(&mut replica);
+        measure(&mut replica, TWO, FAR);
+        assert_eq!(replica.election_timeout_ticks(), TIMEOUT + extra);
+        let waited = ticks_until(&mut replica, |it| it.role() != RoleName::Leader);
+        assert_eq!(waited, 2 * TIMEOUT + extra);
+    }
+}
+
+#[test]
+fn the_promise_behind_a_lease_does_not_depend_on_a_measurement() {
+    for ticks in [0, FAR] {
+        let mut replica = tuned(|config| config.lease_ticks = Some(12));
+        measure(&mut replica, TWO, ticks);
+        heartbeat(&mut replica);
+        let last = position(0, 0);
+        let mut votes_after = |ticks| {
+            tick(&mut replica, ticks);
+            let transfer = false;
+            let _ = receive(
+                &mut replica,
+                THREE,
+                2,
+                Message::VoteRequest { last, transfer },
+            );
+            replica.vote() == Some(THREE)
+        };
+        assert!(!votes_after(TIMEOUT - 1));
+        assert!(votes_after(1));
+    }
+}
+
+#[test]
+fn a_slow_and_distant_non_voter_does_not_lengthen_a_voters_timeouts() {
+    for (slow, lengthens) in [(FOUR, false), (THREE, true)] {
+        let mut replica = replica_of(four_members_with_non_voter(FOUR), 1, &[]);
+        lead(&mut replica);
+        measure(&mut replica, FOUR, FAR);
+        for _ in 0..20 {
+            tick(&mut replica, 5);
+            let _ = accept(&mut replica, TWO, 1);
+        }
+        let _ = accept(&mut replica, slow, 1);
+        assert_eq!(replica.voter_round_trip_ticks(), 0);
+        assert_eq!(replica.election_timeout_ticks() > TIMEOUT, lengthens);
+    }
+}
+
+#[test]
+fn a_distant_non_voter_keeps_its_leader_and_its_reads_through_a_retransmission() {
+    let mut replica = replica_of(four_members_with_non_voter(ONE), 1, &[]);
+    measure(&mut replica, TWO, FAR);
+    heartbeat(&mut replica);
+    let asked = step(&mut replica, Input::Read(vec![ReadTicket(1)]));
+    let Message::ReadIndexRequest { request } = asked.send_now[0].message else {
+        panic!("the read is forwarded");
+    };
+    for _ in 0..3 {
+        assert_eq!(tick(&mut replica, FAR + 10), [], "it does not ask again");
+        assert_eq!(replica.leader(), Some(TWO));
+        heartbeat(&mut replica);
+    }
+    let index = Some(LogIndex(0));
+    let answered = receive(
+        &mut replica,
+        TWO,
+        1,
+        Message::ReadIndexReply { request, index },
+    );
+    assert_eq!(answered.reads_ready, [(ReadTicket(1), LogIndex(0))]);
+}
+
+#[test]
+fn a_non_voter_that_gave_up_on_a_live_leader_waits_longer() {
+    let mut replica = replica_of(four_members_with_non_voter(ONE), 1, &[]);
+    heartbeat(&mut replica);
+    for kept in [None, Some(TWO)] {
+        tick(&mut replica, 80);
+        assert_eq!(replica.leader(), kept);
+        heartbeat(&mut replica);
+    }
+}
+
+#[test]
+fn a_probe_is_not_sent_again_before_its_answer_can_arrive() {
+    let mut replica = replica_of(voters(3), 1, &[]);
+    lead(&mut replica);
+    measure(&mut replica, THREE, FAR);
+    let mut probes_after = |ticks| {
+        tick(&mut replica, ticks);
+        let reply = Message::HeartbeatReply {
+            read_round: 0,
+            disk_full: false,
+        };
+        let sent = receive(&mut replica, THREE, 2, reply).send_now;
+        sent.iter()
+            .any(|it| matches!(it.message, Message::AppendRequest { .. }))
+    };
+    assert!(!probes_after(FAR));
+    assert!(probes_after(12));
+}
+
+#[test]
+fn a_transfer_to_a_distant_voter_is_given_two_round_trips() {
+    let mut replica = replica_of(voters(3), 1, &[]);
+    lead(&mut replica);
+    measure(&mut replica, TWO, FAR);
+    let _ = step(&mut replica, Input::TransferLeadership { to: Some(TWO) });
+    for _ in 0..2 * TIMEOUT + 2 * FAR_ALLOWED {
+        assert!(replica.transferring());
+        tick(&mut replica, 1);
+        let _ = accept(&mut replica, THREE, 1);
+    }
+    assert!(!replica.transferring());
+    assert_eq!(replica.role(), RoleName::Leader);
+}
+
+#[test]
+fn a_pre_vote_is_repeated_and_a_grant_overrides_a_refusal() {
+    let mut replica = replica_of(voters(3), 1, &[]);
+    measure(&mut replica, THREE, FAR);
+    ticks_until(&mut replica, |it| it.role() == RoleName::PreCandidate);
+    let sent = tick(&mut replica, FAR);
+    assert_eq!(sent.iter().filter(|(to, _)| *to == THREE).count(), 4);
+    for from in [TWO, THREE] {
+        let _ = receive(
+            &mut replica,
+            from,
+            1,
+            Message::PreVoteReply { granted: false },
+        );
+    }
+    let _ = receive(
+        &mut replica,
+        THREE,
+        2,
+        Message::PreVoteReply { granted: true },
+    );
+    assert_eq!(replica.role(), RoleName::Candidate);
+}
+
+#[test]
+fn a_pre_candidate_that_hears_no_answers_cannot_hold_back_the_others() {
+    let mut replica = replica_of(voters(3), 1, &[]);
+    measure(&mut replica, THREE, FAR);
+    let last = position(0, 0);
+    let campaigns = (0..10).any(|_| {
+        let _ = receive(&mut replica, THREE, 2, Message::PreVoteRequest { last });
+        tick(&mut replica, TIMEOUT);
+        replica.role() == RoleName::PreCandidate
+    });
+    assert!(campaigns);
+}
+
+#[test]
+fn a_follower_that_misses_the_leader_campaigns_in_place_of_a_shorter_log() {
+    for (silent, role) in [
+        (TIMEOUT - 1, RoleName::Follower),
+        (TIMEOUT, RoleName::PreCandidate),
+    ] {
+        let mut replica = replica_of(voters(3), 1, &[1, 1]);
+        measure(&mut replica, TWO, FAR);
+        measure(&mut replica, THREE, FAR);
+        heartbeat(&mut replica);
+        tick(&mut replica, silent);
+        let last = position(1, 1);
+        let _ = receive(&mut replica, THREE, 2, Message::PreVoteRequest { last });
+        assert_eq!(replica.role(), role);
+    }
+}
+
+#[test]
+fn a_new_leader_first_sends_a_lagging_voter_the_entries_that_it_lacks() {
+    let mut voter = replica_of(voters(3), 1, &[1]);
+    measure(&mut voter, TWO, FAR);
+    let (last, transfer) = (position(3, 1), false);
+    let voted = receive(&mut voter, TWO, 2, Message::VoteRequest { last, transfer });
+    let replies = voted.send_after_sync.into_iter().map(|it| it.message);
+    let replies: Vec<Message> = replies.collect();
+    let outcome = AppendOutcome::Rejected {
+        previous: LogIndex(3),
+        conflict: position(1, 1),
+    };
+    let vote = Message::VoteReply { granted: true };
+    assert_eq!(replies, [vote.clone(), Message::AppendReply { outcome }]);
+
+    // Among five voters, the rejection arrives before the deciding vote.
+    let mut candidate = replica_of(voters(5), 1, &[1, 1, 1]);
+    ticks_until(&mut candidate, |it| it.role() == RoleName::PreCandidate);
+    let mut campaign = Effects::default();
+    for from in [TWO, THREE] {
+        campaign = receive(
+            &mut candidate,
+            from,
+            2,
+            Message::PreVoteReply { granted: true },
+        );
+    }
+    let _ = sync(&mut candidate, &campaign);
+    for reply in replies {
+        let _ = receive(&mut candidate, TWO, 2, reply);
+    }
+    let won = receive(&mut candidate, THREE, 2, vote);
+    let first_append = |to| {
+        won.send_now.iter().find_map(|it| match it.message {
+            Message::AppendRequest { previous, .. } if it.to == to => Some(previous),
+            _ => None,
+        })
+    };
+    assert_eq!(first_append(TWO), Some(position(1, 1)));
+    assert_eq!(first_append(THREE), Some(last));
+}

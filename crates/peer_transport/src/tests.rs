@@ -38,6 +38,7 @@ struct Seen {
     /// Calls of `received`.
     deliveries: usize,
     heard: Vec<NodeId>,
+    measured: Vec<NodeId>,
     introduced: Vec<(NodeId, PeerAddress)>,
     disconnected: Vec<NodeId>,
     snapshot: Vec<u8>,
@@ -87,6 +88,10 @@ impl Handler for Host {
 
     fn heard(&self, peer: NodeId) {
         self.0.note(|seen| seen.heard.push(peer));
+    }
+
+    fn round_trip(&self, peer: NodeId, _: Duration) {
+        self.0.note(|seen| seen.measured.push(peer));
     }
 
     fn introduced(&self, peer: NodeId, address: PeerAddress) {

@@ -319,6 +319,7 @@ impl World {
             checker.started(&view, at, wiped)?;
         }
         self.plan(1_000, Event::Announce(process));
+        self.plan(1_000, Event::PingPeers(process));
         self.settle(at)
     }
 
@@ -366,9 +367,14 @@ impl World {
             if other != at && self.machines[other].node.is_some() && !self.network.is_cut(at, other)
             {
                 let peer = member;
+                let after = self.network.delay_between(at, other);
+                let drained = self.network.last_arrival(at, other);
                 let at = self.process(other);
-                let after = self.network.delay();
                 self.plan(after, Event::Disconnect { at, peer });
+                // Each connection reports its end, and the one with the messages does so last.
+                if drained > self.now + after {
+                    self.queue.plan(drained, Event::Disconnect { at, peer });
+                }
             }
         }
         let after = restart_after.unwrap_or_else(|| match self.pace.chance(1, 4) {

@@ -33,10 +33,6 @@ use crate::workers::housekeeping::ClientDrivesBuild;
 
 /// How long a clean stop waits for another member to take over the lead.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The round trips of a request on a new connection: TCP, TLS, two for the keyfile, the request.
-const REQUEST_ROUND_TRIPS: u32 = 5;
-/// A longer measurement is the result of a stall rather than of distance.
-const REQUEST_ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 
 /// What a running node is made of.
 pub(crate) struct NodeParts {
@@ -416,8 +412,8 @@ impl Node {
         *self.parts.requests.write() = Some(handler);
     }
 
-    /// Asks the member listening at `peer` a question of `kind`; blocks up to `timeout`, plus the
-    /// round trips that a request to that member takes.
+    /// Asks the member listening at `peer` a question of `kind`; blocks up to `timeout` for each
+    /// step of the connection.
     pub fn ask_peer(
         &self,
         peer: &str,
@@ -425,12 +421,6 @@ impl Node {
         body: &[u8],
         timeout: Duration,
     ) -> Result<Vec<u8>, String> {
-        let mut peers = self.peer_health().into_values();
-        let health = peers.find(|health| health.address.0 == peer);
-        let round_trip = health
-            .and_then(|health| health.round_trip)
-            .unwrap_or_default();
-        let timeout = timeout + round_trip.min(REQUEST_ROUND_TRIP_MAX) * REQUEST_ROUND_TRIPS;
         peer_transport::peer_request(
             &self.parts.security,
             &PeerAddress(peer.to_owned()),

@@ -125,6 +125,8 @@ pub struct Plan {
     pub act_pause: Micros,
     /// How messages fare at first.
     pub conditions: NetworkConditions,
+    /// While the faults last, the machines are in three regions that are this far apart.
+    pub region_round_trip: Micros,
     /// The program's feature level at first, per machine.
     pub feature_levels: Vec<u32>,
     /// Priorities, per machine.
@@ -194,6 +196,7 @@ impl Plan {
             acts,
             act_pause: random.within(500_000..3_000_000),
             conditions: conditions(random),
+            region_round_trip: [0, 0, 0, 0, 0, 20_000, 40_000, 150_000][random.index(8)],
             minority_stays_down,
             feature_levels,
             priorities,
@@ -251,6 +254,7 @@ impl Injector {
     /// Begins.
     pub fn begin(&mut self, world: &mut World) {
         world.network.set_conditions(self.plan.conditions);
+        separate_regions(world, self.plan.region_round_trip);
         world.lost_responses_permille = self.random.below(30);
         if !self.plan.faults.is_empty() {
             world.failed_fetches_permille = self.random.below(300);
@@ -275,6 +279,7 @@ impl Injector {
         }
         world.trace.say(world.now, || "healed".to_owned());
         world.network.mend();
+        separate_regions(world, 0);
         world.network.set_conditions(NetworkConditions::FAIR);
         world.lost_responses_permille = 0;
         world.failed_fetches_permille = 0;
@@ -590,6 +595,14 @@ impl Injector {
         world.hosts[at].feature_level = node::FEATURE_LEVEL;
         world.hosts[at].restart_after = Some(self.random.within(1_000..200_000));
         world.poke(at);
+    }
+}
+
+fn separate_regions(world: &mut World, round_trip: Micros) {
+    for a in 0..MACHINES_MAX {
+        for b in (0..a).filter(|b| b % 3 != a % 3) {
+            world.network.set_round_trip(a, b, round_trip);
+        }
     }
 }
 

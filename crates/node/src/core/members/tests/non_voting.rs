@@ -52,7 +52,7 @@ fn a_demotion_cancels_an_automatic_promotion_that_is_waiting() {
 fn a_learner_that_has_just_disconnected_is_not_promoted_automatically() {
     let mut core = leader_and_a_silent_learner(&context(2, "b:1"));
     // Long enough to prove that it is alive, so that the promotion is proposed at the next tick.
-    pass_in_touch(&mut core, 4);
+    pass_in_touch(&mut core, 3);
     assert_eq!(core.pending_changes.len(), 1);
     acknowledge(&mut core);
     step(&mut core, Event::Disconnected(OTHER), 0);

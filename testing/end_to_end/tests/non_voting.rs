@@ -103,6 +103,7 @@ async fn non_voting_members_are_listed_serve_reads_and_count_for_write_concerns(
     for expected in [
         "region=ap,use=backup",
         "losing region eu would lose the quorum",
+        "write concern mode two is defined only by member 2",
     ] {
         assert!(status.contains(expected), "{status}");
     }
@@ -150,6 +151,33 @@ async fn non_voting_members_are_listed_serve_reads_and_count_for_write_concerns(
         panic!("{error}");
     };
     assert_eq!(error.code, 64);
+    let kill_waiting_insert = async {
+        // Once the document is visible, the insert can only be waiting for its write concern.
+        while collection
+            .find_one(doc! { "_id": 8 })
+            .await
+            .expect("a read")
+            .is_none()
+        {}
+        loop {
+            let current = doc! { "currentOp": 1, "op": "insert" };
+            let current = cluster.command(0, current).await.expect("currentOp");
+            if let Some(operation) = current.get_array("inprog").expect("a list").first() {
+                let id = operation.as_document().and_then(|it| it.get("opid"));
+                let kill = doc! { "killOp": 1, "op": id.expect("an id") };
+                break cluster.command(0, kill).await.expect("killOp");
+            }
+        }
+    };
+    let waiting = insert(&cluster, 8, bson!("three"), 0);
+    assert_eq!(tokio::join!(waiting, kill_waiting_insert).0, Some(11601));
+    let said = cluster
+        .cstore_refuses(&["member", "remove", cluster.listen(us)])
+        .await;
+    assert!(
+        said.contains("no remaining member defines the default write concern"),
+        "{said}"
+    );
     cluster.resume(ap);
     let three = WriteConcern::builder()
         .w(Acknowledgment::Custom("three".to_owned()))

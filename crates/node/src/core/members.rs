@@ -248,11 +248,14 @@ impl Core {
         context: &MemberContext,
     ) -> Result<MembershipChange, JoinReply> {
         self.check_feature_level(context)?;
-        let priority = self.priority_for(context);
-        // Announcements never ask for this, but a repeated request for admission does.
-        let asks_non_voting = context.non_voting && request.replaces.is_none();
-        self.check_non_voting(asks_non_voting)?;
-        let non_voting = asks_non_voting || MemberContext::decode(&member.context).non_voting;
+        let membership = self.replica.membership();
+        let can_lead = |other: &NodeId| *other != id && membership.priority(*other) > 0;
+        let priority = match self.priority_for(context) {
+            // Some voter must campaign. The member asks again, and its other changes need not wait.
+            0 if !membership.voters.iter().any(can_lead) => member.priority,
+            priority => priority,
+        };
+        let non_voting = MemberContext::decode(&member.context).non_voting;
         let record = with_non_voting(&request.context, non_voting);
         if member.context == record && member.priority == priority {
             let committed = self.replica.committed_membership().members.get(&id);
@@ -281,8 +284,8 @@ impl Core {
         let id = NodeId(membership.next_node_id);
         let predecessor = self.predecessor(request, context);
         let non_voting = match predecessor {
-            // A repair changes no role, whatever flags the member was once started with.
-            Some(old) if request.replaces.is_some() => is_non_voting(membership, old),
+            // A new disk must not shrink the quorum, whatever flags the member once joined with.
+            Some(old) if membership.is_voter(old) => false,
             Some(old) => context.non_voting || is_non_voting(membership, old),
             None => context.non_voting,
         };

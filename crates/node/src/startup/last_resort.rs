@@ -402,7 +402,7 @@ impl<D: Disk> LastResort<D> {
 
     fn alone(&self, old: &Membership) -> Membership {
         let id = self.identity.node_id;
-        let member = old.members.get(&id).cloned().unwrap_or_else(|| Member {
+        let mut member = old.members.get(&id).cloned().unwrap_or_else(|| Member {
             context: MemberContext {
                 directory: self.identity.directory,
                 ..MemberContext::default()
@@ -410,6 +410,8 @@ impl<D: Disk> LastResort<D> {
             .encode(),
             priority: consensus::DEFAULT_PRIORITY,
         });
+        // With priority 0, the only voter would never campaign.
+        member.priority = member.priority.max(consensus::DEFAULT_PRIORITY);
         Membership {
             members: BTreeMap::from([(id, member)]),
             voters: BTreeSet::from([id]),

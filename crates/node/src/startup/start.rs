@@ -5,7 +5,7 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use consensus::{HardState, NodeId};
@@ -113,17 +113,22 @@ impl Node {
     }
 }
 
-/// `--learner` applies at admission only: a restart must not change the quorum.
+/// `--learner` applies at admission only: a restart or a new disk must not change the quorum.
 fn warn_if_voter_despite_flag(node: &Node, config: &NodeConfig) {
-    let status = node.status();
-    if config.non_voting && status.membership.voters.contains(&status.id) {
-        let id = status.id.0;
-        let sentence = format!(
-            "--learner applies only when a node joins, and member {id} is a voter; to change that, \
-             run `cstore member demote {id}`"
-        );
-        config.notices.warn(Part::Replication, sentence);
+    if !config.non_voting {
+        return;
     }
+    let (notices, warned) = (config.notices.clone(), Once::new());
+    node.on_change(Box::new(move |status| {
+        if status.membership.voters.contains(&status.id) {
+            let id = status.id.0;
+            let sentence = format!(
+                "member {id} is a voter: --learner applies only when a node first joins. Remove the \
+                 flag, or run `cstore member demote {id}`"
+            );
+            warned.call_once(|| notices.warn(Part::Replication, sentence));
+        }
+    }));
 }
 
 /// What memtables of this member grow to: up to a quarter less than they may, as drawn at its
@@ -363,10 +368,11 @@ fn ask_to_join(
             last: reason,
         }
         .into()),
-        JoinReply::Refused { reason } if config.non_voting => Err(StartError::NotAdmitted {
+        // An older leader blames this node's version; see `MemberContext::encode_for_admission`.
+        JoinReply::Refused { .. } if config.non_voting => Err(StartError::NotAdmitted {
             reason: format!(
-                "--learner requires feature level {FEATURE_LEVEL_NON_VOTING} on every member, so \
-                 finish the upgrade first (the leader answered: {reason})"
+                "--learner requires feature level {FEATURE_LEVEL_NON_VOTING} on every member and on \
+                 this node; finish the upgrade first (`cstore status --json` shows the levels)"
             ),
         }),
         JoinReply::Refused { reason } | JoinReply::Removed { reason } => {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use node::{NodeId, NodeStatus, Tags, VOTERS_MAX};
+use node::{MemberContext, NodeId, NodeStatus, Tags, VOTERS_MAX};
 
 /// The tag whose values are taken to fail together.
 const REGION: &str = "region";
@@ -16,6 +16,16 @@ pub(crate) fn of(status: &NodeStatus) -> Vec<String> {
         if !counts.is_met_by(members.iter().map(|(_, tags)| tags)) {
             warnings.push(format!(
                 "write concern mode {name} ({counts}) cannot be met by the members' tags"
+            ));
+        }
+        let defines = |(_, it): &(_, MemberContext)| it.write_concern_modes.get(name).is_some();
+        let definers: Vec<_> = status.members().filter(defines).collect();
+        if let [(NodeId(id), _)] = definers[..]
+            && members.len() > 1
+        {
+            warnings.push(format!(
+                "write concern mode {name} is defined only by member {id} and would disappear with \
+                 it; set --write-concern-mode on every member"
             ));
         }
     }
@@ -54,7 +64,7 @@ fn critical_regions(status: &NodeStatus, members: &[(NodeId, Tags)]) -> Vec<Stri
 
 #[cfg(test)]
 mod tests {
-    use node::{Member, MemberContext, RoleName};
+    use node::{Member, RoleName};
 
     use super::*;
 

@@ -99,9 +99,10 @@ impl Requirement {
     /// not do: the client may read from any of them next.
     pub(crate) async fn wait(
         &self,
-        server: &Arc<Server>,
+        invocation: &Invocation<'_>,
         deadline: Option<Instant>,
     ) -> Result<(), WriteConcernError> {
+        let server = invocation.server;
         let index = server.node.reader().applied_index();
         let mut others = BTreeSet::new();
         loop {
@@ -111,6 +112,12 @@ impl Requirement {
             }
             if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Err(timed_out());
+            }
+            if invocation.context.caller.is_killed() {
+                return Err(WriteConcernError::new(
+                    Code::Interrupted,
+                    "operation was interrupted",
+                ));
             }
             // A member may have been removed, or have changed its tags.
             self.check_satisfiable(&status)?;
@@ -184,7 +191,7 @@ async fn wait(invocation: &Invocation<'_>) -> Result<(), WriteConcernError> {
         .into_iter()
         .chain(invocation.context.deadline.map(Instant::from))
         .min();
-    requirement.wait(invocation.server, deadline).await
+    requirement.wait(invocation, deadline).await
 }
 
 /// The members, this one included, that have applied `index`. Older versions do not report that in

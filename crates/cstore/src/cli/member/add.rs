@@ -41,6 +41,9 @@ pub(crate) struct AddArgs {
 pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
     let mut conversation = Conversation::new(&args.change)?;
     let first = conversation.cluster()?;
+    if args.learner {
+        first.require_non_voting_level()?;
+    }
     let known: BTreeSet<i64> = first.members.iter().map(|member| member.id).collect();
     let mut follower = Follower {
         peer: args.peer.as_deref().map(str::to_ascii_lowercase),

@@ -19,7 +19,9 @@ pub(crate) struct DemoteArgs {
 
 pub(super) fn run(args: &DemoteArgs) -> Result<ExitCode, CliError> {
     let mut conversation = Conversation::new(&args.change)?;
-    let id = conversation.cluster()?.resolve(&args.member)?;
+    let before = conversation.cluster()?;
+    before.require_non_voting_level()?;
+    let id = before.resolve(&args.member)?;
     let already = demote(&mut conversation, id)?;
     let after = conversation.cluster()?;
     let name = after.name(id);

@@ -39,7 +39,11 @@ pub(super) fn run(args: &ListArgs) -> Result<ExitCode, CliError> {
             member.id.to_string(),
             member.part(),
             member.votes().to_owned(),
-            status::or_dash(member.priority),
+            status::or_dash(if member.non_voting {
+                Some(0)
+            } else {
+                member.priority
+            }),
             member.listen.clone(),
             member.peer_listen.clone(),
             member.admin_listen.clone(),

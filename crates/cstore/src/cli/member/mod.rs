@@ -79,6 +79,7 @@ struct Conversation {
 /// The cluster as its leader describes it.
 struct Cluster {
     leader: Option<i64>,
+    feature_level: i64,
     members: Vec<MemberStatus>,
 }
 
@@ -144,6 +145,7 @@ impl Conversation {
         let document = status::document("the leader", &reply)?;
         Ok(Cluster {
             leader: status::integer(&document, "leader"),
+            feature_level: status::integer(&document, "feature_level").unwrap_or(1),
             members: status::members(&document)?,
         })
     }
@@ -152,6 +154,18 @@ impl Conversation {
 impl Cluster {
     fn member(&self, id: i64) -> Option<&MemberStatus> {
         self.members.iter().find(|member| member.id == id)
+    }
+
+    /// An older leader does not know the commands for non-voting members, and cannot say why.
+    fn require_non_voting_level(&self) -> Result<(), CliError> {
+        let (level, needed) = (self.feature_level, node::FEATURE_LEVEL_NON_VOTING);
+        if level >= i64::from(needed) {
+            return Ok(());
+        }
+        Err(CliError::Failed(format!(
+            "non-voting members require feature level {needed}, and the cluster is at level {level}; \
+             upgrade every member, and restart any that has --hold-feature-level without it"
+        )))
     }
 
     /// A member with its address, for people.

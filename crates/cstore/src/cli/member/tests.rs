@@ -14,6 +14,7 @@ fn member(id: i64, port: u16, voter: bool) -> MemberStatus {
 fn cluster() -> Cluster {
     Cluster {
         leader: Some(1),
+        feature_level: 8,
         members: vec![member(1, 1, true), member(2, 2, true), member(4, 4, false)],
     }
 }

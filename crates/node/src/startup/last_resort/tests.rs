@@ -73,6 +73,30 @@ fn one_of_three_goes_on_alone_as_another_cluster() {
 }
 
 #[test]
+fn a_hidden_non_voting_member_goes_on_alone_and_leads() {
+    let (_directories, configs) = stopped(1);
+    let leader = check_serves(&configs[0], 30);
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let mut replica = NodeConfig {
+        non_voting: true,
+        hidden: true,
+        priority: 0,
+        ..config(directory.path(), &[configs[0].advertise.peer.clone()])
+    };
+    let node = start(replica.clone()).expect("joins");
+    assert!(node.wait_until(PATIENCE, |status| status.caught_up));
+    node.stop();
+    leader.stop();
+    go_on(&replica, FORCE).expect("goes on");
+    // Its priority cannot fall to 0 again, which must not block the rest of its record.
+    replica.tags.add("region=eu").expect("valid");
+    let node = check_serves(&replica, 31);
+    let is_tagged = |it: &crate::NodeStatus| it.members().all(|(_, it)| !it.tags.is_empty());
+    assert!(node.wait_until(PATIENCE, is_tagged));
+    node.stop();
+}
+
+#[test]
 fn a_damaged_lone_member_goes_on_with_what_stands_before_the_damage() {
     let (_directories, configs) = stopped(1);
     let config = &configs[0];

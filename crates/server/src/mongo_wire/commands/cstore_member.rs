@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bson::raw::RawBsonRef;
-use database::values;
+use database::{Acknowledgement, values};
 use document::raw::DocumentWriter;
 use node::{
     FEATURE_LEVEL_NON_VOTING, MemberContext, MembershipChange, MembershipOutcome,
@@ -105,6 +105,7 @@ fn run_remove<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             .into_iter()
             .partition(|id| status.membership.members.contains_key(id));
         require_given_out(&status, &gone)?;
+        require_default_mode(server, &status, &remove)?;
         let mut fields = DocumentWriter::new();
         if let Some(first) = remove.first() {
             if remove.contains(&status.id) {
@@ -285,6 +286,29 @@ fn require_given_out(status: &NodeStatus, gone: &BTreeSet<NodeId>) -> Result<(),
     }
 }
 
+/// Without the mode that the default write concern names, every write would report an error.
+fn require_default_mode(
+    server: &Server,
+    status: &NodeStatus,
+    remove: &BTreeSet<NodeId>,
+) -> Result<(), Failure> {
+    let (defaults, _) = server.concern_defaults.current(&server.node)?;
+    let Some(Acknowledgement::Tagged(name)) = defaults.write.as_ref().map(|it| &it.meant.w) else {
+        return Ok(());
+    };
+    let definers = status
+        .members()
+        .filter(|(_, it)| it.write_concern_modes.get(name).is_some());
+    let definers: BTreeSet<NodeId> = definers.map(|(id, _)| id).collect();
+    if definers.is_empty() || !definers.is_subset(remove) {
+        return Ok(());
+    }
+    Err(refused(format!(
+        "no remaining member defines the default write concern {name:?}; restart one with \
+         --write-concern-mode, or change the default with setDefaultRWConcern"
+    )))
+}
+
 fn require_successor(status: &NodeStatus, to: NodeId) -> Result<(), Failure> {
     require_member(status, to)?;
     if status.is_non_voting(to) {
@@ -301,7 +325,7 @@ fn require_successor(status: &NodeStatus, to: NodeId) -> Result<(), Failure> {
     }
     if status.membership.members[&to].priority == 0 {
         return Err(refused(format!(
-            "member {} has election priority 0 and cannot become leader; restart it with a higher --priority first",
+            "member {} has election priority 0 and cannot become leader; restart it with a higher --priority, and without --hidden",
             to.0
         )));
     }

@@ -88,28 +88,31 @@ fn non_voting_members_require_the_feature_level() {
 
 #[test]
 fn a_replacement_keeps_the_role_of_the_member_that_it_replaces() {
-    // Whether the old member was non-voting, the flag of the new one, whether it is a repair.
-    for (was, asks, is_repair, expected) in [
-        (true, false, false, true),
-        (true, false, true, true),
-        (false, true, false, true),
-        (false, true, true, false),
-    ] {
-        let mut core = leader_and_a_silent_learner(&MemberContext {
+    // The voters, whether the old member was marked, the flag of the new one, and the result.
+    let cases = [
+        (1, true, false, true),
+        (1, false, true, true),
+        (1, false, false, false),
+        (2, true, true, false),
+    ];
+    let cases = [true, false]
+        .into_iter()
+        .flat_map(|it| cases.map(|case| (it, case)));
+    for (is_repair, (voters, was, asks, expected)) in cases {
+        let old = MemberContext {
             non_voting: was,
             ..context(2, "b:1")
-        });
+        };
+        let core = core_with(0, members(voters, &[context(1, "a:1"), old]));
         let request = JoinRequest {
             replaces: is_repair.then_some(OTHER),
             ..JoinRequest::fresh([9; 16], context(9, "b:1").encode_for_admission(asks))
         };
-        join(&mut core, request.clone());
-        let (repeated, membership) = join(&mut core, request);
-        assert!(
-            matches!(repeated, Some(JoinReply::Accepted { .. })),
-            "{repeated:?}"
-        );
-        assert_eq!(is_non_voting(&membership, THIRD), expected);
+        let change = core.admit(&request, &MemberContext::decode(&request.context));
+        let Ok(MembershipChange::Replace { context, .. }) = change else {
+            panic!("{change:?}");
+        };
+        assert_eq!(MemberContext::decode(&context).non_voting, expected);
     }
 }
 

@@ -7,6 +7,7 @@
 pub mod load;
 pub mod network;
 pub mod program;
+pub mod regions;
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -50,6 +51,8 @@ struct Member {
 
 /// Members of one cluster; all are killed when it is dropped.
 pub struct Cluster {
+    /// The `cstore` binary that the members run.
+    program: PathBuf,
     members: Vec<Member>,
     arguments: Vec<String>,
     /// Who the cluster's own clients are; none: nobody.
@@ -109,7 +112,7 @@ impl Cluster {
             arguments: Vec::new(),
             process: None,
         });
-        let mut cluster = Self::new(members.collect(), arguments);
+        let mut cluster = Self::new(cstore(), members.collect(), arguments);
         for member in 0..count {
             prepare(member, cluster.data_dir(member));
         }
@@ -117,28 +120,35 @@ impl Cluster {
         cluster
     }
 
-    /// Starts one member on each of the first `count` machines of `network`. With `peer_port` the members dial each other on
-    /// that port, where something of the test's must listen. The calling thread must be on one of the machines.
-    pub async fn start_on(network: &Network, count: usize, peer_port: Option<u16>) -> Cluster {
-        let at = |machine: usize, port: u16| format!("{}:{port}", network.address(machine));
-        let dialled = peer_port.unwrap_or(PEER_PORT);
-        let members = (0..count).map(|k| Member {
-            namespace: Some(network.namespace(k)),
-            listen: at(k, CLIENT_PORT),
-            peer_listen: at(k, PEER_PORT),
-            admin_listen: at(k, ADMIN_PORT),
-            data_dir: PathBuf::new(),
-            join: (k > 0).then(|| at(0, dialled)),
-            arguments: vec!["--peer-advertise".to_owned(), at(k, dialled)],
-            process: None,
-        });
-        let mut cluster = Self::new(members.collect(), &["--insecure"]);
+    /// Starts one member on each of the first `count` machines of `network`. The calling thread
+    /// must be on one of the machines.
+    pub async fn start_on(network: &Network, count: usize) -> Cluster {
+        let mut cluster = Self::on_machines(network, cstore(), vec![Vec::new(); count]);
         cluster.start_all().await;
         cluster
     }
 
-    fn new(mut members: Vec<Member>, arguments: &[&str]) -> Cluster {
-        let parent = cstore().parent().expect("the program is in a directory");
+    /// Members that are not started yet: member `k` runs on machine `k` with `arguments[k]`.
+    fn on_machines(network: &Network, program: &Path, arguments: Vec<Vec<String>>) -> Cluster {
+        let at = |machine: usize, port: u16| format!("{}:{port}", network.address(machine));
+        let members = arguments
+            .into_iter()
+            .enumerate()
+            .map(|(k, arguments)| Member {
+                namespace: Some(network.namespace(k)),
+                listen: at(k, CLIENT_PORT),
+                peer_listen: at(k, PEER_PORT),
+                admin_listen: at(k, ADMIN_PORT),
+                data_dir: PathBuf::new(),
+                join: (k > 0).then(|| at(0, PEER_PORT)),
+                arguments,
+                process: None,
+            });
+        Self::new(program, members.collect(), &["--insecure"])
+    }
+
+    fn new(program: &Path, mut members: Vec<Member>, arguments: &[&str]) -> Cluster {
+        let parent = program.parent().expect("the program is in a directory");
         let directory = tempfile::Builder::new()
             .prefix("cluster-")
             .tempdir_in(parent)
@@ -147,6 +157,7 @@ impl Cluster {
             member.data_dir = directory.path().join(format!("node-{number}"));
         }
         let mut cluster = Cluster {
+            program: program.to_owned(),
             members,
             arguments: Vec::new(),
             login: None,
@@ -239,7 +250,7 @@ impl Cluster {
 
     /// Runs `cstore` with these arguments and the cluster's connection string.
     pub async fn run_cstore(&self, arguments: &[&str]) -> Output {
-        let mut command = Command::new(cstore());
+        let mut command = Command::new(&self.program);
         command.args(arguments).arg("--uri").arg(self.uri());
         command.stdin(Stdio::null());
         let running = tokio::task::spawn_blocking(move || command.output());
@@ -364,8 +375,8 @@ impl Cluster {
         let member = &mut self.members[member];
         assert!(member.process.is_none(), "it runs already");
         let mut command = match &member.namespace {
-            None => Command::new(cstore()),
-            Some(namespace) => network::command_in(namespace, cstore()),
+            None => Command::new(&self.program),
+            Some(namespace) => network::command_in(namespace, &self.program),
         };
         command.arg("serve").arg("--data-dir").arg(&member.data_dir);
         command.args([

@@ -1,6 +1,7 @@
 //! Writers with the driver's default settings, and what must be true of all they were told.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -28,9 +29,14 @@ pub struct Written {
 impl Load {
     /// Starts so many writers.
     pub fn start(client: &Client, writers: i64) -> Load {
+        Self::start_numbered(client, 0..writers)
+    }
+
+    /// Starts one writer for each number. Loads with disjoint numbers can share a cluster.
+    pub fn start_numbered(client: &Client, writers: Range<i64>) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicU64::new(0));
-        let tasks = (0..writers)
+        let tasks = writers
             .map(|writer| {
                 let database = client.database("load");
                 let (stop, acknowledged) = (stop.clone(), acknowledged.clone());

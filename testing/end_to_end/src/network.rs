@@ -3,18 +3,24 @@
 //! Promises: nothing of it touches the machine's own network; names are unique per process, and all is taken down when it is
 //! dropped. What a process that was killed left behind, the next one removes.
 //!
-//! Assumes: Linux, root, and iproute2; [`Network::make`] says which is missing. Packet loss needs a queueing discipline that can
-//! drop (netem, or htb with a classifier), delay needs netem: [`Network::impair`] says what this kernel has.
+//! Assumes: Linux, root, and iproute2; [`Network::make`] says which is missing.
+//! [`Network::with_regions`] adds delay and packet loss, and also needs TUN devices.
+
+mod wide_area;
 
 use std::ffi::OsStr;
 use std::fs::File;
+use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+use wide_area::{DEVICE, Endpoint, PACKETS_MAX, WideArea};
+pub use wide_area::{Link, Region};
 
 const PREFIX: &str = "cstore-test-";
 const SWITCH: &str = "switch";
@@ -24,6 +30,7 @@ static NETWORKS: AtomicU32 = AtomicU32::new(0);
 pub struct Network {
     prefix: String,
     machines: usize,
+    wide_area: Arc<WideArea>,
 }
 
 /// Leads onto a machine.
@@ -37,15 +44,6 @@ impl Door {
     }
 }
 
-/// What [`Network::impair`] could do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Impaired {
-    /// Packets are lost.
-    pub loses: bool,
-    /// Packets are late.
-    pub delays: bool,
-}
-
 impl Network {
     /// Sets up the machines and their cables; otherwise why this machine cannot.
     pub fn make(machines: usize) -> Result<Network, String> {
@@ -56,19 +54,23 @@ impl Network {
         let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
         let prefix = format!("{PREFIX}{}-{number}-", std::process::id());
         // From here on a failure takes down what is already there.
-        let network = Network { prefix, machines };
+        let network = Network {
+            prefix,
+            machines,
+            wide_area: Arc::default(),
+        };
         network.build()?;
         Ok(network)
     }
 
     fn build(&self) -> Result<(), String> {
         let switch = self.switch();
-        run("ip", &["netns", "add", &switch])?;
+        ip(&["netns", "add", &switch])?;
         self.at_switch("link add name hub0 type bridge")?;
         self.at_switch("link set hub0 up")?;
         for machine in 0..self.machines {
             let (namespace, port) = (self.namespace(machine), port(machine));
-            run("ip", &["netns", "add", &namespace])?;
+            ip(&["netns", "add", &namespace])?;
             let pair = format!("link add {port} type veth peer name eth0 netns {namespace}");
             self.at_switch(&pair)?;
             self.at_switch(&format!("link set {port} master hub0 up"))?;
@@ -83,6 +85,37 @@ impl Network {
         Ok(())
     }
 
+    /// Puts the first machines into `regions`. Packets from one region to another then take the
+    /// path that `link` describes. The remaining machines still reach all others directly.
+    pub fn with_regions(
+        mut self,
+        regions: &[Region],
+        link: impl Fn(Region, Region) -> Link,
+    ) -> Result<Network, String> {
+        let mut endpoints = Vec::new();
+        for (machine, region) in regions.iter().enumerate() {
+            let address = self.address(machine);
+            let endpoint = self
+                .door(machine)
+                .and_then(|door| Endpoint::create(door, region, address));
+            endpoints
+                .push(endpoint.map_err(|error| format!("cannot create a TUN device: {error}"))?);
+            self.at_machine(
+                machine,
+                &format!("link set {DEVICE} txqueuelen {PACKETS_MAX} up"),
+            )?;
+            for other in (0..regions.len()).filter(|other| regions[*other] != *region) {
+                let to = self.address(other);
+                self.at_machine(
+                    machine,
+                    &format!("route add {to} dev {DEVICE} src {address}"),
+                )?;
+            }
+        }
+        self.wide_area = WideArea::start(endpoints, link);
+        Ok(self)
+    }
+
     /// A machine's namespace.
     pub fn namespace(&self, machine: usize) -> String {
         assert!(machine < self.machines, "there is no machine {machine}");
@@ -94,8 +127,9 @@ impl Network {
     }
 
     /// A machine's address.
-    pub fn address(&self, machine: usize) -> String {
-        format!("10.77.0.{}", machine + 1)
+    pub fn address(&self, machine: usize) -> Ipv4Addr {
+        let host = u8::try_from(machine + 1).expect("the machines fit into one /24 network");
+        Ipv4Addr::new(10, 77, 0, host)
     }
 
     /// The way onto a machine, for threads to come.
@@ -103,13 +137,32 @@ impl Network {
         File::open(Path::new("/run/netns").join(self.namespace(machine))).map(Door)
     }
 
+    /// Runs `work` to completion on a machine.
+    pub fn run_on<T: Send>(&self, machine: usize, work: impl AsyncFnOnce() -> T + Send) -> T {
+        let door = self.door(machine).expect("the machine exists");
+        // A separate thread, because a thread stays in the namespace that it enters.
+        let outcome = std::thread::scope(|scope| {
+            let running = scope.spawn(move || {
+                door.enter().expect("root may enter a namespace");
+                let runtime = tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build();
+                runtime.expect("a runtime").block_on(work())
+            });
+            running.join()
+        });
+        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+
     /// Takes a machine's cable out. Nobody is told: packets vanish.
     pub fn unplug(&self, machine: usize) {
+        self.wide_area.set_unplugged(machine, true);
         self.must(self.at_switch(&format!("link set {} down", port(machine))));
     }
 
     /// Puts the cable back in.
     pub fn plug(&self, machine: usize) {
+        self.wide_area.set_unplugged(machine, false);
         self.must(self.at_switch(&format!("link set {} up", port(machine))));
     }
 
@@ -125,65 +178,27 @@ impl Network {
         self.must(self.at_machine(to, &rule));
     }
 
-    /// From now on a share of the packets to each machine is lost, and the others are late, as far as this kernel can.
-    pub fn impair(&self, loss_percent: u32, delay: Duration, jitter: Duration) -> Impaired {
-        assert!(loss_percent < 100, "a share of all packets");
-        let (delay, jitter) = (delay.as_millis(), jitter.as_millis());
-        let netem = format!("netem delay {delay}ms {jitter}ms loss {loss_percent}%");
-        let ports = || (0..self.machines).map(port);
-        let by_netem = |port: String| self.shape(&format!("qdisc add dev {port} root {netem}"));
-        if ports().try_for_each(by_netem).is_ok() {
-            return Impaired {
-                loses: true,
-                delays: true,
-            };
-        }
-        Impaired {
-            loses: ports()
-                .try_for_each(|port| self.lose(&port, loss_percent))
-                .is_ok(),
-            delays: false,
-        }
+    /// Silently drops all further packets between `region` and the other regions.
+    pub fn cut_off(&self, region: Region) {
+        self.wide_area.set_cut_off(region, true);
     }
 
-    /// Sends a share of the packets into a class whose queue has room for none.
-    fn lose(&self, port: &str, percent: u32) -> Result<(), String> {
-        const LOST_CLASS: u32 = 0x1_0002;
-        const RANDOM: u32 = 0xffff_f000 + 56;
-        let kept = u64::from(100 - percent) << 32;
-        let kept = kept / 100;
-        self.shape(&format!(
-            "qdisc add dev {port} root handle 1: htb default 1 r2q 10000"
-        ))?;
-        for class in ["1:1", "1:2"] {
-            self.shape(&format!(
-                "class add dev {port} parent 1: classid {class} htb rate 10gbit"
-            ))?;
-        }
-        self.shape(&format!(
-            "qdisc add dev {port} parent 1:2 handle 20: bfifo limit 1"
-        ))?;
-        // Load a random number; below the share that is kept: no class; else the class that loses.
-        let program = format!("4,32 0 0 {RANDOM},53 0 1 {kept},6 0 0 {LOST_CLASS},6 0 0 0");
-        let switch = self.switch();
-        let filter = ["-n", &switch, "filter", "add", "dev", port, "parent", "1:"];
-        let filter = filter.iter().copied();
-        let rest = [
-            "protocol", "all", "bpf", "bytecode", &program, "flowid", "1:2",
-        ];
-        run("tc", &filter.chain(rest).collect::<Vec<_>>())
+    /// Undoes [`Network::cut_off`].
+    pub fn reconnect(&self, region: Region) {
+        self.wide_area.set_cut_off(region, false);
+    }
+
+    /// The bytes carried so far from one region to another, including IP and TCP headers.
+    pub fn bytes_sent(&self, from: Region, to: Region) -> u64 {
+        self.wide_area.bytes_sent(from, to)
     }
 
     fn at_switch(&self, words: &str) -> Result<(), String> {
-        in_namespace("ip", &self.switch(), words)
+        ip_in(&self.switch(), words)
     }
 
     fn at_machine(&self, machine: usize, words: &str) -> Result<(), String> {
-        in_namespace("ip", &self.namespace(machine), words)
-    }
-
-    fn shape(&self, words: &str) -> Result<(), String> {
-        in_namespace("tc", &self.switch(), words)
+        ip_in(&self.namespace(machine), words)
     }
 
     fn must(&self, outcome: Result<(), String>) {
@@ -195,10 +210,15 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
+        // This stops the threads that read from the devices and keep the namespaces alive.
+        for machine in 0..self.wide_area.endpoints.len() {
+            self.at_machine(machine, &format!("link delete {DEVICE}"))
+                .ok();
+        }
         let machines = (0..self.machines).map(|machine| self.namespace(machine));
         for namespace in machines.chain([self.switch()]) {
             // One that was never made is not there.
-            run("ip", &["netns", "delete", &namespace]).ok();
+            ip(&["netns", "delete", &namespace]).ok();
         }
     }
 }
@@ -214,23 +234,19 @@ fn port(machine: usize) -> String {
     format!("port{machine}")
 }
 
-fn in_namespace(program: &str, namespace: &str, words: &str) -> Result<(), String> {
+fn ip_in(namespace: &str, words: &str) -> Result<(), String> {
     let words = ["-n", namespace].into_iter().chain(words.split(' '));
-    run(program, &words.collect::<Vec<_>>())
+    ip(&words.collect::<Vec<_>>())
 }
 
-fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
-    let output = Command::new(program).args(arguments).output();
-    let output = output.map_err(|error| format!("{program}: {error}"))?;
+fn ip(arguments: &[&str]) -> Result<(), String> {
+    let output = Command::new("ip").args(arguments).output();
+    let output = output.map_err(|error| format!("ip: {error}"))?;
     if output.status.success() {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!(
-        "{program} {}: {}",
-        arguments.join(" "),
-        said.trim()
-    ))
+    Err(format!("ip {}: {}", arguments.join(" "), said.trim()))
 }
 
 /// Removes the namespaces of processes that are gone.
@@ -246,7 +262,7 @@ fn remove_leftovers() -> Result<(), String> {
         if let Some(process) = process
             && !Path::new("/proc").join(process).exists()
         {
-            run("ip", &["netns", "delete", name]).ok();
+            ip(&["netns", "delete", name]).ok();
         }
     }
     Ok(())

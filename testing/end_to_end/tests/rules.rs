@@ -156,6 +156,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "loopback_ports",
             "platform",
             "simulator",
+            "splitmix",
             "test_support",
         ],
     ),

@@ -142,7 +142,7 @@ fn run_cuts(cli: &Cli, disk: &DiskWatch) -> std::io::Result<bool> {
 }
 
 async fn cut_off(network: &Network, cli: &Cli, disk: &DiskWatch) -> bool {
-    let mut cluster = Cluster::start_on(network, MEMBERS, None).await;
+    let mut cluster = Cluster::start_on(network, MEMBERS).await;
     let (client, view) = connect(&cluster).await;
     let load = Load::start(&client).await;
     let mut stage = Stage {

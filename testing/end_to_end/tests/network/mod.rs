@@ -5,65 +5,40 @@
 //! Where the machine cannot make namespaces each test says that it was skipped.
 
 mod clients;
-mod proxy;
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use end_to_end::Cluster;
-use end_to_end::network::Network;
+use end_to_end::network::{Link, Network};
 use simulator::Random;
 
 use clients::{Clients, Done};
-use proxy::Delay;
 
 const MEMBERS: usize = 3;
 /// The machine without a member, where the test itself and some of the clients are.
 const OUTSIDE: usize = MEMBERS;
-/// Where members dial each other when a relay stands in front of them, and where they listen.
-const RELAY_PORT: u16 = 38_017;
-const PEER_PORT: u16 = 37_017;
 const CLIENTS: u32 = 3;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The tests share two processors with nine processes each: one at a time.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
-/// Runs a test on a fresh network; `relayed` may put relays in front of the members.
+/// Runs a test on a fresh network, after `prepare` has configured it.
 fn on_a_network(
     name: &str,
-    relayed: impl Fn(&Network) -> bool + Send,
+    prepare: impl FnOnce(Network) -> Result<Network, String>,
     test: impl AsyncFnOnce(&Network, &mut Cluster) + Send,
 ) {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-    let network = match Network::make(MEMBERS + 1) {
+    let network = match Network::make(MEMBERS + 1).and_then(prepare) {
         Ok(network) => network,
         Err(reason) => return test_support::skip(format!("{name}: {reason}")),
     };
-    // A thread of its own, since it stays on the machine that it enters.
-    std::thread::scope(|scope| {
-        let network = &network;
-        let running = scope.spawn(move || {
-            let door = network.door(OUTSIDE).expect("the machine is there");
-            door.enter().expect("root may enter");
-            let peer_port = relayed(network).then_some(RELAY_PORT);
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-                .expect("a runtime");
-            runtime.block_on(async {
-                let mut cluster = Cluster::start_on(network, MEMBERS, peer_port).await;
-                test(network, &mut cluster).await;
-            });
-        });
-        if let Err(panic) = running.join() {
-            std::panic::resume_unwind(panic);
-        }
+    network.run_on(OUTSIDE, async || {
+        let mut cluster = Cluster::start_on(&network, MEMBERS).await;
+        test(&network, &mut cluster).await;
     });
-}
-
-fn unrelayed(_: &Network) -> bool {
-    false
 }
 
 async fn pass(milliseconds: u64) {
@@ -95,7 +70,7 @@ async fn settle(cluster: &Cluster, clients: Clients, outside: &Done) {
 
 #[test]
 fn a_leader_whose_cable_is_out_with_clients_on_both_sides() {
-    on_a_network("a cable out", unrelayed, async |network, cluster| {
+    on_a_network("a cable out", Ok, async |network, cluster| {
         let (clients, outside) = clients_everywhere(network, cluster).await;
         for _ in 0..2 {
             let leader = cluster.leader().await;
@@ -113,7 +88,7 @@ fn a_leader_whose_cable_is_out_with_clients_on_both_sides() {
 
 #[test]
 fn a_leader_that_is_not_heard_and_one_that_does_not_hear() {
-    on_a_network("one-way loss", unrelayed, async |network, cluster| {
+    on_a_network("one-way loss", Ok, async |network, cluster| {
         let (clients, outside) = clients_everywhere(network, cluster).await;
         for leader_is_heard in [false, true] {
             let leader = cluster.leader().await;
@@ -140,7 +115,7 @@ fn a_leader_that_is_not_heard_and_one_that_does_not_hear() {
 /// A follower that one other does not hear, either way, must not unseat a leader that the third hears.
 #[test]
 fn a_link_between_two_of_three_is_out() {
-    on_a_network("one link out", unrelayed, async |network, cluster| {
+    on_a_network("one link out", Ok, async |network, cluster| {
         let (clients, outside) = clients_everywhere(network, cluster).await;
         let leader = cluster.leader().await;
         let other = (leader + 1) % MEMBERS;
@@ -157,23 +132,21 @@ fn a_link_between_two_of_three_is_out() {
 
 #[test]
 fn every_path_is_slow_and_loses_packets() {
-    const LOSS_PERCENT: u32 = 5;
-    let delay = Delay {
-        shortest: Duration::from_millis(30),
+    let lossy = Link {
+        loss_percent: 5,
+        ..Link::default()
+    };
+    let slow_and_lossy = Link {
+        delay: Duration::from_millis(30),
         jitter: Duration::from_millis(10),
+        ..lossy
     };
-    let impair = move |network: &Network| {
-        let done = network.impair(LOSS_PERCENT, delay.shortest, delay.jitter);
-        if !done.loses {
-            test_support::skip("the kernel has no queueing discipline that drops packets");
-        }
-        if !done.delays {
-            for machine in 0..MEMBERS {
-                proxy::relay(network, machine, RELAY_PORT, PEER_PORT, delay);
-            }
-        }
-        !done.delays
+    // Delaying the outside clients too would only make the test longer.
+    let link = |from, to| match (from, to) {
+        ("outside", _) | (_, "outside") => lossy,
+        _ => slow_and_lossy,
     };
+    let impair = |network: Network| network.with_regions(&["a", "b", "c", "outside"], link);
     on_a_network("delay and loss", impair, async |network, cluster| {
         let (clients, outside) = clients_everywhere(network, cluster).await;
         let took = outside.more(100, PATIENCE).await;
@@ -188,7 +161,7 @@ fn every_path_is_slow_and_loses_packets() {
 
 #[test]
 fn cables_that_come_and_go() {
-    on_a_network("flapping", unrelayed, async |network, cluster| {
+    on_a_network("flapping", Ok, async |network, cluster| {
         let (clients, outside) = clients_everywhere(network, cluster).await;
         let mut random = Random::new(7);
         for _ in 0..14 {
@@ -204,7 +177,7 @@ fn cables_that_come_and_go() {
 
 #[test]
 fn members_are_killed_and_frozen_and_cut_off() {
-    on_a_network("signals", unrelayed, async |network, cluster| {
+    on_a_network("signals", Ok, async |network, cluster| {
         let (clients, outside) = clients_everywhere(network, cluster).await;
         let mut random = Random::new(11);
         for round in 0..6 {

@@ -1,6 +1,7 @@
-//! What the programs of this crate share: the machine they measure on, and its disk.
+//! What the programs of this crate share: the machine they measure on, its disk, and write probes.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod disk_watch;
 pub mod machine;
+pub mod probe;

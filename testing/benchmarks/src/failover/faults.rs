@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use benchmarks::disk_watch::DiskWatch;
+use benchmarks::probe::Probes;
 use bson::{Document, doc, oid::ObjectId};
 use end_to_end::Cluster;
 use end_to_end::network::Network;
@@ -11,7 +12,6 @@ use mongodb::{Client, Collection};
 use tokio::task::JoinSet;
 
 use crate::load::{Load, Window};
-use crate::probe::Probes;
 use crate::view::View;
 
 /// How often a further write is begun while none has been acknowledged.

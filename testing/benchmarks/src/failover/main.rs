@@ -11,7 +11,6 @@
 mod faults;
 mod figures;
 mod load;
-mod probe;
 mod view;
 
 use std::process::ExitCode;

@@ -20,7 +20,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connections that stand ready to write.
-pub(crate) struct Probes {
+pub struct Probes {
     begin: Vec<mpsc::Sender<Instant>>,
     done: mpsc::Receiver<Duration>,
     threads: Vec<JoinHandle<()>>,
@@ -28,7 +28,7 @@ pub(crate) struct Probes {
 
 impl Probes {
     /// Connects to each of `members`.
-    pub(crate) fn ready(members: &[SocketAddr]) -> io::Result<Probes> {
+    pub fn ready(members: &[SocketAddr]) -> io::Result<Probes> {
         let found = Arc::new(AtomicBool::new(false));
         let (report, done) = mpsc::channel();
         let mut begin = Vec::new();
@@ -59,7 +59,7 @@ impl Probes {
     }
 
     /// The fault happens now.
-    pub(crate) fn begin(&self) -> Instant {
+    pub fn begin(&self) -> Instant {
         let start = Instant::now();
         for sender in &self.begin {
             let _ = sender.send(start);
@@ -68,7 +68,7 @@ impl Probes {
     }
 
     /// How long it took until a member acknowledged a write; `None` when none did in time.
-    pub(crate) fn finish(self) -> Option<Duration> {
+    pub fn finish(self) -> Option<Duration> {
         let first = self.done.recv_timeout(PROBE_TIMEOUT).ok();
         drop(self.begin);
         for thread in self.threads {

@@ -30,6 +30,8 @@ pub struct NodeConfig {
     pub election_ticks_min: u32,
     /// Ticks without a leader before an election, upper bound.
     pub election_ticks_max: u32,
+    /// Keeps these bounds from growing with the measured round trip.
+    pub fixed_election_timeout: bool,
     /// Ticks between heartbeats.
     pub heartbeat_ticks: u32,
     /// Bytes of writes kept in memory before they are flushed to tables; bounds replay after a
@@ -47,6 +49,8 @@ pub struct NodeConfig {
     pub log_retained_bytes: u64,
     /// Bytes per second at which a snapshot is streamed to a member.
     pub snapshot_bytes_per_second: u64,
+    /// When replication traffic to other members is compressed.
+    pub peer_compression: peer_transport::Compression,
     /// Where the committed log is archived; `None`: nowhere.
     pub archive_dir: Option<PathBuf>,
     /// How long changes are kept for those who watch.
@@ -113,6 +117,7 @@ impl NodeConfig {
             tick: Duration::from_millis(10),
             election_ticks_min: 15,
             election_ticks_max: 30,
+            fixed_election_timeout: false,
             heartbeat_ticks: 5,
             memtable_bytes: budget.memtable_bytes(),
             log_segment_bytes: 16 << 20,
@@ -121,6 +126,7 @@ impl NodeConfig {
             log_retained_entries: 50_000,
             log_retained_bytes: 512 << 20,
             snapshot_bytes_per_second: 16 << 20,
+            peer_compression: peer_transport::Compression::default(),
             archive_dir: None,
             history: HistoryLimits::default(),
             priority: DEFAULT_PRIORITY,

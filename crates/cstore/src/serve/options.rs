@@ -115,26 +115,26 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "N", default_value_t = 20_000)]
     #[arg(help_heading = "Resources")]
     pub connections_max: usize,
-    /// Minimum election timeout; the maximum is twice this value.
-    #[arg(long, value_name = "MS", default_value_t = 150)]
+    /// Minimum election timeout; the maximum is twice this value [default: automatic, 150 plus the
+    /// measured round trip].
+    #[arg(long, value_name = "MS")]
     #[arg(help_heading = "Replication")]
-    pub election_timeout_ms: u64,
+    pub election_timeout_ms: Option<u64>,
     /// Interval between the leader's heartbeats.
     #[arg(long, value_name = "MS", default_value_t = 50)]
     #[arg(help_heading = "Replication")]
     pub heartbeat_ms: u64,
     /// Election priority: leadership moves to the available member with the highest priority. A
-    /// member with priority 0 becomes leader only if no other member can [default: 1, or 0 with
-    /// --hidden].
-    #[arg(long, value_name = "N")]
+    /// member with priority 0 becomes leader only if no other member can.
+    #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(help_heading = "Replication")]
-    pub priority: Option<u32>,
+    pub priority: u32,
     /// Join as a permanent non-voting member (read replica). Applies when the node joins; later,
     /// use `cstore member demote` or `cstore member promote`.
     #[arg(long)]
     #[arg(help_heading = "Replication")]
     pub learner: bool,
-    /// Do not list this member to drivers; it serves direct connections only.
+    /// Do not list this member to drivers; it serves direct connections only. Implies priority 0.
     #[arg(long)]
     #[arg(help_heading = "Replication")]
     pub hidden: bool,
@@ -175,6 +175,10 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "MIB", default_value_t = 16)]
     #[arg(help_heading = "Replication")]
     pub snapshot_mib_per_second: u64,
+    /// When to compress the log entries that this member sends to other members.
+    #[arg(long, value_name = "WHEN", value_enum, default_value_t = PeerCompressionOption::Auto)]
+    #[arg(help_heading = "Replication")]
+    pub peer_compression: PeerCompressionOption,
     /// Maximum size of the WAL retained for lagging members; a member that is further behind
     /// receives a snapshot.
     #[arg(long, value_name = "MIB", default_value_t = 512)]
@@ -242,6 +246,18 @@ pub(crate) enum TransactionLevel {
     Snapshot,
     /// Strict serializability.
     Strict,
+}
+
+/// When replication traffic is compressed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum PeerCompressionOption {
+    /// On links with a round-trip time of 2 ms or more.
+    Auto,
+    /// On all links.
+    Always,
+    /// On no link.
+    Never,
 }
 
 /// How the program's log is written.

@@ -135,7 +135,7 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "--election-timeout-ms=200",
         "election_timeout_ms = 200",
         "election_timeout_ms = 300",
-        "election_ticks_min: 20, election_ticks_max: 40",
+        "election_ticks_min: 20, election_ticks_max: 40, fixed_election_timeout: true",
     ),
     (
         "--heartbeat-ms=70",
@@ -202,6 +202,12 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "snapshot_mib_per_second = 3",
         "snapshot_mib_per_second = 4",
         "snapshot_bytes_per_second: 3145728",
+    ),
+    (
+        "--peer-compression=always",
+        r#"peer_compression = "always""#,
+        r#"peer_compression = "never""#,
+        "peer_compression: Always",
     ),
     (
         "--log-retained-mib=0",

@@ -135,8 +135,13 @@ pub(super) fn render(diagnostics: &Diagnostics) -> String {
         "counter",
         diagnostics.elections.won(),
     );
+    // Writing to a string does not fail.
+    let _ = write!(
+        text,
+        "# HELP cstore_election_timeout_seconds Minimum election timeout in effect on this member.\n# TYPE cstore_election_timeout_seconds gauge\ncstore_election_timeout_seconds {}\n",
+        diagnostics.node.election_timeout().as_secs_f64()
+    );
     if let Some(won) = diagnostics.elections.last() {
-        // Writing to a string does not fail.
         let _ = write!(
             text,
             "# HELP cstore_election_seconds Duration of the last election that this member won, from vote request to first commit.\n# TYPE cstore_election_seconds gauge\ncstore_election_seconds {}\n",
@@ -274,6 +279,18 @@ fn peers(text: &mut String, diagnostics: &Diagnostics) {
         "Bytes sent to the peer, excluding snapshots.",
         "counter",
         &|at| Some(all[at].bytes_sent as f64),
+    );
+    family(
+        "cstore_peer_compression_input_bytes_total",
+        "Bytes of log entries compressed for the peer, before compression.",
+        "counter",
+        &|at| Some(all[at].compression_input_bytes as f64),
+    );
+    family(
+        "cstore_peer_compression_output_bytes_total",
+        "Bytes of log entries compressed for the peer, after compression.",
+        "counter",
+        &|at| Some(all[at].compression_output_bytes as f64),
     );
     family(
         "cstore_peer_messages_dropped_total",

@@ -174,7 +174,11 @@ pub async fn confirm(
                     }
                 }
                 if database.runtime.now() >= give_up {
-                    return Err(ErrorKind::NoQuorum.into());
+                    // The caller's own timer races with this check, and must give the same error.
+                    return Err(match deadline {
+                        Some(_) => ErrorKind::TimeLimit.into(),
+                        None => ErrorKind::NoQuorum.into(),
+                    });
                 }
             }
         }

@@ -25,6 +25,7 @@ mod old_drivers;
 mod operator;
 mod readiness;
 mod recovery;
+mod regions;
 mod released;
 mod rules;
 mod security;

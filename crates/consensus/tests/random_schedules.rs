@@ -286,10 +286,10 @@ impl Schedule {
                 }
             }
             (2, Some(any)) => MembershipChange::Promote(any),
-            (3, Some(any)) if membership.voters.len() > 2 => MembershipChange::Remove(any),
-            (4, Some(any)) if membership.voters.len() > 2 => {
-                MembershipChange::Demote { id: any, context }
-            }
+            (3, Some(any)) if membership.voters.len() > 2 => match self.dice.roll(2) {
+                0 => MembershipChange::Remove(any),
+                _ => MembershipChange::Demote { id: any, context },
+            },
             (4..7, _) => {
                 let mut some = |chance: usize, of: bool| -> BTreeSet<NodeId> {
                     let those = members.iter().filter(|id| membership.is_voter(**id) == of);

@@ -224,6 +224,12 @@ impl Node {
 
     fn take(&mut self, effects: Effects) -> Vec<Envelope> {
         let mut sent = effects.send_now;
+        for envelope in &mut sent {
+            // Only the host reads this field, so replies that differ in it are the same state.
+            if let Message::HeartbeatReply { applied, .. } = &mut envelope.message {
+                *applied = consensus::LogIndex(0);
+            }
+        }
         self.writes.extend(effects.persist);
         if effects.sync_position <= self.synced {
             sent.extend(effects.send_after_sync);

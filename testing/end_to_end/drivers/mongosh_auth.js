@@ -64,11 +64,13 @@ const leader = second.getDB('admin').runCommand({ cstoreStatus: 1 }).members.fin
 shop.shell_written.drop();
 for (let n = 0; n < 60; n += 1) {
   if (n === 10) {
-    // The Node.js driver can lose an operation that starts while it clears the leader's pool. The followers' descriptions
-    // may change first, so wait for the leader's.
+    // The Node.js driver can lose an operation that starts while it clears the leader's pool, so wait until it knows that the
+    // leader's process is gone. The previous description does not show this: if the next leader replies first, the driver
+    // resets the old one's without an event.
+    const { me, topologyVersion } = db.hello();
     let noticed = false;
-    db.getMongo()._serviceProvider.mongoClient.on('serverDescriptionChanged', (event) => {
-      noticed ||= event.previousDescription.type === 'RSPrimary' && event.newDescription.type !== 'RSPrimary';
+    db.getMongo()._serviceProvider.mongoClient.on('serverDescriptionChanged', ({ address, newDescription }) => {
+      noticed ||= address === me && String(newDescription.topologyVersion?.processId) !== String(topologyVersion.processId);
     });
     process.kill(Number(leader.pid), 'SIGKILL');
     while (!noticed) sleep(10);

@@ -9,6 +9,7 @@
 pub mod dump;
 mod dump_format;
 pub mod export;
+mod formula;
 pub mod import;
 pub mod progress;
 pub mod restore;

@@ -55,9 +55,8 @@ pub(crate) fn import(args: &TransferArgs<import::ImportOptions>) -> Result<ExitC
 
 pub(crate) fn export(args: &TransferArgs<export::ExportOptions>) -> Result<ExitCode, CliError> {
     let (database, collection) = (args.server.database(), &args.options.collection);
-    let count = export::run(&args.options, &database, &|| {
-        args.server.connection.access()
-    })?;
+    let connect = || args.server.connection.access();
+    let count = export::run(&args.options, &database, &connect, &warn)?;
     if !args.options.quiet {
         eprintln!("{count} documents exported from {database}.{collection}");
     }

@@ -6,6 +6,7 @@ use bson::{Bson, DateTime, Document, JavaScriptCodeWithScope};
 use serde_json::{Value, json};
 
 use super::options::{ExportOptions, Format, JsonFormat};
+use crate::formula;
 
 /// Writes one document after the other.
 pub(super) enum Writer {
@@ -19,7 +20,22 @@ pub(super) enum Writer {
         columns: Vec<String>,
         delimiter: char,
         with_names: bool,
+        formulas: Formulas,
     },
+}
+
+/// Keeps spreadsheets from evaluating text.
+pub(super) struct Formulas {
+    raw: bool,
+    escaped: u64,
+}
+
+impl Formulas {
+    fn cell(&mut self, text: &str) -> String {
+        let escaped = formula::escape(text).filter(|_| !self.raw);
+        self.escaped += u64::from(escaped.is_some());
+        escaped.unwrap_or_else(|| text.to_owned())
+    }
 }
 
 impl Writer {
@@ -38,19 +54,28 @@ impl Writer {
                     _ => ',',
                 }),
                 with_names: !args.no_header_line,
+                formulas: Formulas {
+                    raw: args.raw_formulas,
+                    escaped: 0,
+                },
             },
         }
     }
 
     /// What stands above the documents.
-    pub fn begin(&self, out: &mut impl Write) -> io::Result<()> {
+    pub fn begin(&mut self, out: &mut impl Write) -> io::Result<()> {
         match self {
             Writer::Json { array: true, .. } => out.write_all(b"["),
             Writer::Table {
                 columns,
                 delimiter,
                 with_names: true,
-            } => line(columns.iter().cloned(), *delimiter, out),
+                formulas,
+            } => line(
+                columns.iter().map(|name| formulas.cell(name)),
+                *delimiter,
+                out,
+            ),
             _ => Ok(()),
         }
     }
@@ -81,14 +106,25 @@ impl Writer {
                 }
             }
             Writer::Table {
-                columns, delimiter, ..
+                columns,
+                delimiter,
+                formulas,
+                ..
             } => {
                 let document = Bson::Document(document);
-                let cells = columns
-                    .iter()
-                    .map(|path| at(&document, path).map_or_else(String::new, cell));
+                let cells = columns.iter().map(|path| {
+                    at(&document, path).map_or_else(String::new, |it| cell(it, formulas))
+                });
                 line(cells, *delimiter, out)
             }
+        }
+    }
+
+    /// The number of cells that got an apostrophe.
+    pub fn escaped_formulas(&self) -> u64 {
+        match self {
+            Writer::Table { formulas, .. } => formulas.escaped,
+            Writer::Json { .. } => 0,
         }
     }
 
@@ -143,9 +179,9 @@ fn calendar_text(time: DateTime) -> Option<String> {
 }
 
 /// A value as a cell: text as it is, and in Extended JSON what has no shorter form.
-fn cell(value: &Bson) -> String {
+fn cell(value: &Bson, formulas: &mut Formulas) -> String {
     match value {
-        Bson::String(text) | Bson::Symbol(text) => text.clone(),
+        Bson::String(text) | Bson::Symbol(text) => formulas.cell(text),
         // With its point or exponent, which says that it is no integer.
         Bson::Double(number) => format!("{number:?}"),
         Bson::Int32(number) => number.to_string(),

@@ -27,11 +27,12 @@ use options::Format;
 pub(crate) use options::ReadPreference;
 pub(crate) use output::Output;
 
-/// Exports from `database` and returns the number of documents.
+/// Exports from `database` and returns the number of documents. `warn` receives notices.
 pub fn run(
     args: &ExportOptions,
     database: &str,
     connect: Connect<'_>,
+    warn: &dyn Fn(&str),
 ) -> Result<u64, TransferError> {
     let fields = args.field_names()?;
     if fields.is_empty() && args.format != Format::Json {
@@ -81,6 +82,12 @@ pub fn run(
     progress.finish();
     writer.end(&mut output).map_err(TransferError::Output)?;
     output.finish()?;
+    if let escaped @ 1.. = writer.escaped_formulas() {
+        warn(&format!(
+            "cells that a spreadsheet would evaluate as formulas start with an apostrophe \
+             ({escaped} in all); cstore import removes it, and --raw-formulas omits it"
+        ));
+    }
     Ok(count)
 }
 

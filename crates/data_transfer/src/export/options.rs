@@ -53,6 +53,9 @@ pub struct ExportOptions {
     /// CSV: field delimiter, a single character or 'tab'
     #[arg(long, value_name = "CHAR", value_parser = crate::delimiter)]
     pub(crate) delimiter: Option<char>,
+    /// CSV: do not put an apostrophe before text that a spreadsheet would evaluate, such as =1+1
+    #[arg(long)]
+    pub(crate) raw_formulas: bool,
     /// Query filter in Extended JSON
     #[arg(long, short, value_name = "JSON")]
     pub(crate) query: Option<String>,

@@ -123,7 +123,16 @@ proptest! {
     }
 
     #[test]
-    fn tables_keep_text_and_where_it_stands(cells in proptest::collection::vec(("[a-z \"\n\r\t,;'ä]{0,6}", any::<i32>(), any::<f64>()), 1..5)) {
+    fn the_size_estimate_of_import_is_a_lower_bound(document in document_of(value())) {
+        let size = document.to_vec().expect("valid BSON").len();
+        for form in ["--jsonFormat=canonical", "--pretty"] {
+            let text = text(std::slice::from_ref(&document), &[form]);
+            prop_assert!(import::lower_bound(&text) <= size, "{}", text);
+        }
+    }
+
+    #[test]
+    fn tables_keep_text_and_where_it_stands(cells in proptest::collection::vec(("['=@+-]{0,3}[a-z \"\n\r\t,;'ä]{0,6}", any::<i32>(), any::<f64>()), 1..5)) {
         let finite = |number: f64| if number.is_finite() { number } else { 0.5 };
         let documents: Vec<Document> = cells
             .into_iter()
@@ -172,6 +181,36 @@ fn tables_hold_what_their_columns_name() {
     assert_eq!(text(&documents, &flags), expected);
     let flags = ["--type=tsv", "-f", "n", "--noHeaderLine"];
     assert_eq!(text(&documents, &flags), "5.0\n\"\"\n");
+}
+
+#[test]
+fn formulas_stay_text_in_a_spreadsheet() {
+    let flags = [
+        "--type=csv",
+        "--fields=a",
+        "--noHeaderLine",
+        "--raw-formulas",
+    ];
+    for formula in ["=1+1", "@SUM(1)", "+A1", "-1+cmd|x", "'=1"] {
+        let documents = [doc! { "a": formula }];
+        assert_eq!(text(&documents, &flags[..3]), format!("'{formula}\n"));
+        assert_eq!(text(&documents, &flags), format!("{formula}\n"));
+    }
+    for plain in [
+        "-5",
+        "-1e5",
+        "+49 30 1",
+        "+1 (555) 010-0100",
+        "-",
+        "'x",
+        "a=b",
+    ] {
+        assert_eq!(
+            text(&[doc! { "a": plain }], &flags[..3]),
+            format!("{plain}\n")
+        );
+    }
+    assert_eq!(text(&[], &["--type=csv", "--fields==a"]), "'=a\n");
 }
 
 #[test]

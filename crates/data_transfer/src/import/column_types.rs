@@ -5,7 +5,7 @@ use bson::spec::BinarySubtype;
 use bson::{Binary, Bson};
 
 use super::date_layout::DateLayout;
-use super::inference::{Notation, infer};
+use super::inference::{Notation, comma_notation, infer};
 
 /// The type of a column.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ impl ColumnType {
     pub fn read(&self, text: &str, notation: Notation) -> Option<Bson> {
         let trimmed = text.trim();
         let pointed = match notation.decimal_comma {
-            true => trimmed.replace(',', "."),
+            true => comma_notation(trimmed).map_or_else(|| trimmed.replace(',', "."), |it| it.1),
             false => trimmed.to_owned(),
         };
         match self {
@@ -129,8 +129,8 @@ impl ColumnType {
                 "false" | "0" => Some(Bson::Boolean(false)),
                 _ => None,
             },
-            ColumnType::Int32 => trimmed.parse().ok().map(Bson::Int32),
-            ColumnType::Int64 => trimmed.parse().ok().map(Bson::Int64),
+            ColumnType::Int32 => pointed.parse().ok().map(Bson::Int32),
+            ColumnType::Int64 => pointed.parse().ok().map(Bson::Int64),
             ColumnType::Double => pointed.parse().ok().map(Bson::Double),
             ColumnType::Decimal => pointed.parse().ok().map(Bson::Decimal128),
             ColumnType::Date(layout) => layout.read(trimmed).map(Bson::DateTime),

@@ -8,6 +8,11 @@ use std::io::{self, BufRead};
 use super::SourceError;
 use super::position::Position;
 
+/// Twice the size of a document, for binary values in hexadecimal, and some room.
+const RECORD_BYTES_MAX: usize = 33 << 20;
+/// The most values in one line, and the most path components in all column names together.
+pub(super) const COLUMNS_MAX: usize = 1_000_000;
+
 /// How a file separates and quotes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Dialect {
@@ -119,10 +124,26 @@ impl<'a, R: BufRead> Records<'a, R> {
                 }
             }
             self.input.consume(used);
+            self.check_size(record)?;
             if whole {
                 return Ok(true);
             }
         }
+    }
+
+    fn check_size(&self, record: &Record) -> Result<(), SourceError> {
+        let line = record.line;
+        let reason = if record.len() > COLUMNS_MAX {
+            format!("line {line} has more than {COLUMNS_MAX} values")
+        } else if record.bytes.len() <= RECORD_BYTES_MAX {
+            return Ok(());
+        } else if let State::Quoted = self.cutter.state {
+            let opened = self.cutter.opened;
+            format!("{opened}: the quoted value is unterminated, or exceeds the limit of 16 MiB")
+        } else {
+            format!("line {line} exceeds the document size limit of 16 MiB")
+        };
+        Err(SourceError::Input(reason))
     }
 }
 

@@ -1,16 +1,18 @@
 //! Documents out of a table in text. The first reading finds out what separates the values, checks
 //! the names and looks at every value; the second has the types that were decided then.
 
-use std::collections::BTreeSet;
 use std::io::BufRead;
 
 use bson::{Bson, Document};
 
+use super::column_names::{self, is_index};
+use super::column_summary::{ColumnSummary, Separator};
 use super::column_types::{self, ColumnType};
 use super::csv_records::{Dialect, Quotes, Record, Records};
-use super::inference::{ColumnSummary, Notation, infer};
+use super::inference::{Notation, infer};
 use super::position::Position;
 use super::{ImportOptions, ParseGrace, SourceError, Take, delimiter};
+use crate::formula;
 
 /// A column of the table.
 #[derive(Clone, Debug)]
@@ -29,6 +31,9 @@ pub(super) struct CsvSource<'a> {
     fields: Vec<String>,
     /// As the first reading left them.
     columns: Option<Vec<Column>>,
+    notation: Notation,
+    /// The first line with an escaped formula.
+    formula_line: Option<u64>,
 }
 
 impl<'a> CsvSource<'a> {
@@ -40,13 +45,9 @@ impl<'a> CsvSource<'a> {
             tabs,
             fields,
             columns: None,
+            notation: given_notation(args),
+            formula_line: None,
         })
-    }
-
-    fn notation(&self) -> Notation {
-        Notation {
-            decimal_comma: self.args.decimal_comma,
-        }
     }
 
     /// Reads to the end, handing over each document. Returns what the user should know about the
@@ -62,7 +63,8 @@ impl<'a> CsvSource<'a> {
         let mut record = Record::default();
         let mut names = self.fields.clone();
         if first_line_is_head && next(&mut records, &mut record)? && names.is_empty() {
-            names = record.cells().map(|name| name.trim().to_owned()).collect();
+            let name = |cell| self.unescaped(cell, record.line).trim().to_owned();
+            names = record.cells().map(name).collect();
         }
         let surveyed = self.columns.is_some();
         let mut columns = match self.columns.take() {
@@ -79,17 +81,51 @@ impl<'a> CsvSource<'a> {
                 })?;
             }
         }
-        let mut warnings = Vec::new();
-        for column in columns.iter_mut().filter(|_| !surveyed) {
-            if column.kind == ColumnType::Auto {
-                warnings.extend(column.sight.warning(&column.path.join(".")));
-                if column.sight.is_text() {
-                    column.kind = ColumnType::Text;
-                }
-            }
+        let mut notices = Vec::new();
+        if !surveyed {
+            notices = self.decide(&mut columns, dialect.delimiter);
         }
         self.columns = Some(columns);
-        Ok(warnings)
+        Ok(notices)
+    }
+
+    /// Sets the notation and the types for the second reading, and returns notices for the user.
+    fn decide(&mut self, columns: &mut [Column], delimiter: u8) -> Vec<String> {
+        let mut notices = Vec::new();
+        let separator = match self.args.decimal_comma {
+            true => Separator::Comma,
+            false => Separator::of(columns.iter().map(|column| &column.sight), delimiter),
+        };
+        if self.notation != separator.notation() {
+            self.notation = separator.notation();
+            let notice = "numbers are written like 1.234,5, so --decimal-comma is in effect";
+            notices.push(notice.to_owned());
+        }
+        if columns.first().is_some_and(|column| column.path == [""]) {
+            let notice = "column 1 has no name and is imported as the field \"\"; to rename it, \
+                          name all columns with --fields and --headerline";
+            notices.push(notice.to_owned());
+        }
+        notices.extend(self.formula_line.map(|line| {
+            format!(
+                "line {line}: the apostrophe before a formula is removed, here and in later \
+                 lines; use --raw-formulas to keep it"
+            )
+        }));
+        for column in columns.iter_mut().filter(|it| it.kind == ColumnType::Auto) {
+            let decision = column.sight.decide(&column.path.join("."), separator);
+            notices.extend(decision.notice);
+            if decision.is_text {
+                column.kind = ColumnType::Text;
+            }
+        }
+        notices
+    }
+
+    fn unescaped<'t>(&mut self, cell: &'t str, line: u64) -> &'t str {
+        let text = formula::unescape(cell).filter(|_| !self.args.raw_formulas);
+        self.formula_line = self.formula_line.or(text.map(|_| line));
+        text.unwrap_or(cell)
     }
 
     /// What separates and quotes, and where the table begins: a line `sep=;` above it is for Excel,
@@ -99,10 +135,8 @@ impl<'a> CsvSource<'a> {
         input: &mut impl BufRead,
         without_head: bool,
     ) -> Result<(Dialect, Position), SourceError> {
-        let (mut at, mut above) = (Position::START, 0);
-        let start = input
-            .fill_buf()
-            .map_err(|error| SourceError::Input(error.to_string()))?;
+        let (mut at, mut above) = (skip_lines(input, self.args.skip_lines)?, 0);
+        let start = input.fill_buf()?;
         let mut delimiter = self.args.delimiter.map(|given| given as u8);
         if let Some(
             [
@@ -126,10 +160,14 @@ impl<'a> CsvSource<'a> {
         }
         let delimiter = match delimiter {
             Some(delimiter) => delimiter,
-            None if self.tabs && has_tab(start) => b'\t',
             None => {
                 let columns = without_head.then_some(self.fields.len());
-                delimiter::find(start, columns, self.notation())?
+                let found = match self.tabs && has_tab(start) {
+                    true => b'\t',
+                    false => delimiter::find(start, columns, given_notation(self.args))?,
+                };
+                delimiter::reject_title(start, found, at, columns)?;
+                found
             }
         };
         input.consume(above);
@@ -143,68 +181,41 @@ impl<'a> CsvSource<'a> {
 
     /// Columns with these names, which must not exclude one another.
     fn named(&self, names: &[String], line: u64) -> Result<Vec<Column>, SourceError> {
-        let refused = |reason: String| SourceError::Input(format!("line {line}: {reason}"));
-        let mut columns = Vec::new();
-        for name in names {
-            let (name, kind) = match self.args.columns_have_types {
-                true => column_types::parse(name).map_err(SourceError::Input)?,
-                false if self.args.no_type_inference => (name.clone(), ColumnType::Text),
-                false => (name.clone(), ColumnType::Auto),
-            };
-            let path: Vec<String> = match name.as_str() {
-                "" => Vec::new(),
-                name => name.split('.').map(str::to_owned).collect(),
-            };
-            if path
-                .iter()
-                .any(|part| part.is_empty() || part.contains('\0'))
-            {
-                return Err(refused(format!(
-                    "the name {name:?} of column {} contains an empty path component or a \
-                     NUL byte",
-                    columns.len() + 1
-                )));
-            }
-            let sight = ColumnSummary::default();
-            columns.push(Column { path, kind, sight });
-        }
-        let mut taken = BTreeSet::new();
-        for column in columns.iter().filter(|column| !column.path.is_empty()) {
-            if !taken.insert(&*column.path) {
-                let name = column.path.join(".");
-                return Err(refused(format!(
-                    "duplicate column name {name:?}; rename one column, or name all columns \
-                     with --fields and --headerline"
-                )));
-            }
-        }
-        for path in &taken {
-            if let Some(outer) = (1..path.len()).find_map(|length| taken.get(&path[..length])) {
-                return Err(refused(format!(
-                    "columns {:?} and {:?} conflict: a field cannot be both a value and a \
-                     subdocument",
-                    outer.join("."),
-                    path.join(".")
-                )));
-            }
-        }
-        if self.args.use_array_index_fields {
-            check_indexes(&taken).map_err(refused)?;
-        }
-        Ok(columns)
+        let typed = names.iter().map(|name| match self.args.columns_have_types {
+            true => column_types::parse(name).map_err(SourceError::Input),
+            false if self.args.no_type_inference => Ok((name.clone(), ColumnType::Text)),
+            false => Ok((name.clone(), ColumnType::Auto)),
+        });
+        let (names, kinds): (Vec<String>, Vec<ColumnType>) = typed.collect::<Result<_, _>>()?;
+        let paths = column_names::paths(&names, self.args.use_array_index_fields)
+            .map_err(|reason| SourceError::Input(format!("line {line}: {reason}")))?;
+        let column = |(path, kind)| Column {
+            path,
+            kind,
+            sight: ColumnSummary::default(),
+        };
+        Ok(paths.into_iter().zip(kinds).map(column).collect())
     }
 
     fn document(
-        &self,
+        &mut self,
         columns: &mut [Column],
         record: &Record,
         surveyed: bool,
     ) -> Result<Option<Document>, SourceError> {
         let line = record.line;
-        let notation = self.notation();
+        let notation = self.notation;
         let mut document = Document::new();
         let named = columns.len();
-        for (at, text) in record.cells().enumerate() {
+        for (at, cell) in record.cells().enumerate() {
+            let text = self.unescaped(cell, line);
+            // pandas and R write the row index as a first column without a name.
+            if let (0, [first, ..]) = (at, &mut *columns)
+                && first.path.is_empty()
+                && !text.is_empty()
+            {
+                first.path.push(String::new());
+            }
             let Some(column) = columns.get_mut(at).filter(|column| !column.path.is_empty()) else {
                 // Spreadsheets write delimiters for columns that are empty.
                 if text.is_empty() {
@@ -212,7 +223,8 @@ impl<'a> CsvSource<'a> {
                 }
                 return Err(SourceError::Input(match at < named {
                     true => format!(
-                        "line {line}: column {} has a value but no name in the header line",
+                        "line {line}: column {} has a value but no name in the header line; \
+                         if that line is a title, use --skip-lines",
                         at + 1
                     ),
                     false => format!(
@@ -262,6 +274,31 @@ impl<'a> CsvSource<'a> {
     }
 }
 
+fn given_notation(args: &ImportOptions) -> Notation {
+    Notation {
+        decimal_comma: args.decimal_comma,
+    }
+}
+
+/// Consumes `count` lines and returns the position after them.
+fn skip_lines(input: &mut impl BufRead, count: u64) -> Result<Position, SourceError> {
+    let (mut at, mut after_return) = (Position::START, false);
+    while let Some(&byte) = input.fill_buf()?.first() {
+        if at.line > count && !(after_return && byte == b'\n') {
+            return Ok(at);
+        }
+        at.pass(byte);
+        after_return = byte == b'\r';
+        input.consume(1);
+    }
+    match count {
+        0 => Ok(at),
+        _ => Err(SourceError::Input(format!(
+            "no data after --skip-lines {count}"
+        ))),
+    }
+}
+
 /// Whether there is a tab in the first line that is not blank. Some programs call any table `.tsv`.
 fn has_tab(start: &[u8]) -> bool {
     let mut lines = start.split(|byte| matches!(byte, b'\n' | b'\r'));
@@ -291,37 +328,6 @@ fn set(document: &mut Document, path: &[String], value: Bson) {
     if let Bson::Document(inner) = inner {
         set(inner, rest, value);
     }
-}
-
-fn is_index(name: &str) -> bool {
-    name == "0"
-        || (!name.starts_with('0')
-            && !name.is_empty()
-            && name.bytes().all(|it| it.is_ascii_digit()))
-}
-
-/// Names that are positions must begin at 0 and go on without a gap, with no other names beside
-/// them.
-fn check_indexes(paths: &BTreeSet<&[String]>) -> Result<(), String> {
-    let mut siblings = std::collections::BTreeMap::<&[String], BTreeSet<&str>>::new();
-    for path in paths {
-        for length in 1..path.len() {
-            let (outer, name) = (&path[..length], path[length].as_str());
-            siblings.entry(outer).or_default().insert(name);
-        }
-    }
-    for (outer, names) in siblings {
-        let positions = names.iter().filter(|name| is_index(name)).count();
-        let whole = (0..names.len()).all(|at| names.contains(at.to_string().as_str()));
-        if positions > 0 && !whole {
-            return Err(format!(
-                "the indexes of array {:?} must start at 0 and have no gaps; found {}",
-                outer.join("."),
-                Vec::from_iter(names).join(", ")
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// Turns inner documents whose names are positions into arrays.

@@ -10,6 +10,10 @@ const USUAL: &[u8] = b",;\t";
 /// Looked for where none of the usual ones occurs.
 const RARE: &[u8] = b"|";
 const RECORDS_LOOKED_AT: usize = 20;
+/// Enough to reach the table below a long preamble.
+const RECORDS_FOR_TITLES: usize = 200;
+/// A shorter `start` is the whole file: the first buffer holds at least 16 Ki characters.
+const CUT_BYTES_MIN: usize = 8 << 10;
 
 /// The delimiter that cuts the first line, and the following ones alike. `start` is the start of
 /// the text, `columns` how many there must be, if that is known. Errors when several characters
@@ -51,42 +55,101 @@ pub(super) fn find(
             }
         }
     }
-    refuse_title(start)?;
     Ok(b',')
 }
 
-/// A first line of one value above lines that can all be cut alike is a title, and not the names.
-fn refuse_title(start: &[u8]) -> Result<(), SourceError> {
-    for delimiter in USUAL {
-        if let [1, second, rest @ ..] = counts(start, *delimiter).as_slice()
-            && *second > 1
-            && rest.iter().all(|count| count == second)
-        {
+/// Rejects a file whose first line is not the header of the table below it: at `chosen`, most lines
+/// do not split like the first, and at some delimiter they split alike. `at` is where `start`
+/// begins, and `columns` is the number of fields if the user named them.
+pub(super) fn reject_title(
+    start: &[u8],
+    chosen: u8,
+    at: Position,
+    columns: Option<usize>,
+) -> Result<(), SourceError> {
+    let as_chosen = shapes(start, chosen, RECORDS_FOR_TITLES);
+    let Some(width) = columns.or(as_chosen.first().map(|first| first.cells)) else {
+        return Ok(());
+    };
+    if width > 1 && majority(&as_chosen[as_chosen.len().min(1)..]) == Some(width) {
+        return Ok(());
+    }
+    // Lines may be shorter than the header.
+    let others = USUAL
+        .iter()
+        .chain(RARE)
+        .filter(|it| **it != chosen || width == 1);
+    for delimiter in others {
+        let lines = shapes(start, *delimiter, RECORDS_FOR_TITLES);
+        let Some((first, rest)) = lines.split_first() else {
+            continue;
+        };
+        let table = rest
+            .iter()
+            .position(|line| line.cells > 1)
+            .map(|top| &rest[top..]);
+        // Titles can be the majority in a short file, but then the table has at least two lines.
+        let cells = majority(rest).filter(|cells| *cells > 1).or_else(|| {
+            let table = table.filter(|table| table.len() > 1)?;
+            let cells = table[0].cells;
+            table
+                .iter()
+                .all(|line| line.cells == cells)
+                .then_some(cells)
+        });
+        let Some(header) = rest.iter().find(|line| Some(line.cells) == cells) else {
+            continue;
+        };
+        if header.cells != first.cells {
+            let above = at.line - 1 + header.line - 1;
             return Err(SourceError::Input(format!(
-                "line 1 has one value but the next lines have {second}, separated by {:?}; \
-                 remove any lines above the header, or name the fields with --fields",
-                char::from(*delimiter)
+                "line {} looks like a title: a table of {} values separated by {:?} starts in \
+                 line {}; use --skip-lines {above}, or --delimiter to read the file as it is",
+                at.line - 1 + first.line,
+                header.cells,
+                char::from(*delimiter),
+                above + 1
             )));
         }
     }
     Ok(())
 }
 
-/// Cells of the first records, cut at `delimiter`; blank ones left out, and one that may go on
-/// behind `start`.
+/// One record, split at a candidate delimiter.
+struct Shape {
+    line: u64,
+    cells: usize,
+}
+
+/// The number of cells that more than half of the records have.
+fn majority(records: &[Shape]) -> Option<usize> {
+    let mut counts: Vec<usize> = records.iter().map(|record| record.cells).collect();
+    counts.sort_unstable();
+    let median = *counts.get(counts.len() / 2)?;
+    (2 * counts.iter().filter(|it| **it == median).count() > counts.len()).then_some(median)
+}
+
 fn counts(start: &[u8], delimiter: u8) -> Vec<usize> {
+    let records = shapes(start, delimiter, RECORDS_LOOKED_AT);
+    records.iter().map(|record| record.cells).collect()
+}
+
+/// Up to `limit` records, without blank ones and without one that may continue after `start`.
+fn shapes(start: &[u8], delimiter: u8, limit: usize) -> Vec<Shape> {
     let quotes = Quotes::AtStart;
     let mut input = start;
     let mut records = Records::new(&mut input, Dialect { delimiter, quotes }, Position::START);
     let mut record = Record::default();
-    let mut counts = Vec::new();
-    while counts.len() < RECORDS_LOOKED_AT && records.read(&mut record).unwrap_or(false) {
+    let mut shapes = Vec::new();
+    while shapes.len() < limit && records.read(&mut record).unwrap_or(false) {
         if !record.is_blank() {
-            counts.push(record.len());
+            let (line, cells) = (record.line, record.len());
+            shapes.push(Shape { line, cells });
         }
     }
-    if counts.len() > 1 && counts.len() < RECORDS_LOOKED_AT && !start.ends_with(b"\n") {
-        counts.pop();
+    let is_cut = start.len() > CUT_BYTES_MIN && !start.ends_with(b"\n");
+    if is_cut && shapes.len() > 1 && shapes.len() < limit {
+        shapes.pop();
     }
-    counts
+    shapes
 }

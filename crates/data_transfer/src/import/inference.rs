@@ -1,8 +1,7 @@
-//! What type a value of a table reads as, and what a whole column does.
+//! Infers the type of one value of a table.
 //!
 //! A value becomes a number only where that keeps all it says: `08001`, `+49 30` and the 20 digits
-//! of a card are codes. One code makes its whole column text, for a column that holds some codes as
-//! text and some as numbers finds neither.
+//! of a card are codes.
 
 use bson::Bson;
 
@@ -10,7 +9,15 @@ use bson::Bson;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Look {
     Boolean,
-    Number,
+    Integer,
+    /// `2.5`, where the point cannot separate thousands.
+    DecimalPoint,
+    /// `1.200`: 1.2, or 1200 where the comma is the decimal separator.
+    Ambiguous,
+    /// `1.200.000`, which an IPv4 address can also look like.
+    Thousands,
+    /// `1.234,75`, which has only one reading.
+    ThousandsAndComma,
     /// `12e5`: a number, or a code that happens to have one letter.
     Scientific,
     /// Digits that a number would lose.
@@ -35,21 +42,54 @@ pub(super) fn infer(text: &str, notation: Notation) -> (Look, Bson) {
         "false" | "False" | "FALSE" => return (Look::Boolean, Bson::Boolean(false)),
         _ => {}
     }
-    if trimmed.bytes().filter(|byte| *byte == b',').count() == 1 {
-        let pointed = trimmed.replace(',', ".");
-        return match number(&pointed) {
-            Some((Look::Number, value)) if !trimmed.contains('.') => match notation.decimal_comma {
-                true => (Look::Number, value),
-                false => kept(Look::DecimalComma),
-            },
-            _ => kept(Look::Text),
+    if let Some((look, plain)) = comma_notation(trimmed) {
+        let read = match (notation.decimal_comma, look) {
+            (true, _) => number(&plain),
+            (false, Look::Ambiguous) => number(trimmed),
+            (false, _) => return kept(look),
         };
+        return read.map_or_else(|| kept(look), |(_, value)| (look, value));
     }
     match number(trimmed) {
         Some((Look::Code, _)) => kept(Look::Code),
         Some(read) => read,
         None => kept(Look::Text),
     }
+}
+
+/// A number with a decimal comma or points between thousands, rewritten with a decimal point only.
+pub(super) fn comma_notation(text: &str) -> Option<(Look, String)> {
+    let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let (whole, fraction) = match unsigned.split_once(',') {
+        Some((whole, fraction)) => (whole, Some(fraction)),
+        None => (unsigned, None),
+    };
+    let look = match (whole.split_once('.'), fraction) {
+        (None, None) => return None,
+        (None, Some(_)) => Look::DecimalComma,
+        (Some((first, rest)), _) => {
+            let is_grouped = matches!(first.len(), 1..=3)
+                && !first.starts_with('0')
+                && digits(first)
+                && rest.split('.').all(|it| it.len() == 3 && digits(it));
+            match fraction {
+                _ if !is_grouped => return None,
+                Some(_) => Look::ThousandsAndComma,
+                None if rest.len() == 3 => Look::Ambiguous,
+                None => Look::Thousands,
+            }
+        }
+    };
+    if !whole
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'.')
+    {
+        return None;
+    }
+    let plain = text.replace('.', "").replace(',', ".");
+    number(&plain).filter(|(look, _)| *look != Look::Code)?;
+    Some((look, plain))
 }
 
 /// `-12`, `.5`, `1.2e-05`; nothing for other texts.
@@ -83,7 +123,7 @@ fn number(text: &str) -> Option<(Look, Bson)> {
         return match text.parse::<i64>() {
             Ok(number) => {
                 let short = i32::try_from(number).map(Bson::Int32);
-                Some((Look::Number, short.unwrap_or(Bson::Int64(number))))
+                Some((Look::Integer, short.unwrap_or(Bson::Int64(number))))
             }
             Err(_) => code,
         };
@@ -91,76 +131,7 @@ fn number(text: &str) -> Option<(Look, Bson)> {
     let number = text.parse::<f64>().ok().filter(|it| it.is_finite())?;
     let look = match fraction {
         None => Look::Scientific,
-        Some(_) => Look::Number,
+        Some(_) => Look::DecimalPoint,
     };
     Some((look, Bson::Double(number)))
-}
-
-/// A value that stands for its kind in a message, and its line.
-type Example = Option<(String, u64)>;
-
-/// What was seen in one column.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ColumnSummary {
-    boolean: Example,
-    number: Example,
-    scientific: Example,
-    code: Example,
-    decimal_comma: Example,
-    text: Example,
-}
-
-impl ColumnSummary {
-    /// Notes one value that is not empty.
-    pub fn note(&mut self, look: Look, text: &str, line: u64) {
-        let example = match look {
-            Look::Boolean => &mut self.boolean,
-            Look::Number => &mut self.number,
-            Look::Scientific => &mut self.scientific,
-            Look::Code => &mut self.code,
-            Look::DecimalComma => &mut self.decimal_comma,
-            Look::Text => &mut self.text,
-        };
-        if example.is_none() {
-            *example = Some((text.to_owned(), line));
-        }
-    }
-
-    /// Whether every value of the column is text.
-    pub fn is_text(&self) -> bool {
-        self.code.is_some() || (self.scientific.is_some() && self.text.is_some())
-    }
-
-    /// What the user should know about the column.
-    pub fn warning(&self, column: &str) -> Option<String> {
-        if self.is_text() {
-            return None;
-        }
-        let shown = |example: &Example| {
-            let (text, line) = example.as_ref()?;
-            let text: String = text.chars().take(40).collect();
-            Some(format!("{text:?} in line {line}"))
-        };
-        if let (Some(example), None) = (shown(&self.decimal_comma), shown(&self.text)) {
-            return Some(format!(
-                "column {column:?} is imported as text ({example}); if the comma is a \
-                 decimal separator, use --decimal-comma"
-            ));
-        }
-        let number = shown(&self.number).or_else(|| shown(&self.scientific));
-        let text = shown(&self.text).or_else(|| shown(&self.decimal_comma));
-        let kinds = [
-            number.map(|example| format!("numbers ({example})")),
-            shown(&self.boolean).map(|example| format!("booleans ({example})")),
-            text.map(|example| format!("text ({example})")),
-        ];
-        let kinds: Vec<String> = kinds.into_iter().flatten().collect();
-        (kinds.len() > 1).then(|| {
-            format!(
-                "column {column:?} mixes {}; each value keeps its own type. Use \
-                 --columns-have-types to set one type",
-                kinds.join(" and ")
-            )
-        })
-    }
 }

@@ -89,12 +89,15 @@ fn malformed(error: &serde_json::Error) -> SourceError {
     let (line, column, text) = (error.line(), error.column(), error.to_string());
     let reason = text.strip_suffix(&format!(" at line {line} column {column}"));
     SourceError::Input(match reason {
+        Some(reason) if error.is_io() => reason.to_owned(),
         Some(reason) if line > 0 => {
             let hint = match reason {
                 // Python's NaN, comments, and names without quotes end up here.
                 "expected value" => {
-                    ": an object, an array, text in double quotes, a number, true, false or null"
+                    ": an object, an array, text in double quotes, a number, true, false or \
+                     null; --legacy accepts shell syntax such as ObjectId(\"...\")"
                 }
+                "key must be a string" => "; --legacy accepts unquoted field names",
                 _ => "",
             };
             format!("line {line}, column {column}: not valid JSON: {reason}{hint}")
@@ -105,9 +108,7 @@ fn malformed(error: &serde_json::Error) -> SourceError {
 
 /// The first byte that counts; everything stays in the input.
 fn first_byte(input: &mut impl BufRead) -> Result<Option<u8>, SourceError> {
-    let start = input.fill_buf();
-    let start = start.map_err(|error| SourceError::Input(error.to_string()))?;
-    Ok(start.trim_ascii_start().first().copied())
+    Ok(input.fill_buf()?.trim_ascii_start().first().copied())
 }
 
 /// Follows the text beside the parser, which hands over an integer beyond 64 bits as a double and

@@ -7,24 +7,28 @@
 //! repeated after a fail-over and has its effect once. Documents the server refuses are counted and
 //! the first few shown; the others go in.
 
+mod column_names;
+mod column_summary;
 mod column_types;
 mod csv_records;
 mod csv_source;
 mod date_layout;
 mod delimiter;
+mod document_size;
 mod extended_json;
 mod inference;
 mod input;
 mod json_source;
 mod options;
 mod position;
+mod shell_syntax;
 mod statements;
 mod text;
 
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
-pub(crate) use tests::read_back;
+pub(crate) use {document_size::lower_bound, tests::read_back};
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead};
@@ -43,6 +47,7 @@ pub(crate) use extended_json::Json;
 use input::Input;
 pub use options::ImportOptions;
 use options::{Format, ParseGrace};
+use shell_syntax::ShellSyntax;
 use statements::{Statement, Statements};
 
 /// A batch is sent when it reaches either bound; the server takes up to 100,000 documents and 48
@@ -60,6 +65,12 @@ pub(crate) enum SourceError {
     Input(String),
     /// A batch could not be sent.
     Sending(TransferError),
+}
+
+impl From<io::Error> for SourceError {
+    fn from(error: io::Error) -> SourceError {
+        SourceError::Input(error.to_string())
+    }
 }
 
 /// The result of an import that started writing.
@@ -158,11 +169,9 @@ impl<'a> File<'a> {
         input: &'a Input,
         progress: &'a TransferProgress,
     ) -> Result<File<'a>, SourceError> {
-        let unreadable = |error: io::Error| SourceError::Input(error.to_string());
-        let mut text = input
-            .text(args.encoding, &TransferProgress::hidden())
-            .map_err(unreadable)?;
-        let start = text.fill_buf().map_err(unreadable)?;
+        let hidden = TransferProgress::hidden();
+        let mut text = input.text(args.encoding, &hidden)?;
+        let start = text.fill_buf()?;
         if args.drop && start.trim_ascii().is_empty() {
             // As a failed export leaves it.
             let reason = "the input is empty; the collection was not dropped";
@@ -170,7 +179,10 @@ impl<'a> File<'a> {
         }
         let format = args.format.map_or_else(|| format_of(args, start), Ok)?;
         let table = match format {
-            Format::Json => None,
+            Format::Json if args.legacy => {
+                document_size::check(&mut ShellSyntax::new(text)).map(|()| None)?
+            }
+            Format::Json => document_size::check(&mut text).map(|()| None)?,
             Format::Csv | Format::Tsv => Some(CsvSource::new(args, format == Format::Tsv)?),
         };
         Ok(File {
@@ -183,9 +195,9 @@ impl<'a> File<'a> {
 
     /// Hands over every document; returns what the user should know about the file.
     fn read(&mut self, take: Take<'_>) -> Result<Vec<String>, SourceError> {
-        let text = self.input.text(self.args.encoding, self.progress);
-        let mut text = text.map_err(|error| SourceError::Input(error.to_string()))?;
+        let mut text = self.input.text(self.args.encoding, self.progress)?;
         match &mut self.table {
+            None if self.args.legacy => json_source::read(&mut ShellSyntax::new(text), take),
             None => json_source::read(&mut text, take),
             Some(table) => table.read(&mut text, take),
         }

@@ -29,12 +29,18 @@ pub struct ImportOptions {
     /// JSON: the input is one array (detected automatically)
     #[arg(long, alias = "jsonArray", hide = true)]
     pub(crate) json_array: bool,
+    /// JSON: also accept shell syntax, such as ObjectId("..."), ISODate("...") and unquoted names
+    #[arg(long)]
+    pub(crate) legacy: bool,
     /// Character encoding, for example windows-1252 [default: from the byte order mark, or UTF-8]
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     pub(crate) encoding: Option<&'static Encoding>,
     /// CSV: the first line is a header (the default unless --fields is given)
     #[arg(long)]
     pub(crate) headerline: bool,
+    /// CSV: ignore this many lines at the start, such as a title above the header
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(crate) skip_lines: u64,
     /// CSV: field names; the first line is read as data unless --headerline is given
     #[arg(long, short, value_name = "NAMES")]
     fields: Vec<String>,
@@ -67,9 +73,12 @@ pub struct ImportOptions {
     /// CSV: treat quotes as ordinary characters
     #[arg(long)]
     pub(crate) no_quotes: bool,
-    /// CSV: use the comma as the decimal separator, as in 2,5
+    /// CSV: use the comma as the decimal separator and the point for thousands, as in 1.234,5
     #[arg(long)]
     pub(crate) decimal_comma: bool,
+    /// CSV: keep the apostrophe that export puts before formulas, as in '=1+1
+    #[arg(long)]
+    pub(crate) raw_formulas: bool,
     /// CSV: import every value as a string
     #[arg(long)]
     pub(crate) no_type_inference: bool,

@@ -1,6 +1,8 @@
 //! What the sources make of files, as people, spreadsheets and scripts save them.
 
 mod json;
+mod limits;
+mod notations;
 mod tables;
 
 use bson::{Document, doc, rawdoc};

@@ -179,7 +179,7 @@ fn delimiters_are_found_out_from_the_first_lines() {
         "x.csv",
         b"People\n\nname;n\nA;1\n",
         &[],
-        &["line 1 has one value", "';'", "name the fields"],
+        &["line 1 looks like a title", "';'", "--skip-lines 2"],
     );
 }
 

@@ -1,0 +1,144 @@
+//! Decides how to read a table from the kinds of values in its columns.
+//!
+//! One code, such as `08001`, makes its whole column text: a query on a column that holds some
+//! codes as text and some as numbers finds only a part of them.
+
+use super::inference::{Look, Notation};
+
+const NUMBERS: &[Look] = &[
+    Look::Integer,
+    Look::DecimalPoint,
+    Look::Ambiguous,
+    Look::Scientific,
+];
+/// Numbers only where the comma is the decimal separator.
+const COMMA_NUMBERS: &[Look] = &[Look::DecimalComma, Look::ThousandsAndComma, Look::Thousands];
+
+/// The first value of each kind in one column, as messages quote it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ColumnSummary(Vec<(Look, String)>);
+
+/// What a whole table shows about its decimal separator.
+#[derive(Clone, Copy)]
+pub(super) enum Separator {
+    Point,
+    /// Semicolons separate the values, as they usually do beside decimal commas.
+    Unknown,
+    /// Some values look like `2,5`, which could also be a list.
+    ProbablyComma,
+    Comma,
+}
+
+/// How to read one column.
+pub(super) struct Decision {
+    /// Every value stays text.
+    pub is_text: bool,
+    pub notice: Option<String>,
+}
+
+impl Separator {
+    /// Examines a table that was read without `--decimal-comma`.
+    pub fn of<'a>(columns: impl Iterator<Item = &'a ColumnSummary> + Clone, delimiter: u8) -> Self {
+        let numeric = columns.filter(|it| !it.has(Look::Text) && !it.has(Look::Code));
+        let any = |look| numeric.clone().any(|column| column.has(look));
+        let has_point = any(Look::DecimalPoint);
+        if any(Look::ThousandsAndComma) && !has_point {
+            Separator::Comma
+        } else if any(Look::ThousandsAndComma) || (any(Look::DecimalComma) && !has_point) {
+            Separator::ProbablyComma
+        } else if delimiter == b';' && !has_point {
+            Separator::Unknown
+        } else {
+            Separator::Point
+        }
+    }
+
+    pub fn notation(self) -> Notation {
+        Notation {
+            decimal_comma: matches!(self, Separator::Comma),
+        }
+    }
+}
+
+impl ColumnSummary {
+    /// Notes one value that is not empty.
+    pub fn note(&mut self, look: Look, text: &str, line: u64) {
+        if !self.has(look) {
+            let text: String = text.chars().take(40).collect();
+            self.0.push((look, format!("{text:?} in line {line}")));
+        }
+    }
+
+    fn has(&self, look: Look) -> bool {
+        self.example(&[look]).is_some()
+    }
+
+    fn example(&self, looks: &[Look]) -> Option<&str> {
+        let found = self.0.iter().find(|(look, _)| looks.contains(look));
+        found.map(|(_, example)| example.as_str())
+    }
+
+    /// Decides for the column called `name`.
+    pub fn decide(&self, name: &str, separator: Separator) -> Decision {
+        let notation = separator.notation();
+        let may_be_code = self.has(Look::Scientific)
+            || (notation.decimal_comma && (self.has(Look::Thousands) || self.has(Look::Ambiguous)));
+        let (is_text, notice) = if self.has(Look::Code) || (may_be_code && self.has(Look::Text)) {
+            (true, None)
+        } else if let Some((is_text, notice)) = self.ambiguity(separator) {
+            (is_text, Some(notice))
+        } else {
+            (false, self.mixture(notation))
+        };
+        let notice = notice.map(|notice| format!("column {name:?} {notice}"));
+        Decision { is_text, notice }
+    }
+
+    /// Whether the column stays text because of a value like `1.200`, and the notice.
+    fn ambiguity(&self, separator: Separator) -> Option<(bool, String)> {
+        let example = self.example(&[Look::Ambiguous])?;
+        let hint = "if the point separates thousands, use --decimal-comma";
+        match (separator, self.example(&[Look::DecimalPoint])) {
+            (Separator::Comma, Some(point)) => Some((
+                true,
+                format!("is imported as text: {example} is ambiguous beside {point}"),
+            )),
+            (Separator::ProbablyComma, None) => Some((
+                true,
+                format!("is imported as text: {example} is ambiguous; {hint}"),
+            )),
+            (Separator::Unknown, None) if !self.has(Look::Text) => Some((
+                false,
+                format!("is read with a decimal point ({example}); {hint}"),
+            )),
+            _ => None,
+        }
+    }
+
+    /// A notice if the values end up with different types.
+    fn mixture(&self, notation: Notation) -> Option<String> {
+        let (mut number, mut text) = (self.example(NUMBERS), self.example(&[Look::Text]));
+        let comma = self.example(&[Look::DecimalComma, Look::ThousandsAndComma]);
+        if notation.decimal_comma {
+            number = number.or(self.example(COMMA_NUMBERS));
+        } else if let (Some(example), None) = (comma, text) {
+            return Some(format!(
+                "is imported as text ({example}); if the comma is a decimal separator, use \
+                 --decimal-comma"
+            ));
+        } else {
+            text = text.or(self.example(COMMA_NUMBERS));
+        }
+        let boolean = self.example(&[Look::Boolean]);
+        let kinds: Vec<String> = [("numbers", number), ("booleans", boolean), ("text", text)]
+            .into_iter()
+            .filter_map(|(kind, example)| Some(format!("{kind} ({})", example?)))
+            .collect();
+        (kinds.len() > 1).then(|| {
+            format!(
+                "mixes {}; each value keeps its own type. Use --columns-have-types to set one type",
+                kinds.join(" and ")
+            )
+        })
+    }
+}

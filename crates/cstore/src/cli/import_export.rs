@@ -189,11 +189,6 @@ const FOREIGN: &[(&str, Option<char>, &str)] = &[
         None,
         "to read the password from a file, use --password-file FILE",
     ),
-    (
-        "legacy",
-        None,
-        "legacy Extended JSON is read automatically, and --json-format writes only version 2",
-    ),
 ];
 
 const OWN_IDS: &str = "restored collections always get new UUIDs";

@@ -73,6 +73,7 @@ pub async fn create_indexes(
                 }
                 built => built?,
             }
+            context.write.note_proposed();
         }
         attempts += 1;
         match gone {

@@ -1,31 +1,142 @@
-//! Cluster time: log indexes as BSON timestamps.
+//! The leader's duties towards the cluster time, which [`state_machine`] computes from the log.
+//!
+//! Writes move the clock in small steps. After a long pause the leader moves it with one command,
+//! but only if a majority of the voters' clocks agree with its own. Times that clients gossip are
+//! ignored.
+
+use std::time::{Duration, Instant};
 
 use bson::Timestamp;
+use node::{NodeId, Part};
+use state_machine::{CLOCK_STEP_SECONDS_MAX, Command, Edition};
+use tokio::sync::Mutex;
 
-/// A log index as the timestamp drivers compare. `time` is never 0, which drivers read as "none".
-pub fn timestamp_of(index: u64) -> Timestamp {
-    Timestamp {
-        time: u32::try_from(index >> 32).unwrap_or(u32::MAX - 1) + 1,
-        increment: index as u32,
+use crate::Database;
+use crate::runtime::ask;
+
+pub use state_machine::{index_of, is_wall_time, timestamp_of};
+
+/// The kind of peer request that asks for a member's wall clock.
+pub const WALL_CLOCK: u8 = 4;
+
+/// By how much the time in the log may be behind when a collection is changed.
+const TIME_AGE_MAX_MS: i64 = 1_000;
+/// The lag at which the leader sets the clock: shortly before writes can no longer move it.
+const LAG_MS_MAX: i64 = (CLOCK_STEP_SECONDS_MAX as i64 - 10) * 1_000;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a leader whose clock was not confirmed waits before it asks again.
+const RETRY_PERIOD: Duration = Duration::from_secs(10);
+
+/// When the other members last failed to confirm this one's clock. Locked while they are asked.
+#[derive(Default)]
+pub(crate) struct ClockCheck(Mutex<Option<Instant>>);
+
+/// The reply to a [`WALL_CLOCK`] request.
+pub fn answer(wall_ms: i64) -> Vec<u8> {
+    wall_ms.to_le_bytes().to_vec()
+}
+
+/// The time of the last applied entry.
+pub fn now(database: &Database) -> Timestamp {
+    database.node.reader().clock().time
+}
+
+/// The time of the applied entry at `index`, or a later one if that is no longer known.
+pub fn at_or_after(database: &Database, index: u64) -> Timestamp {
+    // The engine reports its faults to the node itself.
+    let time = database.node.reader().time_at(index).ok().flatten();
+    time.unwrap_or_else(|| now(database))
+}
+
+/// Whether the state at the applied log index `index` includes `time`. A wall-clock time is
+/// compared with the newest state.
+pub(crate) fn is_reached(database: &Database, time: Timestamp, index: u64) -> bool {
+    index_of(time).map_or_else(|| time <= now(database), |wanted| wanted <= index)
+}
+
+/// Whether every member reads wall-clock times, and the records and tokens that hold them.
+pub(crate) fn is_supported(database: &Database) -> bool {
+    Command::edition_for(database.node.status().feature_level) >= Edition::Third
+}
+
+/// On a leader, starts the clock if no write has done so, so that a consumer that connects to a new
+/// cluster does not record a position in 1970.
+pub async fn ensure_started(database: &Database) {
+    if !is_wall_time(now(database))
+        && is_supported(database)
+        && database.topology.view().is_primary()
+        && database.fsync_lock.count() == 0
+    {
+        mark(database).await;
     }
 }
 
-/// The log index a timestamp from [`timestamp_of`] stands for.
-pub fn index_of(timestamp: Timestamp) -> u64 {
-    (u64::from(timestamp.time.saturating_sub(1)) << 32) | u64::from(timestamp.increment)
+/// Puts the time into the log if it is older there, for a command that carries none.
+pub(crate) async fn mark(database: &Database) {
+    let now_ms = database.runtime.wall_ms();
+    let is_recent = |ms: i64| now_ms.saturating_sub(ms) < TIME_AGE_MAX_MS;
+    let is_behind = is_supported(database) && i64::from(now(database).time) < now_ms / 1_000;
+    if is_behind || !database.node.written_ms().is_some_and(is_recent) {
+        propose(database, &Command::time_mark(now_ms)).await;
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Before a write: sets the clock if it is too far behind for the write to move it.
+pub(crate) async fn catch_up(database: &Database) {
+    let is_behind = || {
+        let time = now(database);
+        is_wall_time(time) && database.runtime.wall_ms() - i64::from(time.time) * 1_000 > LAG_MS_MAX
+    };
+    if !is_behind() || !database.topology.view().is_primary() {
+        return;
+    }
+    let mut failed_at = database.clock_check.0.lock().await;
+    if !is_behind() || failed_at.is_some_and(|at| database.runtime.since(at) < RETRY_PERIOD) {
+        return;
+    }
+    let now_ms = database.runtime.wall_ms();
+    if Box::pin(is_confirmed(database, now_ms)).await {
+        return propose(database, &Command::SetClock { now_ms }).await;
+    }
+    *failed_at = Some(database.runtime.now());
+    database.notices.warn(
+        Part::Replication,
+        format!(
+            "this member's clock ({}) is ahead of a majority of the voters, or they did not answer; \
+             the cluster time stays at {}. Check NTP",
+            bson::DateTime::from_millis(now_ms),
+            bson::DateTime::from_millis(i64::from(now(database).time) * 1_000)
+        ),
+    );
+}
 
-    #[test]
-    fn cluster_time_follows_the_log_index() {
-        for index in [0, 1, u64::from(u32::MAX), 1 << 32, (7 << 32) + 5] {
-            assert_eq!(index_of(timestamp_of(index)), index);
-            assert!(timestamp_of(index).time > 0);
+/// Whether a majority of the voters have clocks that are not far behind `now_ms`.
+async fn is_confirmed(database: &Database, now_ms: i64) -> bool {
+    let (node, status) = (&database.node, database.node.status());
+    let voters = &status.membership.voters;
+    let ask_clock = |id: &NodeId| {
+        let peer = status.member(*id).unwrap_or_default().addresses.peer;
+        let runtime = &database.runtime;
+        runtime.ask_peer(node, &peer, WALL_CLOCK, Vec::new(), ANSWER_TIMEOUT)
+    };
+    let others = voters.iter().filter(|id| **id != status.id);
+    let mut agreeing = usize::from(voters.contains(&status.id));
+    // Collected first, so that the requests run in parallel.
+    for reply in others.map(ask_clock).collect::<Vec<_>>() {
+        let wall_ms = reply.await.and_then(|bytes| bytes.try_into().ok());
+        let agrees = |wall_ms| now_ms.saturating_sub(i64::from_le_bytes(wall_ms)) <= LAG_MS_MAX;
+        agreeing += usize::from(wall_ms.is_some_and(agrees));
+        if 2 * agreeing > voters.len() {
+            break;
         }
-        let (low, high) = (timestamp_of(u64::from(u32::MAX)), timestamp_of(1 << 32));
-        assert!((low.time, low.increment) < (high.time, high.increment));
+    }
+    2 * agreeing > voters.len()
+}
+
+/// Ignores the outcome: the operation that follows meets the same obstacle and reports it.
+async fn propose(database: &Database, command: &Command) {
+    // Older members do without.
+    if let Ok(encoded) = command.encode_for(database.node.status().feature_level) {
+        ask(|done| database.node.propose(encoded, done)).await;
     }
 }

@@ -1,5 +1,6 @@
 //! Read and write concerns.
 
+use bson::Timestamp;
 use node::TagCounts;
 
 /// Which state an operation reads.
@@ -9,10 +10,10 @@ pub struct ReadConcern {
     pub level: Option<ReadLevel>,
     /// Whether a follower may serve the read.
     pub allows_follower: bool,
-    /// A log index that the state must include.
-    pub after_index: Option<u64>,
-    /// The log index of the state, with [`ReadLevel::Snapshot`].
-    pub at_index: Option<u64>,
+    /// A cluster time that the state must include.
+    pub after_time: Option<Timestamp>,
+    /// The cluster time of the state, with [`ReadLevel::Snapshot`].
+    pub at_time: Option<Timestamp>,
 }
 
 /// The consistency a read asks for.

@@ -11,6 +11,7 @@ use query_language::resources::MemoryPool;
 
 use crate::backups::Backups;
 use crate::change_streams::{self, ChangeFeed};
+use crate::cluster_time::ClockCheck;
 use crate::cursors::{Cursors, LargeReads};
 use crate::fsync_lock::FsyncLock;
 use crate::queue::Queue;
@@ -75,6 +76,7 @@ pub struct Database {
     pub throttled_micros: AtomicU64,
     pub(crate) config: Config,
     pub(crate) claims: ClaimQueues,
+    pub(crate) clock_check: ClockCheck,
     pub(crate) timestamps: Timestamps,
 }
 
@@ -97,6 +99,7 @@ impl Database {
             spill: Arc::new(spill),
             throttled_micros: AtomicU64::new(0),
             claims: ClaimQueues::default(),
+            clock_check: ClockCheck::default(),
             timestamps: Timestamps::default(),
             query_memory,
             config,

@@ -14,7 +14,7 @@
 mod backups;
 pub mod catalog;
 pub mod change_streams;
-mod cluster_time;
+pub mod cluster_time;
 mod concerns;
 pub mod containment;
 mod context;
@@ -39,7 +39,6 @@ pub mod values;
 pub mod write_path;
 
 pub use backups::Backups;
-pub use cluster_time::{index_of, timestamp_of};
 pub use concerns::{Acknowledgement, ReadConcern, ReadLevel, WriteConcern};
 pub use context::{Caller, ClientId, OperationContext, Principal, Uninterrupted, query_context};
 pub use error::{Error, ErrorKind, Resource, Retry};

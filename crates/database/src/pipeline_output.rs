@@ -201,7 +201,10 @@ pub async fn run<E: From<Error>>(
         ..WriteTerms::default()
     };
     match output.target {
-        Target::Out(target) => replace(context, &snapshot, target, terms, rows).await?,
+        Target::Out(target) => {
+            replace(context, &snapshot, target, terms, rows).await?;
+            context.write.note_proposed();
+        }
         Target::Merge(merge) => {
             let into = merge.into.clone();
             let collation = match evaluation.is_collation_given() {

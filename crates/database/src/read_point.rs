@@ -9,9 +9,11 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::time::{Duration, Instant};
 
+use bson::Timestamp;
 use node::{NodeId, ReadError};
 use state_machine::{ExtendedSnapshot, ReadableState, Snapshot, TransactionView};
 
+use crate::cluster_time::is_reached;
 use crate::runtime::ask;
 use crate::topology::{ELECTION_PATIENCE, Kind, View};
 use crate::{Database, Error, ErrorKind, OperationContext, ReadLevel, Resource, transactions};
@@ -29,6 +31,17 @@ pub enum ReadView {
     Extended(ExtendedSnapshot),
     /// What the transaction sees that the command is a part of.
     Transaction(TransactionView),
+}
+
+impl ReadView {
+    /// The cluster time of the replicated state that it shows.
+    pub fn cluster_time(&self) -> Timestamp {
+        match self {
+            ReadView::Applied(snapshot) => snapshot.cluster_time(),
+            ReadView::Extended(snapshot) => snapshot.below().cluster_time(),
+            ReadView::Transaction(view) => view.read_time(),
+        }
+    }
 }
 
 impl Deref for ReadView {
@@ -84,11 +97,12 @@ pub async fn snapshot(context: &OperationContext<'_>) -> Result<Snapshot, Error>
         return Err(not_readable(&view));
     }
     let applied = database.node.reader().applied_index();
-    let wanted = concern.after_index.unwrap_or(0);
+    let is_ahead_of =
+        |index| (concern.after_time).is_some_and(|it| !is_reached(database, it, index));
     // A cluster time always names a committed entry. A time beyond the last one did not come from
     // this cluster, and waiting for it would never end.
-    if (confirmed || wanted > applied)
-        && wanted > confirm(database, secondary_allowed, context.deadline).await?
+    if (confirmed || is_ahead_of(applied))
+        && is_ahead_of(confirm(database, secondary_allowed, context.deadline).await?)
     {
         return Err(Error::invalid_options(
             "readConcern afterClusterTime value must not be greater than the current clusterTime",
@@ -101,15 +115,21 @@ pub async fn snapshot(context: &OperationContext<'_>) -> Result<Snapshot, Error>
 async fn as_of(context: &OperationContext<'_>, secondary_allowed: bool) -> Result<Snapshot, Error> {
     let database = context.database;
     let confirmed = confirm(database, secondary_allowed, context.deadline).await?;
-    let Some(index) = context.read_concern.at_index else {
+    let Some(time) = context.read_concern.at_time else {
         return Ok(database.node.reader().snapshot());
     };
-    if index > confirmed {
+    if !is_reached(database, time, confirmed) {
         return Err(Error::invalid_options(
             "readConcern atClusterTime value must not be greater than the current clusterTime",
         ));
     }
-    snapshot_at(database, index)
+    snapshot_at_time(database, time)
+}
+
+/// The MVCC snapshot at a cluster time that is applied.
+pub(crate) fn snapshot_at_time(database: &Database, time: Timestamp) -> Result<Snapshot, Error> {
+    let snapshot = database.node.reader().snapshot_at_time(time)?;
+    Ok(snapshot.ok_or(ErrorKind::SnapshotTooOld)?)
 }
 
 /// The MVCC snapshot at a log index that is applied.

@@ -31,7 +31,7 @@ use self::parts::Parts;
 use crate::runtime::ask;
 use crate::{
     Acknowledgement, Database, Error, ErrorKind, OperationContext, Resource, Runtime, WriteConcern,
-    read_point, transactions,
+    cluster_time, read_point, transactions,
 };
 
 /// How long the outcome of a write is waited for after its time. A member that loses its majority
@@ -46,8 +46,6 @@ const ANNOUNCEMENT_PERIOD: Duration = Duration::from_millis(5);
 /// How long a write waits for a transaction that holds a document, before it asks again whether it
 /// does.
 pub(super) const HOLDER_PATIENCE: Duration = Duration::from_millis(100);
-/// By how much the time in the log may be behind when a collection is changed.
-const TIME_AGE_MAX_MS: i64 = 1_000;
 /// How long a member that says it leads may refuse proposals.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -88,13 +86,26 @@ pub struct WriteProgress {
     is_late: AtomicBool,
     /// A statement was refused.
     is_refused: AtomicBool,
+    /// The log index of its last entry; 0 if that is not known.
+    last_index: AtomicU64,
     claim_turn: ClaimTurn,
 }
 
 impl WriteProgress {
     /// Something was proposed elsewhere, on behalf of the request.
     pub fn note_proposed(&self) {
+        self.note_applied(0);
+    }
+
+    /// The request's entry at `index` is applied.
+    pub(crate) fn note_applied(&self, index: u64) {
         self.has_proposed.store(true, Ordering::Relaxed);
+        self.last_index.store(index, Ordering::Relaxed);
+    }
+
+    /// The log index of the request's last entry, if it has one and that is known.
+    pub fn last_index(&self) -> Option<u64> {
+        Some(self.last_index.load(Ordering::Relaxed)).filter(|index| *index > 0)
     }
 
     /// Whether the request has come to change anything, or to be refused by what is stored.
@@ -257,8 +268,9 @@ async fn propose_noting(
         let unpaused = await_claims(database, command, context, on_lock).await;
         let ended = || context.and_then(ended_before);
         let admitted = database.fsync_lock.admit(database, ended).await?;
+        cluster_time::catch_up(database).await;
         if changes_catalog(command) {
-            mark_time(database).await;
+            cluster_time::mark(database).await;
         }
         let blocked = match on_lock {
             OnLock::Return => None,
@@ -349,24 +361,9 @@ fn changes_catalog(command: &Command) -> bool {
             | Command::DropDatabase { .. }
             | Command::RenameCollection { .. }
             | Command::CreateIndexes { .. }
+            | Command::IndexBuildFinish { .. }
             | Command::DropIndexes { .. }
     )
-}
-
-/// Puts the time into the log if it is older there: whoever watches is told that a collection was
-/// changed when the last command was planned that says its own time.
-async fn mark_time(database: &Database) {
-    let now_ms = database.runtime.wall_ms();
-    let is_recent = |ms: i64| now_ms.saturating_sub(ms) < TIME_AGE_MAX_MS;
-    if database.node.written_ms().is_some_and(is_recent) {
-        return;
-    }
-    let mark = Command::time_mark(now_ms);
-    // Older members do without.
-    if let Ok(encoded) = mark.encode_for(database.node.status().feature_level) {
-        // The change itself is told what is in its way.
-        propose_once(database, &mark, encoded, None).await;
-    }
 }
 
 /// Why a request is of no use any more of which nothing was proposed.
@@ -421,8 +418,8 @@ async fn propose_in_time(
     let owed_before = progress.owes_answer.swap(true, Ordering::Relaxed);
     let asked = runtime.now();
     let outcome = proposing.await;
-    if let ProposeOutcome::Applied { .. } = outcome {
-        progress.has_proposed.store(true, Ordering::Relaxed);
+    if let ProposeOutcome::Applied { index, .. } = outcome {
+        progress.note_applied(index);
         let concern = &context.write_concern;
         if is_overdue(concern, runtime.since(asked)) || context.is_out_of_time() {
             progress.is_late.store(true, Ordering::Relaxed);

@@ -64,6 +64,27 @@ pub fn aggregate(
     Ok(FindCursor::of_pipeline(rows))
 }
 
+/// Runs a pipeline over rows that are not stored in a collection. It cannot read collections.
+pub fn aggregate_of(
+    input: impl Iterator<Item = Result<Row, QueryError>> + Send + 'static,
+    pipeline: &RawArray,
+    context: Context,
+    interrupt: Interrupt,
+) -> Result<FindCursor, QueryError> {
+    let (stop, input_failure) = (interrupt.clone(), InputFailure::default());
+    let pipeline = Pipeline::parse(
+        pipeline,
+        &context.with_stop(move || stop.reason().is_some()),
+    )?;
+    let failure = Arc::clone(&input_failure);
+    let stream = pipeline.run(Box::new(input.map(move |row| match row {
+        Ok(row) => Ok(row.into_document()),
+        Err(error) => Err(OtherCollections::refused(&failure, error)),
+    })));
+    let rows = PipelineRows::new(stream, interrupt, input_failure);
+    Ok(FindCursor::of_pipeline(rows))
+}
+
 /// Whether this is a pipeline that could run over `namespace`.
 pub fn check_pipeline(
     state: &dyn ReadableState,

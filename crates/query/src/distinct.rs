@@ -11,6 +11,7 @@ use document::collation::collated;
 use document::key_encoding::{self, Direction};
 use document::path::{LeafArrays, Path};
 use document::{Collation, DocumentError};
+use query_language::Context;
 use state_machine::catalog::IndexEntry;
 use state_machine::limits::DOCUMENT_BYTES_MAX;
 use state_machine::{ReadableState, keyspace};
@@ -21,6 +22,7 @@ use crate::planner::bounds::{self, KeyRange};
 use crate::planner::candidate;
 use crate::planner::plan::{Access, IndexScan};
 use crate::request::{DistinctRequest, FindRequest, QueryError};
+use crate::row::Row;
 use crate::scan::step::ScanCounts;
 
 /// The different values at a path, in their order. Members of an array count one by
@@ -32,11 +34,8 @@ pub fn distinct(
     let path = Path::parse(request.key.as_str());
     if state.catalog().is_view(&request.namespace) {
         let context = in_collation_of(state, &request.namespace, request.context.clone());
-        let mut values = Values::new(context.collation().cloned());
-        for row in find(state, request.into_find())? {
-            values.add_all(&row?, &path)?;
-        }
-        return Ok(values.in_order());
+        let key = request.key.clone();
+        return distinct_of(find(state, request.into_find())?, &key, &context);
     }
     let planned = parse_find(state, request.into_find())?.plan(state)?;
     let scan = DistinctScan::of(&planned, &path);
@@ -45,6 +44,19 @@ pub fn distinct(
         None => planned.announced_for_values(),
     };
     Ok(distinct_values(state, planned, scan, &path)?.0.in_order())
+}
+
+/// [`distinct`] over rows that are already filtered.
+pub fn distinct_of(
+    rows: impl Iterator<Item = Result<Row, QueryError>>,
+    key: &str,
+    context: &Context,
+) -> Result<RawArrayBuf, QueryError> {
+    let (path, mut values) = (Path::parse(key), Values::new(context.collation().cloned()));
+    for row in rows {
+        values.add_all(&row?, &path)?;
+    }
+    Ok(values.in_order())
 }
 
 /// The values, and what was looked at for them; `scan` if one that skips is possible.

@@ -43,11 +43,11 @@ mod tests;
 mod usage;
 pub mod write;
 
-pub use aggregate::{aggregate, check_pipeline};
+pub use aggregate::{aggregate, aggregate_of, check_pipeline};
 pub use cached_plans::{cached_plans, forget_plans};
 pub use count::count;
 pub use cursor::FindCursor;
-pub use distinct::distinct;
+pub use distinct::{distinct, distinct_of};
 pub use explain::{ExplainedWrite, ReturnedDocument, WriteEffect, explain};
 pub use find::find;
 pub use interrupt::{Interrupt, InterruptReason, Owner, Suspend};

@@ -4,7 +4,8 @@
 //! One applied entry gives one record, which this crate alone reads and writes:
 //!
 //! ```text
-//! version u8 · time i64 · transaction: presence u8 [lsid bytes · number i64]
+//! version u8 · time i64 · [cluster times, in version 2]
+//! transaction: presence u8 [lsid bytes · number i64]
 //! then, each with its kind first: a collection, and the changes in it
 //! ```
 
@@ -15,11 +16,14 @@ use document::Edition;
 use document::difference::Difference;
 
 use crate::catalog::{CollectionEntry, Namespace};
+use crate::cluster_time::ChangeTimes;
 use crate::command::{DecodeError, Input, Output, SessionStamp};
 
 pub use decoder::ChangeDecoder;
 
 const VERSION: u8 = 1;
+/// Written once the cluster's clock runs.
+const VERSION_WITH_TIMES: u8 = 2;
 /// Before the third edition, paths in an update's difference had no budget. Such entries keep their
 /// results until the record has this size, which is twice what an event can deliver.
 const UNBUDGETED_RECORD_BYTES: usize = 32 << 20;
@@ -30,6 +34,8 @@ pub struct ChangedEntry {
     /// When the command was planned, milliseconds since the epoch; of a command that does not say
     /// it, when the last one before it was.
     pub time_ms: i64,
+    /// `None` before the cluster's clock started; the entry's time is then its log index.
+    pub times: Option<ChangeTimes>,
     /// The transaction whose end this is.
     pub transaction: Option<SessionStamp>,
     /// In the order in which they happened.
@@ -142,6 +148,11 @@ pub struct ChangeCounts {
 }
 
 impl ChangeCounts {
+    /// All changes; each has its own cluster time.
+    pub(crate) fn total(&self) -> u64 {
+        self.inserted + self.updated + self.deleted + self.others
+    }
+
     fn add(&mut self, kind: u8) {
         match kind {
             kind::INSERT => self.inserted += 1,
@@ -308,21 +319,34 @@ impl ChangeRecord {
     }
 
     pub(crate) fn create_indexes(&mut self, collection: &CollectionEntry, new: &[RawDocumentBuf]) {
-        self.begin(collection, kind::CREATE_INDEXES).documents(new);
+        self.indexes(collection, kind::CREATE_INDEXES, new);
     }
 
     pub(crate) fn drop_indexes(&mut self, collection: &CollectionEntry, gone: &[RawDocumentBuf]) {
-        self.begin(collection, kind::DROP_INDEXES).documents(gone);
+        self.indexes(collection, kind::DROP_INDEXES, gone);
+    }
+
+    /// From the third edition on, each index is a change with its own cluster time, as in MongoDB.
+    fn indexes(&mut self, collection: &CollectionEntry, kind: u8, specs: &[RawDocumentBuf]) {
+        if self.edition < Edition::Third {
+            return self.begin(collection, kind).documents(specs);
+        }
+        for spec in specs.chunks(1) {
+            self.begin(collection, kind).documents(spec);
+        }
     }
 
     /// The record, if anything has changed.
-    pub(crate) fn finish(self, time_ms: i64) -> Vec<u8> {
+    pub(crate) fn finish(self, time_ms: i64, times: Option<ChangeTimes>) -> Vec<u8> {
         if self.output.bytes.is_empty() {
             return Vec::new();
         }
         let mut record = Output::with_capacity(48);
-        record.u8(VERSION);
+        record.u8(times.map_or(VERSION, |_| VERSION_WITH_TIMES));
         record.i64(time_ms);
+        if let Some(times) = times {
+            times.encode(&mut record);
+        }
         record.optional(self.transaction.as_ref(), |record, session| {
             record.bytes(&session.lsid);
             record.i64(session.txn_number);

@@ -10,7 +10,7 @@
 //! | `0x06` session details | lsid length u8 · lsid · u32 BE | results that outgrew the record |
 //! | `0x07` dropped | kind · id, u32 BE | last key reclaimed, or empty |
 //! | `0x08` counters | collection id, u32 BE | documents and bytes |
-//! | `0x09` meta | name | next ids, applied position |
+//! | `0x09` meta | name | next ids, applied position, cluster time |
 //! | `0x0a` write journals | collection id, u32 BE [· slot, u16 BE] | see `write_journal` |
 //!
 //! Ids of collections and indexes are never reused, so dropping is forgetting the id and reclaiming
@@ -71,6 +71,7 @@ key_bytes! {
     /// The second byte of a key in [`KeySpace::Meta`].
     MetaKey {
         Applied = b'a',
+        Clock = b'c',
         NextIds = b'n',
     }
 }

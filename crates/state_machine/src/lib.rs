@@ -17,6 +17,7 @@
 mod apply;
 pub mod catalog;
 mod changes;
+mod cluster_time;
 pub mod command;
 mod error;
 mod expiry;
@@ -39,6 +40,9 @@ pub use catalog::{
     parse_expire_after_seconds,
 };
 pub use changes::{Change, ChangeCounts, ChangeDecoder, ChangeKind, ChangedEntry};
+pub use cluster_time::{
+    CLOCK_STEP_SECONDS_MAX, ChangeTimes, ClockReading, index_of, is_wall_time, timestamp_of,
+};
 pub use command::{
     COMMAND_FEATURE_LEVEL, ClaimOrder, Claims, CollectionChanges, Command, DecodeError,
     DocumentChange, FormatTooNew, Image, IndexChange, IndexSelection, KnownCollection, Operation,

@@ -9,11 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use document::Edition;
 use storage_engine::{Engine, MemoryEngine, StorageFault};
 
 use crate::apply::{self, Effect, SessionCache, ValidationWarning};
 use crate::catalog::{damaged, encode_counts, load};
 use crate::changes::ChangeCounts;
+use crate::cluster_time::{ChangeTimes, Clock, PlannedTime};
 use crate::command::{Command, DecodeError, Input, Output};
 use crate::error::CommandError;
 use crate::keyspace;
@@ -79,6 +81,7 @@ impl StateMachine {
             membership: position.membership.into(),
             catalog: Arc::new(load(&*engine, durable)?),
             catalog_since: durable,
+            clock: Clock::load(&*engine, durable)?,
             reclaim_pending: apply::reclaim_pending(&*engine, durable)?,
         };
         Ok(StateMachine {
@@ -119,14 +122,20 @@ impl StateMachine {
     pub fn apply(&mut self, index: u64, term: u64, command: &[u8]) -> Result<Reply, StorageFault> {
         self.advance(index, term);
         let edition = Command::edition(command);
-        self.planned_ms = Command::planned_ms(command).unwrap_or(self.planned_ms);
+        let planned_ms = Command::planned_ms(command);
+        self.planned_ms = planned_ms.unwrap_or(self.planned_ms);
         let command = match Command::decode(command) {
             Ok(command) => command,
             Err(error) => {
-                self.publish(BTreeMap::new());
+                self.pass();
                 return Ok(Reply::Failed(CommandError::Malformed(error)));
             }
         };
+        let planned = planned_ms.map(|ms| PlannedTime {
+            ms,
+            may_start: edition >= Edition::Third,
+            may_jump: matches!(command, Command::SetClock { .. }),
+        });
         let is_about_access = command.is_about_access();
         let is_about_settings = command.is_about_settings();
         let position = (index, term);
@@ -148,7 +157,8 @@ impl StateMachine {
             changes,
         } = effect;
         self.change_counts = changes.counts;
-        self.changes = changes.finish(self.planned_ms);
+        let times = self.tick(planned);
+        self.changes = changes.finish(self.planned_ms, times);
         if !batch.is_empty() {
             self.engine.write(index, &batch);
         }
@@ -178,14 +188,14 @@ impl StateMachine {
     /// Passes an entry that holds no command.
     pub fn apply_noop(&mut self, index: u64, term: u64) {
         self.advance(index, term);
-        self.publish(BTreeMap::new());
+        self.pass();
     }
 
     /// Passes a membership entry; the bytes come back from [`StateMachine::applied`].
     pub fn apply_membership(&mut self, index: u64, term: u64, membership: &[u8]) {
         self.advance(index, term);
         self.applied.membership = membership.into();
-        self.publish(BTreeMap::new());
+        self.pass();
     }
 
     /// What the entry has changed that was applied last, as [`crate::ChangedEntry`] reads it; empty if
@@ -269,6 +279,18 @@ impl StateMachine {
         self.changes = Vec::new();
         self.validation_warning = None;
         self.change_counts = ChangeCounts::default();
+    }
+
+    /// Completes an entry that has no effect but to take a cluster time.
+    fn pass(&mut self) {
+        self.tick(None);
+        self.publish(BTreeMap::new());
+    }
+
+    fn tick(&mut self, planned: Option<PlannedTime>) -> Option<ChangeTimes> {
+        let (index, changes) = (self.applied.index, self.change_counts.total());
+        let clock = &mut self.applied.clock;
+        clock.tick(&*self.engine, index, planned, changes)
     }
 
     fn publish(&mut self, counts: BTreeMap<u32, crate::catalog::CountsChange>) {

@@ -35,6 +35,8 @@ pub enum Reply {
         /// The first of them; `None` where nothing is counted.
         first: Option<i64>,
     },
+    /// Of [`crate::Command::SetClock`].
+    ClockSet,
     /// The command as a whole was refused; nothing changed.
     Failed(CommandError),
 }

@@ -1,6 +1,7 @@
 //! Tests of the state machine as a whole.
 
 mod claims;
+mod cluster_time;
 mod ddl;
 mod editions;
 mod expiry;

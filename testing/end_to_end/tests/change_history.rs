@@ -257,7 +257,7 @@ async fn readers_do_not_load_the_history_into_memory() {
                     .await
                     .expect("it opens")
                     .try_fold(0, async |count, _| Ok(count + 1));
-                assert_eq!(count.await.ok(), Some(401));
+                assert_eq!(count.await.ok(), Some(402));
             }
         }
         growth_mib.push((case, peak_mib(&cluster).saturating_sub(before)));

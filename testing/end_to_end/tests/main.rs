@@ -4,6 +4,7 @@ mod backup;
 mod bad_input;
 mod change_history;
 mod claims;
+mod cluster_time;
 mod compatibility;
 mod damage;
 mod deploy;

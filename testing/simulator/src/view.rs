@@ -44,8 +44,9 @@ impl Consumed {
     /// The log index of the last event, or of the start.
     pub fn reached(&self) -> u64 {
         let last = self.events.last();
-        let time = last.and_then(|event| event.get_timestamp("clusterTime").ok());
-        time.map_or(self.start, database::index_of)
+        let token = last.and_then(|event| event.get_document("_id").ok());
+        let index = token.and_then(database::change_streams::log_index_of);
+        index.unwrap_or(self.start)
     }
 }
 

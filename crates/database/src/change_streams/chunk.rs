@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use bson::RawDocumentBuf;
+use bson::{RawDocumentBuf, Timestamp};
 use node::{HistoryError, HistoryPart, HistoryPosition, Node};
 use parking_lot::Mutex;
 use query::Row;
-use state_machine::{Change, ChangeDecoder, ChangedEntry, DecodeError};
+use state_machine::{Change, ChangeDecoder, ChangedEntry, DecodeError, timestamp_of};
 
 use super::options::EventShape;
 use crate::{Database, Error, ErrorKind};
@@ -218,6 +218,15 @@ impl Chunk {
 }
 
 impl FedEntry {
+    /// The `clusterTime` of the change at `place`. A transaction's changes share the last one's.
+    pub fn cluster_time(&self, place: usize) -> Timestamp {
+        match self.changed.times {
+            Some(times) if self.changed.transaction.is_some() => times.last(),
+            Some(times) => times.at(place),
+            None => timestamp_of(self.index),
+        }
+    }
+
     /// The event of the change at `place`, built once for all streams that use the same shape.
     pub(super) fn event(
         &self,
@@ -277,7 +286,7 @@ fn read_more(node: &Node, start: HistoryPosition, bytes: &mut Vec<u8>) -> Result
     }
 }
 
-fn undecodable(index: u64, error: &DecodeError) -> Error {
+pub(super) fn undecodable(index: u64, error: &DecodeError) -> Error {
     ErrorKind::StreamFailed(format!(
         "cannot decode the changes of log entry {index}: {error}"
     ))

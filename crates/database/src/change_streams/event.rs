@@ -9,7 +9,7 @@ use state_machine::{Change, ChangeKind, ChangedEntry, Namespace};
 use super::chunk::FedEntry;
 use super::options::{Image, StreamOptions};
 use super::token::Token;
-use crate::{Error, ErrorKind, timestamp_of};
+use crate::{Error, ErrorKind};
 
 /// Finds the document of an `_id` as it is now.
 pub(super) type Lookup<'a> =
@@ -43,7 +43,7 @@ pub(super) fn of_change(
 ) -> Result<RawDocumentBuf, Error> {
     let mut event = DocumentWriter::with_capacity(512);
     let name = name(&change.kind, true).unwrap_or_default();
-    begin(&mut event, token, name, entry.index, &entry.changed);
+    begin(&mut event, token, name, &entry.changed);
     if options.is_expanded && !matches!(change.kind, ChangeKind::DropDatabase) {
         event.uuid("collectionUUID", &change.uuid);
     }
@@ -67,20 +67,14 @@ pub(super) fn of_change(
 /// The event after which a stream has nothing more to tell.
 pub(super) fn invalidate(token: &Token, entry: &FedEntry) -> Result<RawDocumentBuf, Error> {
     let mut event = DocumentWriter::new();
-    begin(&mut event, token, "invalidate", entry.index, &entry.changed);
+    begin(&mut event, token, "invalidate", &entry.changed);
     Ok(event.finish())
 }
 
-fn begin(
-    event: &mut DocumentWriter,
-    token: &Token,
-    name: &str,
-    index: u64,
-    changed: &ChangedEntry,
-) {
+fn begin(event: &mut DocumentWriter, token: &Token, name: &str, changed: &ChangedEntry) {
     event.document("_id", &token.document());
     event.string("operationType", name);
-    event.timestamp("clusterTime", timestamp_of(index));
+    event.timestamp("clusterTime", token.time);
     event.date("wallTime", changed.time_ms);
 }
 

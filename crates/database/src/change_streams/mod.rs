@@ -16,6 +16,7 @@ mod feed;
 mod large_events;
 mod options;
 mod reader;
+mod seek;
 mod split;
 mod stream;
 pub mod subscriptions;
@@ -27,15 +28,17 @@ use bson::raw::RawDocument;
 
 use crate::{Error, values};
 
-pub use chunk::{Chunk, FedEntry};
+pub use chunk::{Chunk, ChunkStart, FedEntry};
 pub use fairness::{Limiter, Quota, Quotas, admit};
 pub use feed::ChangeFeed;
 pub use large_events::{LargeEventGate, LargeEventPermit};
 pub use options::{Image, Scope, StreamOptions};
-pub use reader::{HistoryReader, Scan, await_backfill};
+pub use reader::{HistoryReader, Scan};
+pub use seek::{Location, locate, locate_backfilled};
 pub use stream::ChangeStream;
 pub use subscriptions::Interest;
 pub use tail::{Look, Tail, await_rows};
+pub use token::log_index_of;
 
 /// The options of a pipeline that is a change stream.
 pub fn options<'a>(pipeline: &[&'a RawDocument]) -> Result<Option<&'a RawDocument>, Error> {

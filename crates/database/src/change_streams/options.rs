@@ -1,18 +1,15 @@
 //! What a client asks of its stream: which changes, from where on, and with which documents.
 
+use bson::Timestamp;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
-use state_machine::{Change, ChangeKind, Namespace};
+use state_machine::{Change, ChangeKind, Namespace, index_of};
 
 use super::token::Token;
-use crate::{Error, ErrorKind, index_of, values};
+use crate::{Error, ErrorKind, values};
 
 /// Databases whose changes are nobody's business but the server's.
 const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
-
-/// From here on the first half of a timestamp is a time of day, as MongoDB's are: no log has so many
-/// entries that one of ours comes so far.
-const CLOCK_SECONDS_MIN: u32 = 1_000_000_000;
 
 /// Which collections a stream is about.
 #[derive(Debug, Clone, PartialEq)]
@@ -57,8 +54,8 @@ pub(super) enum Start {
     Now,
     /// At the first change of this entry.
     At(u64),
-    /// At the first change from this time on, milliseconds since the epoch.
-    AtClock(i64),
+    /// At the first change from this wall-clock time on.
+    AtClock(Timestamp),
     After(Token),
 }
 
@@ -144,12 +141,7 @@ impl StreamOptions {
                         )
                         .into());
                     };
-                    options.start = match time.time {
-                        seconds if seconds >= CLOCK_SECONDS_MIN => {
-                            Start::AtClock(i64::from(seconds) * 1_000)
-                        }
-                        _ => Start::At(index_of(time)),
-                    };
+                    options.start = index_of(time).map_or(Start::AtClock(time), Start::At);
                     starts += 1;
                 }
                 "allChangesForCluster" | "showSystemEvents" | "showMigrationEvents" => {}

@@ -68,6 +68,16 @@ impl HistoryReader {
         self.position = ChunkStart::after(index);
     }
 
+    /// The current position, which may lie within a record.
+    pub fn position(&self) -> &ChunkStart {
+        &self.position
+    }
+
+    /// Returns to an earlier [`HistoryReader::position`].
+    pub fn restore(&mut self, position: ChunkStart) {
+        self.position = position;
+    }
+
     /// Continues after the chunk that was just read.
     pub fn advance(&mut self, chunk: &Chunk) {
         assert!(
@@ -124,17 +134,10 @@ impl HistoryReader {
         Ok(())
     }
 
-    /// The next chunk of the record that `chunk` ends within; `None` if it ends between records.
-    pub fn rest_of_record(
-        &self,
-        database: &Database,
-        chunk: &Chunk,
-    ) -> Result<Option<Arc<Chunk>>, Error> {
-        if chunk.next.at.offset == 0 {
-            return Ok(None);
-        }
+    /// The next chunk of the record that `chunk` ends within.
+    pub fn rest_of_record(&self, database: &Database, chunk: &Chunk) -> Result<Arc<Chunk>, Error> {
         match database.changes.chunk(database, &chunk.next, true) {
-            Ok(Some(next)) => Ok(Some(next)),
+            Ok(Some(next)) => Ok(next),
             Err(ReadError::Failed(failure)) => Err(failure),
             Ok(None) | Err(ReadError::Lost) => Err(self.lost(database)),
         }
@@ -190,7 +193,7 @@ impl HistoryReader {
 }
 
 /// The extent of the history, once it is `sufficient` or no backfill is pending.
-pub async fn await_backfill(
+pub(super) async fn await_backfill(
     database: &Database,
     sufficient: impl Fn(&HistorySize) -> bool,
 ) -> Result<HistorySize, Error> {

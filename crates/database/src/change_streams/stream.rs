@@ -3,25 +3,24 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-use bson::RawDocumentBuf;
 use bson::raw::{RawArrayBuf, RawBsonRef, RawDocument};
-use node::{HistoryPart, HistoryPosition, HistorySize};
+use bson::{RawDocumentBuf, Timestamp};
 use query::Row;
 use query_language::Context;
 use query_language::aggregation::Pipeline;
-use state_machine::{Change, ChangeKind, ChangedEntry, CommandError, Namespace};
+use state_machine::{Change, ChangeKind, CommandError, Namespace, is_wall_time, timestamp_of};
 use tokio::sync::watch;
 
-use super::chunk::{CHUNK_BYTES, Chunk, FedEntry, history_lost};
+use super::chunk::{Chunk, FedEntry, history_lost};
 use super::fairness::Limiter;
 use super::large_events::LargeEventGate;
 use super::options::{Scope, Start, StreamOptions};
-use super::reader::{HistoryReader, await_backfill};
+use super::reader::HistoryReader;
 use super::subscriptions::Interest;
 use super::tail::{Look, Tail};
 use super::token::{Position, Token};
-use super::{event, split};
-use crate::{Database, Error, ErrorKind, OperationContext, ReadLevel, read_point};
+use super::{event, seek, split};
+use crate::{Database, Error, ErrorKind, OperationContext, ReadLevel, cluster_time, read_point};
 
 /// Stages that may follow: they take one event at a time.
 const STAGES: [&str; 8] = [
@@ -49,6 +48,10 @@ pub struct ChangeStream {
     splits: bool,
     /// All up to here is in `ready`, given, or of no interest.
     read_up_to: Position,
+    /// The latest cluster time known up to `read_up_to`, or the start if that lies ahead.
+    time: Timestamp,
+    /// Changes with an earlier wall-clock time are skipped.
+    not_before: Timestamp,
     ready: VecDeque<Row>,
     /// The token of the last event that was given, or where the stream began.
     given: RawDocumentBuf,
@@ -79,6 +82,7 @@ impl ChangeStream {
         let mut stages = stages.to_vec();
         let splits = split::take_stage(&mut stages)?;
         let pipeline = pipeline(&stages, evaluation)?;
+        cluster_time::ensure_started(database).await;
         // What is acknowledged by now is before the stream, or is told by it.
         let snapshot = read_point::snapshot(context).await?;
         if let Scope::Collection(namespace) = &options.scope
@@ -90,10 +94,15 @@ impl ChangeStream {
             return Err(CommandError::NotOnView { namespace }.into());
         }
         let cluster_id = database.node.status().cluster_id;
+        let (mut time, mut not_before) = (timestamp_of(0), timestamp_of(0));
         let position = match options.start {
             Start::Now => Position::after(snapshot.as_of()),
             Start::At(index) => Position::after(index.saturating_sub(1)),
-            Start::AtClock(time_ms) => Position::after(index_at(context, time_ms).await?),
+            Start::AtClock(start) => {
+                let (after, is_exact) = seek::start_at(context, start).await?;
+                (time, not_before) = (if is_exact { start } else { time }, start);
+                Position::after(after)
+            }
             Start::After(token) => {
                 check_cluster(&token, cluster_id)?;
                 if token.position.fragment != Position::WHOLE && !splits {
@@ -102,6 +111,7 @@ impl ChangeStream {
                             split::STAGE
                         )).into());
                 }
+                (time, not_before) = (token.time, token.time);
                 token.position
             }
         };
@@ -112,7 +122,7 @@ impl ChangeStream {
         };
         let reader = HistoryReader::new(context, interest, position.entry_before());
         reader.check_retained(database)?;
-        Ok(ChangeStream {
+        let mut stream = ChangeStream {
             reader,
             gate: LargeEventGate::new(context),
             cluster_id,
@@ -120,11 +130,15 @@ impl ChangeStream {
             pipeline,
             splits,
             read_up_to: position,
+            time,
+            not_before,
             ready: VecDeque::new(),
-            given: token(cluster_id, position).document(),
+            given: RawDocumentBuf::new(),
             gave_some: false,
             invalidation: None,
-        })
+        };
+        stream.given = stream.high_water_mark();
+        Ok(stream)
     }
 
     /// What the cursor's replies call it.
@@ -134,6 +148,27 @@ impl ChangeStream {
             Scope::Database(database) => Namespace::new(database, "$cmd.aggregate"),
             Scope::Cluster => Namespace::new("admin", "$cmd.aggregate"),
         }
+    }
+
+    fn token(&self, time: Timestamp, position: Position) -> Token {
+        Token {
+            cluster_id: self.cluster_id,
+            time,
+            position,
+            is_invalidation: false,
+        }
+    }
+
+    /// The token of the position that has been read up to.
+    fn high_water_mark(&mut self) -> RawDocumentBuf {
+        let index = self.read_up_to.entry_before();
+        // Entries without changes have times too, which only the state machine knows.
+        if let Ok(database) = self.reader.database()
+            && let Ok(Some(time)) = database.node.reader().time_at(index)
+        {
+            self.time = self.time.max(time);
+        }
+        self.token(self.time, self.read_up_to).document()
     }
 
     /// Whether an event is ready or the stream has ended.
@@ -182,8 +217,10 @@ impl ChangeStream {
         // An event that ends the stream has the number after that of its cause.
         let event = u32::try_from(2 * place).unwrap_or(Position::ALL - 2);
         let position = Position::after_event(entry.index, event);
-        if position > self.read_up_to && self.is_about(change) {
-            let token = token(self.cluster_id, position);
+        let time = entry.cluster_time(place);
+        let is_due = time >= self.not_before || !is_wall_time(time);
+        if is_due && position > self.read_up_to && self.is_about(change) {
+            let token = self.token(time, position);
             // An event with a lookup is not shared, so an incomplete one can be discarded.
             let is_complete = Cell::new(true);
             let admits = |bytes| {
@@ -199,15 +236,16 @@ impl ChangeStream {
             self.pass(database, event, &token)?;
         }
         let end = Position::after_event(entry.index, event + 1);
-        if end > self.read_up_to && self.ends_with(change) {
+        if is_due && end > self.read_up_to && self.ends_with(change) {
             let token = Token {
                 is_invalidation: true,
-                ..token(self.cluster_id, end)
+                ..self.token(time, end)
             };
             self.pass(database, event::invalidate(&token, entry)?.into(), &token)?;
             self.invalidation = Some(token);
         }
         self.read_up_to = self.read_up_to.max(position);
+        self.time = self.time.max(time);
         Ok(true)
     }
 
@@ -322,68 +360,8 @@ impl Tail for ChangeStream {
         let gave_some = std::mem::take(&mut self.gave_some);
         Some(match gave_some || waits || self.has_result() {
             true => self.given.clone(),
-            false => token(self.cluster_id, self.read_up_to).document(),
+            false => self.high_water_mark(),
         })
-    }
-}
-
-/// The log index after which all changes from `time_ms` on lie, by the leaders' clocks.
-async fn index_at(context: &OperationContext<'_>, time_ms: i64) -> Result<u64, Error> {
-    let database = context.database;
-    // An empty history covers the time since the last write. If that is unknown, it covers the
-    // current second, unless a snapshot from another member may contain writes of that second.
-    let is_alone = database.node.status().membership.members.len() == 1;
-    let margin_ms = if is_alone { 1_000 } else { 0 };
-    let start_ms = |history: &HistorySize| match history.since_ms {
-        0 => database
-            .node
-            .written_ms()
-            .unwrap_or(database.runtime.wall_ms() - margin_ms),
-        known => known,
-    };
-    let covers = |history: &HistorySize| history.since == 0 || start_ms(history) < time_ms;
-    let lost = || {
-        history_lost(&format!(
-            "the resume point is at {}, but the change history starts at {}",
-            bson::DateTime::from_millis(time_ms),
-            bson::DateTime::from_millis(start_ms(&database.node.change_history()))
-        ))
-    };
-    await_backfill(database, covers).await?;
-    let quota = database.changes.quotas.of(context.caller.client_id());
-    let _admitted = quota.lagging_threads.acquire().await?;
-    let _turn = quota.turns.acquire_blocking()?;
-    let mut index = database.node.changes_before(time_ms);
-    // Checked after the lookup, in case the history was trimmed in between.
-    if !covers(&database.node.change_history()) {
-        return Err(lost());
-    }
-    let is_later = |record: &[u8]| ChangedEntry::time_ms(record).is_some_and(|it| it >= time_ms);
-    database.runtime.blocking(true, || {
-        loop {
-            let part = database
-                .node
-                .change_part(HistoryPosition::after(index), CHUNK_BYTES);
-            index = match part.map_err(|_| lost())? {
-                HistoryPart::Fragment { bytes, .. } if is_later(&bytes) => return Ok(index),
-                HistoryPart::Fragment { .. } => index + 1,
-                HistoryPart::Records(batch) => {
-                    match batch.records.iter().find(|(_, it)| is_later(it)) {
-                        Some((first, _)) => return Ok(first - 1),
-                        None if batch.until <= index => return Ok(index),
-                        None => batch.until,
-                    }
-                }
-            };
-        }
-    })
-}
-
-fn token(cluster_id: [u8; 16], position: Position) -> Token {
-    Token {
-        cluster_id,
-        position,
-        is_invalidation: false,
     }
 }
 

@@ -1,8 +1,9 @@
-//! Resume tokens: a place in the log, as an opaque document. The same on every member, and in order
+//! Resume tokens: a cluster time and a place in the log. The same on every member, and in order
 //! when compared as strings.
 
 use bson::raw::{RawBsonRef, RawDocument};
-use bson::{RawDocumentBuf, rawdoc};
+use bson::{RawDocumentBuf, Timestamp, rawdoc};
+use state_machine::{is_wall_time, timestamp_of};
 
 use crate::{Error, ErrorKind};
 
@@ -10,6 +11,10 @@ use crate::{Error, ErrorKind};
 /// hexadecimal.
 const VERSION: u8 = 1;
 const BYTES: usize = 31;
+/// With a wall-clock time, `0x82 · seconds u32 BE · increment u32 BE` comes first. MongoDB's tokens
+/// begin the same way, and connectors decode that part.
+const TIME_MARKER: u8 = 0x82;
+const TIME_BYTES: usize = 9;
 
 /// Up to where a client has been told everything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,6 +67,8 @@ impl Position {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Token {
     pub cluster_id: [u8; 16],
+    /// No event up to `position` is later, and none after it that the stream wants is earlier.
+    pub time: Timestamp,
     pub position: Position,
     /// It came with the event that ended its stream.
     pub is_invalidation: bool,
@@ -69,14 +76,23 @@ pub(super) struct Token {
 
 impl Token {
     pub(super) fn document(&self) -> RawDocumentBuf {
-        let mut bytes = [0; BYTES];
+        let mut all = [0; TIME_BYTES + BYTES];
+        all[0] = TIME_MARKER;
+        all[1..5].copy_from_slice(&self.time.time.to_be_bytes());
+        all[5..9].copy_from_slice(&self.time.increment.to_be_bytes());
+        let bytes = &mut all[TIME_BYTES..];
         bytes[0] = VERSION;
         bytes[1..9].copy_from_slice(&self.position.index.to_be_bytes());
         bytes[9..13].copy_from_slice(&self.position.event.to_be_bytes());
         bytes[13] = self.position.fragment;
         bytes[14] = u8::from(self.is_invalidation);
         bytes[15..].copy_from_slice(&self.cluster_id);
-        rawdoc! { "_data": node::hex(&bytes) }
+        let start = if is_wall_time(self.time) {
+            0
+        } else {
+            TIME_BYTES
+        };
+        rawdoc! { "_data": node::hex(&all[start..]) }
     }
 
     pub(super) fn parse(document: &RawDocument) -> Result<Token, Error> {
@@ -84,7 +100,15 @@ impl Token {
             Some(RawBsonRef::String(data)) => unhex(data),
             _ => None,
         };
-        let bytes: Option<[u8; BYTES]> = data.and_then(|data| data.try_into().ok());
+        let (time, rest) = match data.as_deref().unwrap_or_default() {
+            &[TIME_MARKER, a, b, c, d, e, f, g, h, ref rest @ ..] => {
+                let time = u32::from_be_bytes([a, b, c, d]);
+                let increment = u32::from_be_bytes([e, f, g, h]);
+                (Some(Timestamp { time, increment }), rest)
+            }
+            rest => (None, rest),
+        };
+        let bytes: Option<[u8; BYTES]> = rest.try_into().ok();
         let Some(bytes) = bytes.filter(|bytes| bytes[0] == VERSION) else {
             return Err(ErrorKind::InvalidResumeToken(
                 "invalid resume token: it was not issued by this cluster",
@@ -92,9 +116,11 @@ impl Token {
             .into());
         };
         let part = |from: usize, to: usize| &bytes[from..to];
+        let index = u64::from_be_bytes(part(1, 9).try_into().expect("8 bytes"));
         Ok(Token {
+            time: time.unwrap_or(timestamp_of(0)),
             position: Position {
-                index: u64::from_be_bytes(part(1, 9).try_into().expect("8 bytes")),
+                index,
                 event: u32::from_be_bytes(part(9, 13).try_into().expect("4 bytes")),
                 fragment: bytes[13],
             },
@@ -102,6 +128,11 @@ impl Token {
             cluster_id: part(15, BYTES).try_into().expect("16 bytes"),
         })
     }
+}
+
+/// The log index in a resume token, for tests that compare events with the log.
+pub fn log_index_of(token: &RawDocument) -> Option<u64> {
+    Some(Token::parse(token).ok()?.position.index)
 }
 
 fn unhex(text: &str) -> Option<Vec<u8>> {
@@ -118,6 +149,7 @@ mod tests {
     fn token(index: u64, event: u32, fragment: u8) -> Token {
         Token {
             cluster_id: [3; 16],
+            time: timestamp_of(0),
             position: Position {
                 index,
                 event,
@@ -135,6 +167,13 @@ mod tests {
             token(1, 7, Position::WHOLE),
             token(1, Position::ALL, Position::WHOLE),
             token(256, 0, 2),
+            Token {
+                time: Timestamp {
+                    time: 0x6b2f_2242,
+                    increment: 3,
+                },
+                ..token(257, 0, Position::WHOLE)
+            },
         ];
         let documents = tokens.map(|token| token.document());
         for (token, document) in tokens.iter().zip(&documents) {
@@ -144,6 +183,8 @@ mod tests {
             .each_ref()
             .map(|document| document.get_str("_data").expect("text"));
         assert!(data.is_sorted());
+        assert!(data[4].starts_with("010000000000000100000000000200"));
+        assert!(data[5].starts_with("826b2f224200000003"));
     }
 
     #[test]

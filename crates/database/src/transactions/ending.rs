@@ -18,7 +18,9 @@ use crate::runtime::ask;
 use crate::write_path::{
     HOLDER_PATIENCE, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, take_turn, unexpected,
 };
-use crate::{Database, Error, ErrorKind, OperationContext, Resource, Retry, read_point};
+use crate::{
+    Database, Error, ErrorKind, OperationContext, Resource, Retry, cluster_time, read_point,
+};
 
 /// Returns once the transaction is committed and visible. Asking again gives the same answer.
 pub async fn commit(
@@ -38,10 +40,13 @@ pub async fn commit(
             .spawn(Box::pin(decide(database.clone(), transaction.clone())));
     }
     context.write.note_proposed();
-    match transaction.ended().await {
-        Stage::Ended(failure) => Err(failure),
-        _ => Ok(()),
+    if let Stage::Ended(failure) = transaction.ended().await {
+        return Err(failure);
     }
+    if let Some(index) = transaction.commit_index.get() {
+        context.write.note_applied(*index);
+    }
+    Ok(())
 }
 
 /// [`commit`] without the hand-off to a background task, for a caller that awaits it to the end.
@@ -196,6 +201,7 @@ async fn write(
         let unpaused = database.claims.admit(&namespaces).await;
         // Once asked for, a commit is not given up.
         let admitted = database.fsync_lock.admit(database, || None).await?;
+        cluster_time::catch_up(database).await;
         let id = transaction.id;
         let proposed = ask(|done| {
             database
@@ -205,7 +211,10 @@ async fn write(
         let outcome = proposed.await.unwrap_or(ProposeOutcome::Unknown);
         drop((admitted, unpaused));
         match outcome {
-            ProposeOutcome::Applied { reply, .. } => return applied(&reply),
+            ProposeOutcome::Applied { index, reply } => {
+                transaction.commit_index.get_or_init(|| index);
+                return applied(&reply);
+            }
             ProposeOutcome::Stopping => return Err(ErrorKind::ShuttingDown.into()),
             ProposeOutcome::NotLeader { .. } => {
                 database.topology.settle(&asked_in).await;

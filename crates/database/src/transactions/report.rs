@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bson::Timestamp;
 use parking_lot::Mutex;
-use state_machine::Transaction;
+use state_machine::{Transaction, timestamp_of};
 
 /// How a transaction ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub struct Client {
 /// How far one transaction has come, for those who look on.
 #[derive(Debug, Default)]
 pub struct Progress {
-    read_index: AtomicU64,
+    read_time: Mutex<Option<Timestamp>>,
     documents: AtomicU64,
     bytes: AtomicU64,
     /// What its statements took, those that have ended.
@@ -45,8 +46,7 @@ impl Progress {
     /// A statement has done its work on the transaction.
     pub(super) fn note_work(&self, transaction: &Transaction) {
         let (documents, bytes) = (transaction.documents(), transaction.bytes());
-        let read_index = transaction.view().read_index();
-        self.read_index.store(read_index, Ordering::Relaxed);
+        *self.read_time.lock() = Some(transaction.view().read_time());
         self.documents.store(documents as u64, Ordering::Relaxed);
         self.bytes.store(bytes as u64, Ordering::Relaxed);
     }
@@ -66,9 +66,9 @@ impl Progress {
         }
     }
 
-    /// The log index whose state it reads; 0 before its first statement has got to it.
-    pub fn read_index(&self) -> u64 {
-        self.read_index.load(Ordering::Relaxed)
+    /// The cluster time of the state that it reads; log position 0 before its first statement.
+    pub fn read_time(&self) -> Timestamp {
+        self.read_time.lock().unwrap_or(timestamp_of(0))
     }
 
     /// Documents that it has written, as often as it did.

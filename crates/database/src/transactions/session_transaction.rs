@@ -1,7 +1,7 @@
 //! One transaction, from its first statement on.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use node::{ReadError, TransactionId, TransactionStart};
@@ -10,8 +10,9 @@ use state_machine::{Snapshot, Transaction, TransactionView};
 use tokio::sync::{Mutex, watch};
 
 use super::{Progress, check_new, no_such};
+use crate::cluster_time::is_reached;
 use crate::limits::TRANSACTION_MEMORY_BYTES_MAX;
-use crate::read_point::snapshot_at;
+use crate::read_point::snapshot_at_time;
 use crate::runtime::ask;
 use crate::{
     ClientId, Database, Error, ErrorKind, OperationContext, Principal, ReadConcern, ReadLevel,
@@ -52,6 +53,8 @@ pub struct SessionTransaction {
     /// No statement has a result yet, so the first may still restart on a newer snapshot.
     may_restart: AtomicBool,
     stage: watch::Sender<(Stage, Option<Instant>)>,
+    /// The log index of its commit, if it has written anything.
+    pub(super) commit_index: OnceLock<u64>,
     /// `None` once it has ended. Held by the statement that runs.
     pub(super) work: Mutex<Option<Work>>,
 }
@@ -218,8 +221,9 @@ pub(super) async fn begin(
         progress: Progress::default(),
         owner,
         client: context.caller.client_id(),
-        may_restart: AtomicBool::new(concern.at_index.is_none()),
+        may_restart: AtomicBool::new(concern.at_time.is_none()),
         stage: watch::channel((Stage::Open, None)).0,
+        commit_index: OnceLock::new(),
         work: Mutex::new(Some(work)),
     });
     database.transactions.add(&transaction)?;
@@ -262,14 +266,15 @@ fn snapshot(
     concern: ReadConcern,
     start: TransactionStart,
 ) -> Result<Snapshot, Error> {
-    let newest = database.node.reader().snapshot();
-    let wanted = concern.after_index.or(concern.at_index);
-    if wanted.is_some_and(|index| index > newest.as_of().max(start.read_index)) {
+    let applied = database.node.reader().applied_index().max(start.read_index);
+    let wanted = concern.after_time.or(concern.at_time);
+    if wanted.is_some_and(|time| !is_reached(database, time, applied)) {
         return Err(Error::invalid_options(
             "the readConcern timestamp is greater than the current clusterTime",
         ));
     }
-    concern
-        .at_index
-        .map_or(Ok(newest), |index| snapshot_at(database, index))
+    match concern.at_time {
+        Some(time) => snapshot_at_time(database, time),
+        None => Ok(database.node.reader().snapshot()),
+    }
 }

@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 
 use consensus::{EntryKind, HardState, LogIndex, LogPosition, NodeId, Term};
 use platform::{Disk, Entropy};
-use state_machine::{Command, ImportError, Snapshot, SnapshotImport, StateMachine, StorageFault};
+use state_machine::{
+    Command, ImportError, Snapshot, SnapshotImport, StateMachine, StorageFault, is_wall_time,
+};
 use storage_engine::{Callbacks, Engine, Engines};
 use write_ahead_log::{WalError, WriteAheadLog};
 
@@ -226,7 +228,8 @@ impl<D: Disk> Work<'_, D> {
             term: Term(applied.term),
         };
         // A backup does not record its cluster's level, so the formats in the state decide.
-        let has_journals = machine.reader().snapshot().has_write_journals()?;
+        let has_new_formats = is_wall_time(machine.reader().clock().time)
+            || machine.reader().snapshot().has_write_journals()?;
         drop(machine);
         drop(engine);
         self.begin_log(position)?;
@@ -236,7 +239,7 @@ impl<D: Disk> Work<'_, D> {
             node_id: NodeId(1),
             directory: random_id(self.entropy),
             founder: true,
-            feature_floor: has_journals.then_some(FEATURE_LEVEL_FLOOR),
+            feature_floor: has_new_formats.then_some(FEATURE_LEVEL_FLOOR),
         };
         identity.store(self.disk, self.data_dir)?;
         self.remove(RESTORING)?;

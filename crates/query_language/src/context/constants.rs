@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bson::DateTime;
 use bson::raw::{RawBson, RawBsonRef};
+use bson::{DateTime, Timestamp};
 use document::{DocumentError, work};
 
 /// The constants of an evaluation.
@@ -13,6 +13,8 @@ use document::{DocumentError, work};
 pub(super) struct Constants {
     /// The time of `$$NOW`.
     pub now: Option<DateTime>,
+    /// The value of `$$CLUSTER_TIME`.
+    pub cluster_time: Option<Timestamp>,
     pub random_numbers: Option<Arc<RandomSequence>>,
     variables: Arc<Vec<(String, RawBson)>>,
 }
@@ -29,6 +31,7 @@ impl Constants {
     pub fn at(now_ms: i64, random_seed: u64) -> Constants {
         Constants {
             now: Some(DateTime::from_millis(now_ms)),
+            cluster_time: None,
             random_numbers: Some(Arc::new(RandomSequence {
                 seed: random_seed,
                 drawn: AtomicU64::new(0),

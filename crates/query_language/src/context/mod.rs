@@ -13,7 +13,7 @@ mod stop;
 use std::sync::Arc;
 
 use bson::raw::{RawArray, RawBson, RawBsonRef, RawDocument};
-use bson::{DateTime, RawDocumentBuf};
+use bson::{DateTime, RawDocumentBuf, Timestamp};
 use document::text::TextRules;
 use document::value_order::ValueOrder;
 use document::{Collation, DocumentError, Edition, raw};
@@ -166,6 +166,16 @@ impl Context {
     /// The time of `$$NOW`.
     pub(crate) fn now(&self) -> Option<DateTime> {
         self.constants.now
+    }
+
+    /// Sets `$$CLUSTER_TIME`. It is not among the [`Context::constants`], so it never reaches apply.
+    pub fn with_cluster_time(mut self, time: Timestamp) -> Context {
+        self.constants.cluster_time = Some(time);
+        self
+    }
+
+    pub(crate) fn cluster_time(&self) -> Option<Timestamp> {
+        self.constants.cluster_time
     }
 
     /// The random numbers, where there are any.

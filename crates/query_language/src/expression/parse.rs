@@ -133,9 +133,11 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
         "" => Err(DocumentError::failed_to_parse(
             "empty variable names are not allowed",
         )),
-        "CLUSTER_TIME" | "USER_ROLES" | "SEARCH_META" | "JS_SCOPE" | "IS_MR" => {
-            Err(unavailable(name))
+        "CLUSTER_TIME" => {
+            let time = context.cluster_time().ok_or_else(|| unavailable(name))?;
+            Ok(constant(follow(RawBsonRef::Timestamp(time), &names)))
         }
+        "USER_ROLES" | "SEARCH_META" | "JS_SCOPE" | "IS_MR" => Err(unavailable(name)),
         _ => match context.variable(name) {
             Some(value) => {
                 // Each reference copies the value.

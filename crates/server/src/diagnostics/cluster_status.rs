@@ -20,6 +20,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_000);
 pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
     let status = diagnostics.node.status();
     let indices = diagnostics.node.indices();
+    let time = diagnostics.node.reader().clock().time;
     let settings = &diagnostics.settings;
     let archive = diagnostics.node.archive();
     let recorded = recorded(&status, status.id);
@@ -49,6 +50,7 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         last_index: indices.last,
         commit_index: indices.commit,
         applied_index: indices.applied,
+        applied_time: Some((time.time, time.increment)),
         durable_index: indices.durable,
         written_ms: diagnostics.node.written_ms(),
         snapshot_bytes: diagnostics.node.incoming_snapshot_bytes(),

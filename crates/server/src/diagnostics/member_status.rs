@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use bson::Document;
+use bson::{Document, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// What a member says of itself, what the membership says of it, and whether it answers.
@@ -57,6 +57,9 @@ pub(crate) struct MemberStatus {
     pub commit_index: u64,
     /// The last entry that it has applied.
     pub applied_index: u64,
+    /// The cluster time of that entry, as seconds and increment. Released versions omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub applied_time: Option<(u32, u32)>,
     /// The last entry that it has on disk.
     pub durable_index: u64,
     /// When the last write was planned that it has applied, milliseconds since 1970; absent where it
@@ -93,6 +96,14 @@ pub(crate) struct MemberStatus {
 }
 
 impl MemberStatus {
+    /// The cluster time of the last entry that it has applied.
+    pub(crate) fn optime(&self) -> Timestamp {
+        match self.applied_time {
+            Some((time, increment)) => Timestamp { time, increment },
+            None => state_machine::timestamp_of(self.applied_index),
+        }
+    }
+
     /// The fields that a member cannot say of itself: who asks adds them.
     pub(crate) const OF_THE_ASKER: [&str; 4] = ["reachable", "lag_entries", "lag_seconds", "error"];
 }

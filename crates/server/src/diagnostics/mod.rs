@@ -22,6 +22,7 @@ use std::time::Instant;
 
 use database::Database;
 use database::change_streams::transfer;
+use database::cluster_time;
 use database::transactions::{Client, SessionTransaction};
 use node::{Node, Notices};
 
@@ -103,6 +104,7 @@ impl Diagnostics {
             match kind {
                 cluster_status::MEMBER_REPORT => cluster_status::answer_member(&this),
                 transfer::CHANGES => transfer::answer(&this.node, body),
+                cluster_time::WALL_CLOCK => Ok(cluster_time::answer(database::wall_ms())),
                 activity::ACTIVITY => activity::answer(&this, body),
                 _ => Err(format!("unknown request kind {kind}")),
             }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bson::{Document, doc};
 use database::transactions::{Outcome, SessionTransaction};
-use database::{timestamp_of, wall_ms};
+use database::wall_ms;
 use node::{Part, Severity};
 use parking_lot::Mutex;
 
@@ -191,7 +191,7 @@ fn transaction_line(
             "txnNumber": transaction.number,
             "autocommit": false,
         },
-        "readTimestamp": timestamp_of(progress.read_index()),
+        "readTimestamp": progress.read_time(),
         "documentsWritten": count(progress.documents()),
         "bytesWritten": count(progress.bytes()),
         "terminationCause": cause,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bson::raw::{RawBsonRef, RawDocument};
 use database::transactions::SessionTransaction;
-use database::{Caller, ReadLevel, containment, timestamp_of, write_path};
+use database::{Caller, ReadLevel, cluster_time, containment, write_path};
 use document::raw::DocumentWriter;
 use document::validate;
 use platform::panics;
@@ -156,6 +156,8 @@ struct Context {
     part: Part,
     /// It reads a change stream.
     reads_changes: bool,
+    /// The log index of the last entry that it wrote.
+    written: Option<u64>,
 }
 
 /// What a command is to a transaction.
@@ -185,6 +187,7 @@ impl Context {
         is_silent: false,
         part: Part::None,
         reads_changes: false,
+        written: None,
     };
 }
 
@@ -223,7 +226,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         defaults.apply(&server.node, command, reads_changes, &mut request)
     });
     let part = Part::of(command, &request);
-    let context = Context {
+    let mut context = Context {
         retryable: command.access == Access::Write
             && request.options.txn_number.is_some()
             && part != Part::Statement,
@@ -232,6 +235,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         is_silent: request.is_silent,
         part,
         reads_changes,
+        written: None,
     };
     if let Err(failure) = checked {
         return failed(server, &failure, &context);
@@ -341,6 +345,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     };
     let (reply, failure) = match outcome {
         Ok(mut answer) => {
+            context.written = invocation.context.write.last_index();
             if let Some(error) = concern {
                 write_concern_error(&mut answer.fields, &error, &context);
             }
@@ -606,7 +611,8 @@ fn write_labels(fields: &mut DocumentWriter, labels: &[impl AsRef<str>]) {
 
 /// Adds the cluster time and closes the document.
 fn finish(server: &Server, mut fields: DocumentWriter, context: &Context) -> Reply {
-    let time = timestamp_of(server.node.reader().applied_index());
+    let written = (context.written).map(|index| cluster_time::at_or_after(&server.database, index));
+    let time = cluster_time::now(&server.database);
     fields.open_document("$clusterTime");
     fields.timestamp("clusterTime", time);
     fields.open_document("signature");
@@ -615,7 +621,7 @@ fn finish(server: &Server, mut fields: DocumentWriter, context: &Context) -> Rep
     fields.close();
     fields.close();
     if !context.is_handshake {
-        fields.timestamp("operationTime", time);
+        fields.timestamp("operationTime", written.unwrap_or(time));
     }
     Reply {
         body: fields.finish().into_bytes(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use database::{OperationContext, ReadConcern, index_of};
+use database::{OperationContext, ReadConcern};
 use document::raw::DocumentWriter;
 
 use super::budget::Reservation;
@@ -43,8 +43,8 @@ impl<'a> Invocation<'a> {
                     || options
                         .read_preference
                         .is_some_and(|mode| mode != "primary"),
-                after_index: options.after_cluster_time.map(index_of),
-                at_index: options.at_cluster_time.map(index_of),
+                after_time: options.after_cluster_time,
+                at_time: options.at_cluster_time,
             },
             write_concern: options.write_concern.clone(),
             is_retryable: options.txn_number.is_some(),

@@ -23,7 +23,7 @@ pub(crate) fn context(request: &Request<'_>) -> Result<Context, Failure> {
 }
 
 /// Lends memory to what sorts and groups, and disk space for what does not fit there, unless the
-/// client says `allowDiskUse: false`.
+/// client says `allowDiskUse: false`. Also sets `$$CLUSTER_TIME`.
 pub(crate) fn spilling(
     server: &Server,
     request: &Request<'_>,
@@ -33,6 +33,7 @@ pub(crate) fn spilling(
         Some(allowed) => !values::boolean("allowDiskUse", allowed)?,
         None => false,
     };
+    let context = context.with_cluster_time(server.node.reader().clock().time);
     Ok(server.database.with_resources(context, !refused))
 }
 

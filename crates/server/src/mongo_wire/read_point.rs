@@ -1,8 +1,8 @@
 //! The state that a command reads: [`database::read_point`], with MongoDB's rule for snapshot
 //! reads and the collections that each member has for itself.
 
+use database::ReadLevel;
 use database::read_point::{self, ReadView};
-use database::{ReadLevel, timestamp_of};
 use state_machine::Snapshot;
 
 use super::invocation::Invocation;
@@ -47,5 +47,5 @@ pub(crate) fn at_cluster_time(
     view: &ReadView,
 ) -> Option<bson::Timestamp> {
     let level = invocation.context.read_concern.level;
-    (level == Some(ReadLevel::Snapshot)).then(|| timestamp_of(view.as_of()))
+    (level == Some(ReadLevel::Snapshot)).then(|| view.cluster_time())
 }

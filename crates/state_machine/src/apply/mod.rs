@@ -161,6 +161,8 @@ fn evaluate(
             after,
             limit,
         } => return sessions::expire(overlay, sessions, last_used_before_ms, &after, limit),
+        // The state machine advances the clock for every entry.
+        Command::SetClock { .. } => return Ok(Reply::ClockSet),
         Command::Reclaim { limit } => return reclaim::run(overlay, limit),
         Command::ExpireDocuments {
             index_id,

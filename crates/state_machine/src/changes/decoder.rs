@@ -1,13 +1,15 @@
 //! Decodes a change record piece by piece, so that a reader need not hold all of a large one.
 
-use super::{Change, ChangedEntry, VERSION, kind, read_kind, uuid};
+use super::{Change, ChangedEntry, VERSION, VERSION_WITH_TIMES, kind, read_kind, uuid};
 use crate::catalog::Namespace;
+use crate::cluster_time::ChangeTimes;
 use crate::command::{DecodeError, Input, SessionStamp};
 
 /// The state that carries over from one piece of a record to the next.
 #[derive(Debug, Clone)]
 pub struct ChangeDecoder {
     time_ms: i64,
+    times: Option<ChangeTimes>,
     transaction: Option<SessionStamp>,
     namespace: Namespace,
     uuid: [u8; 16],
@@ -18,10 +20,12 @@ impl ChangeDecoder {
     pub fn new(bytes: &mut &[u8]) -> Result<ChangeDecoder, DecodeError> {
         let mut input = Input::new(bytes);
         let version = input.u8("version")?;
-        if version != VERSION {
+        if version != VERSION && version != VERSION_WITH_TIMES {
             return Err(DecodeError::Version(version));
         }
         let time_ms = input.i64("time")?;
+        let times = (version == VERSION_WITH_TIMES).then(|| ChangeTimes::decode(&mut input));
+        let times = times.transpose()?;
         let transaction = input.optional("transaction", |input| {
             Ok(SessionStamp {
                 lsid: input.bytes("lsid")?.to_vec(),
@@ -31,6 +35,7 @@ impl ChangeDecoder {
         *bytes = input.remaining();
         Ok(ChangeDecoder {
             time_ms,
+            times,
             transaction,
             namespace: Namespace::new("", ""),
             uuid: [0; 16],
@@ -61,6 +66,7 @@ impl ChangeDecoder {
     pub fn entry(&self, changes: Vec<Change>) -> ChangedEntry {
         ChangedEntry {
             time_ms: self.time_ms,
+            times: self.times,
             transaction: self.transaction.clone(),
             changes,
         }

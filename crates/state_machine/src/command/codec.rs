@@ -25,6 +25,8 @@ use super::{
 const VERSION_OF_TERMS: u8 = 2;
 /// From here on a write ends with its claims.
 const VERSION_OF_CLAIMS: u8 = 6;
+/// From here on there is [`Command::SetClock`].
+const VERSION_OF_CLOCK: u8 = 6;
 
 mod kind {
     pub(super) const WRITE: u8 = 1;
@@ -44,6 +46,8 @@ mod kind {
     pub(super) const COMMIT_TRANSACTION: u8 = 13;
     pub(super) const DRAW_NUMBERS: u8 = 14;
     pub(super) const MODIFY_COLLECTION: u8 = 30;
+    /// From version 6 on.
+    pub(super) const SET_CLOCK: u8 = 31;
 }
 
 mod operation {
@@ -131,6 +135,10 @@ impl Command {
                 output.bytes(after);
                 output.u32(*limit);
             }
+            Command::SetClock { now_ms } => {
+                output.u8(kind::SET_CLOCK);
+                output.i64(*now_ms);
+            }
             Command::Reclaim { limit } => {
                 output.u8(kind::RECLAIM);
                 output.u32(*limit);
@@ -191,6 +199,7 @@ impl Command {
                 input.u32("index id").ok()?;
                 input.i64("time").ok()
             }
+            kind::SET_CLOCK if version >= VERSION_OF_CLOCK => input.i64("time").ok(),
             kind::COMMIT_TRANSACTION => transaction::decode_time(&mut input).ok(),
             _ => None,
         }
@@ -279,6 +288,9 @@ fn decode_kind(input: &mut Input<'_>, kind: u8, version: u8) -> Result<Command, 
             last_used_before_ms: input.i64("time")?,
             after: input.bytes("position")?.to_vec(),
             limit: input.u32("limit")?,
+        },
+        kind::SET_CLOCK if version >= VERSION_OF_CLOCK => Command::SetClock {
+            now_ms: input.i64("time")?,
         },
         kind::RECLAIM => Command::Reclaim {
             limit: input.u32("limit")?,

@@ -290,6 +290,11 @@ pub enum Command {
         /// How many.
         count: u32,
     },
+    /// Advance the cluster time by more than an ordinary command may. (Version 6.)
+    SetClock {
+        /// Milliseconds since the epoch, which a majority of the voters have confirmed.
+        now_ms: i64,
+    },
 }
 
 /// No index has this id.
@@ -344,6 +349,7 @@ impl Command {
             }
             Command::ExpireDocuments { index_id, .. } => format!("expiry by index {index_id}"),
             Command::ExpireSessions { .. } => "expiry of sessions".to_owned(),
+            Command::SetClock { .. } => "a step of the cluster time".to_owned(),
             Command::Reclaim { .. } => "removal of dropped data".to_owned(),
             Command::CommitTransaction(commit) => {
                 format!("a transaction on {} collections", commit.collections.len())
@@ -392,6 +398,7 @@ impl Command {
     /// The oldest version that can hold this.
     fn oldest_version(&self) -> u8 {
         match self {
+            Command::SetClock { .. } => 6,
             Command::CommitTransaction(_) | Command::DrawNumbers { .. } => 5,
             Command::ExpireDocuments { .. } | Command::ModifyCollection { .. } => 2,
             Command::CreateCollection { options, .. } if !options.is_empty() => 2,

@@ -55,6 +55,11 @@ impl Snapshot {
 }
 
 impl ExtendedSnapshot {
+    /// The replicated part of the state.
+    pub fn below(&self) -> &Snapshot {
+        &self.below
+    }
+
     /// The documents between two keys.
     fn places(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Range<usize> {
         let count_below = |bound: &[u8], with_equal: bool| {

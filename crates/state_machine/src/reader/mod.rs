@@ -26,8 +26,10 @@ pub use verify::IndexVerification;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bson::Timestamp;
 use storage_engine::{Engine, EngineStats, StorageFault};
 
+use crate::cluster_time::{ClockReading, index_of};
 use crate::command::Command;
 
 /// How much a collection holds.
@@ -55,6 +57,17 @@ impl Reader {
         self.shared.applied_index()
     }
 
+    /// The cluster time at the applied index.
+    pub fn clock(&self) -> ClockReading {
+        let published = self.shared.published.read();
+        published.clock.at(published.index)
+    }
+
+    /// The cluster time of an entry; `None` if it is not applied yet, or too old to be known.
+    pub fn time_at(&self, index: u64) -> Result<Option<Timestamp>, StorageFault> {
+        snapshot::time_at(&self.shared, index)
+    }
+
     /// The last log index that may have changed users or roles: what was read of them in a snapshot
     /// from after this was asked holds as long as it stays the same.
     pub fn access_since(&self) -> u64 {
@@ -75,6 +88,15 @@ impl Reader {
     /// dropped already.
     pub fn snapshot_at(&self, index: u64) -> Result<Option<Snapshot>, StorageFault> {
         Snapshot::at(&self.shared, index)
+    }
+
+    /// Like [`Reader::snapshot_at`] for a cluster time. An entry is atomic, so a time among its
+    /// changes gives the state after all of them.
+    pub fn snapshot_at_time(&self, time: Timestamp) -> Result<Option<Snapshot>, StorageFault> {
+        match index_of(time) {
+            Some(index) => self.snapshot_at(index),
+            None => Snapshot::at_wall_time(&self.shared, time),
+        }
     }
 
     /// Keeps the state as of `index` readable: for an index whose versions the engine is known to

@@ -8,6 +8,7 @@ use parking_lot::{Mutex, RwLock};
 use storage_engine::Engine;
 
 use crate::catalog::{Catalog, IndexState};
+use crate::cluster_time::Clock;
 use crate::command::Command;
 use crate::limits::{INDEX_BUILD_CHUNK_MAX, READABLE_WINDOW, RECLAIM_KEYS_MAX};
 
@@ -20,6 +21,7 @@ pub(crate) struct PublishedState {
     pub(crate) catalog: Arc<Catalog>,
     /// The log index since which `catalog` holds.
     pub(crate) catalog_since: u64,
+    pub(crate) clock: Clock,
     pub(crate) reclaim_pending: bool,
 }
 

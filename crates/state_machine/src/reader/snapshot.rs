@@ -1,20 +1,33 @@
 //! The state as of one log index.
 
+use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use bson::RawBsonRef;
+use bson::{RawBsonRef, Timestamp};
 use storage_engine::{Engine, Slice, StorageFault};
 
 use super::{CollectionCounts, EntryScan, ReadableState, Shared};
 use crate::apply::latest_transaction;
 use crate::catalog::{Catalog, CollectionEntry, Namespace, load};
+use crate::cluster_time::{Clock, is_wall_time};
 use crate::keyspace;
 
 /// Keeps a version readable while it lives.
 struct Registration {
     shared: Arc<Shared>,
     version: u64,
+}
+
+impl Registration {
+    /// Registers the version that `choose` picks, given the oldest readable one, if it is readable.
+    fn of(shared: &Arc<Shared>, choose: impl FnOnce(u64) -> u64) -> Option<Registration> {
+        let mut registry = shared.registry.lock();
+        let version = Some(choose(registry.oldest)).filter(|it| *it >= registry.oldest)?;
+        *registry.readers.entry(version).or_default() += 1;
+        let shared = shared.clone();
+        Some(Registration { shared, version })
+    }
 }
 
 impl Drop for Registration {
@@ -68,12 +81,13 @@ pub struct Snapshot {
 struct PinnedVersion {
     registration: Registration,
     catalog: Arc<Catalog>,
+    time: Timestamp,
     position: Option<(u64, Arc<[u8]>)>,
 }
 
 impl Snapshot {
     pub(super) fn latest(shared: &Arc<Shared>) -> Snapshot {
-        let (version, catalog, position) = {
+        let (version, catalog, time, position) = {
             let published = shared.published.read();
             // Under the publication lock, so that the version cannot fall out of the window in
             // between.
@@ -86,6 +100,7 @@ impl Snapshot {
             (
                 published.index,
                 published.catalog.clone(),
+                published.clock.at(published.index).time,
                 (published.term, published.membership.clone()),
             )
         };
@@ -93,39 +108,68 @@ impl Snapshot {
             shared: shared.clone(),
             version,
         };
-        Snapshot::new(registration, catalog, Some(position))
+        Snapshot::new(registration, catalog, time, Some(position))
     }
 
     pub(super) fn at(shared: &Arc<Shared>, index: u64) -> Result<Option<Snapshot>, StorageFault> {
+        let Some(time) = time_at(shared, index)? else {
+            return Ok(None);
+        };
+        let Some(registration) = Registration::of(shared, |_| index) else {
+            return Ok(None);
+        };
         let current = {
             let published = shared.published.read();
-            let mut registry = shared.registry.lock();
-            if index > published.index || index < registry.oldest {
-                return Ok(None);
-            }
-            *registry.readers.entry(index).or_default() += 1;
             (index >= published.catalog_since).then(|| published.catalog.clone())
-        };
-        let registration = Registration {
-            shared: shared.clone(),
-            version: index,
         };
         let catalog = match current {
             Some(catalog) => catalog,
             None => Arc::new(load(&*shared.engine, index)?),
         };
-        Ok(Some(Snapshot::new(registration, catalog, None)))
+        Ok(Some(Snapshot::new(registration, catalog, time, None)))
+    }
+
+    /// Binary search over the readable versions.
+    pub(super) fn at_wall_time(
+        shared: &Arc<Shared>,
+        time: Timestamp,
+    ) -> Result<Option<Snapshot>, StorageFault> {
+        let Some(oldest) = Registration::of(shared, |oldest| oldest) else {
+            return Ok(None);
+        };
+        let time_of = |index| Ok(Clock::load(&*shared.engine, index)?.at(index).time);
+        let (mut low, mut high) = (oldest.version, shared.applied_index());
+        while low < high {
+            let middle = low + (high - low) / 2;
+            if time_of(middle)? < time {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        let found: Timestamp = time_of(low)?;
+        let index = match found.cmp(&time) {
+            Ordering::Equal => low,
+            Ordering::Less => return Ok(None),
+            Ordering::Greater if low == oldest.version => return Ok(None),
+            // An entry's times begin directly after its predecessor's, or at increment 1.
+            Ordering::Greater if found.time == time.time && time.increment > 0 => low,
+            Ordering::Greater => low - 1,
+        };
+        Ok(Snapshot::at(shared, index)?.filter(|it| is_wall_time(it.cluster_time())))
     }
 
     fn new(
         registration: Registration,
         catalog: Arc<Catalog>,
+        time: Timestamp,
         position: Option<(u64, Arc<[u8]>)>,
     ) -> Snapshot {
         Snapshot {
             pinned: Arc::new(PinnedVersion {
                 registration,
                 catalog,
+                time,
                 position,
             }),
         }
@@ -134,6 +178,11 @@ impl Snapshot {
     /// The log index this shows.
     pub fn as_of(&self) -> u64 {
         self.pinned.registration.version
+    }
+
+    /// The cluster time of the entry at [`Snapshot::as_of`].
+    pub fn cluster_time(&self) -> Timestamp {
+        self.pinned.time
     }
 
     /// Term and membership of the entry at [`Snapshot::as_of`]; known for snapshots of the applied
@@ -201,6 +250,21 @@ impl Snapshot {
     fn engine(&self) -> &dyn Engine {
         &*self.pinned.registration.shared.engine
     }
+}
+
+/// See [`super::Reader::time_at`].
+pub(super) fn time_at(shared: &Arc<Shared>, index: u64) -> Result<Option<Timestamp>, StorageFault> {
+    let mut clock = match &*shared.published.read() {
+        published if index > published.index => return Ok(None),
+        published => published.clock,
+    };
+    if !clock.covers(index) {
+        let Some(_registration) = Registration::of(shared, |_| index) else {
+            return Ok(None);
+        };
+        clock = Clock::load(&*shared.engine, index)?;
+    }
+    Ok(Some(clock.at(index).time))
 }
 
 impl ReadableState for Snapshot {

@@ -148,7 +148,9 @@ impl Export {
             let key = meta.key();
             let value = match meta {
                 MetaKey::Applied => Some(encode_applied(&self.applied)),
-                MetaKey::NextIds => self.snapshot.get_key(&key)?.map(|it| it.to_vec()),
+                MetaKey::Clock | MetaKey::NextIds => {
+                    self.snapshot.get_key(&key)?.map(|it| it.to_vec())
+                }
             };
             entries.extend(value.map(|value| (key, value)));
         }

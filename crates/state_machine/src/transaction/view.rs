@@ -125,6 +125,11 @@ impl TransactionView {
         self.snapshot.as_of()
     }
 
+    /// The cluster time of the state that it reads.
+    pub fn read_time(&self) -> bson::Timestamp {
+        self.snapshot.cluster_time()
+    }
+
     /// Whether there was a collection of this name before the transaction.
     pub fn was_there(&self, namespace: &Namespace) -> bool {
         self.snapshot.collection(namespace).is_some()

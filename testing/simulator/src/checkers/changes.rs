@@ -50,6 +50,7 @@ impl Checker for Changes {
                 self.read(node, machine.index)?;
             }
         }
+        self.check_times()?;
         let mut running = view.machines.iter().filter_map(|it| it.node.as_ref());
         match running.next() {
             Some(node) => self.rebuild(&node.reader().snapshot()),
@@ -119,7 +120,7 @@ fn expected_event(index: u64, change: &Change) -> Option<EventKey<'_>> {
 
 fn received_event(event: &RawDocument) -> Option<EventKey<'_>> {
     Some(EventKey {
-        index: database::index_of(event.get_timestamp("clusterTime").ok()?),
+        index: database::change_streams::log_index_of(event.get_document("_id").ok()?)?,
         operation: event.get_str("operationType").ok()?,
         collection: event.get_document("ns").ok()?.get_str("coll").ok()?,
         id: event.get_document("documentKey").ok()?.get("_id").ok()??,
@@ -188,6 +189,25 @@ impl Changes {
         Ok(())
     }
 
+    /// Cluster times increase, and each record names the time of the one before it.
+    fn check_times(&self) -> CheckResult {
+        let mut last = None;
+        for (index, (changed, _)) in self.told.range(..=self.complete) {
+            let follows = match changed.times {
+                Some(times) => {
+                    last.is_none_or(|last| last == times.previous) && times.previous < times.at(0)
+                }
+                None => last.is_none(),
+            };
+            if !follows {
+                let times = changed.times;
+                return Err(format!("entry {index} has {times:?} after {last:?}"));
+            }
+            last = changed.times.map(|times| times.last());
+        }
+        Ok(())
+    }
+
     /// Whether all changes, one after the other, come to the documents of this state.
     fn rebuild(&self, snapshot: &Snapshot) -> CheckResult {
         if self.complete < snapshot.as_of() {
@@ -224,9 +244,9 @@ impl Changes {
     }
 }
 
-/// All but the time: of a command that does not say it, a member that was just started knows none.
+/// All but the planning time: of a command that does not say it, a member that was just started knows none.
 fn are_same(one: &ChangedEntry, other: &ChangedEntry) -> bool {
-    one.transaction == other.transaction && one.changes == other.changes
+    one.times == other.times && one.transaction == other.transaction && one.changes == other.changes
 }
 
 fn key(id: RawBsonRef<'_>) -> Vec<u8> {

@@ -140,7 +140,8 @@ impl World {
         if call.is_read() && self.clients.random.chance(3, 4) {
             (concern.level, concern.allows_follower) = (Some(ReadLevel::Linearizable), true);
             // Fails on a stale read index, even if the member happens to have applied more.
-            concern.after_index = self.clients.random.chance(2, 3).then_some(committed);
+            let after = state_machine::timestamp_of(committed);
+            concern.after_time = self.clients.random.chance(2, 3).then_some(after);
         }
         match self.spawn(at, |database| serve(database, call, concern, committed)) {
             Some(response) => self.hosts[at].requests.push((attempt, response)),

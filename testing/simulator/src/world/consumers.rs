@@ -8,9 +8,8 @@ use std::time::Duration;
 use bson::{RawDocumentBuf, rawdoc};
 use database::change_streams::{ChangeStream, StreamOptions, Tail, await_rows};
 use database::cursors::Control;
-use database::{
-    Database, Error, ErrorKind, OperationContext, Uninterrupted, query_context, timestamp_of,
-};
+use database::{Database, Error, ErrorKind, OperationContext, Uninterrupted, query_context};
+use state_machine::timestamp_of;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::{CheckResult, Event, Process, World};

@@ -2,6 +2,8 @@
 //! pause delays it until it times out, and a reset or the donor's death fails it at once.
 
 use database::change_streams::transfer;
+use database::cluster_time;
+use platform::Clock;
 
 use super::{CheckResult, Death, Event, World};
 use crate::clock::Micros;
@@ -66,9 +68,12 @@ impl World {
             }
             Some(node) => {
                 let request = &mut exchange.request;
-                assert_eq!(request.kind, transfer::CHANGES);
                 let part_bytes = self.settings.history_part_bytes;
-                request.body = transfer::answer_within(node, &request.body, part_bytes)?;
+                request.body = match request.kind {
+                    transfer::CHANGES => transfer::answer_within(node, &request.body, part_bytes)?,
+                    cluster_time::WALL_CLOCK => cluster_time::answer(machine.clock.wall_ms()),
+                    other => return Err(format!("unknown peer request {other}")),
+                };
                 self.trace.say(self.now, || {
                     let bytes = request.body.len();
                     format!("machine {donor} sends {bytes} bytes of history to machine {asker}")

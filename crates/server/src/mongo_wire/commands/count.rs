@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::query_options::{context, hint};
-use crate::mongo_wire::read_point;
+use crate::mongo_wire::{oplog, read_point};
 use crate::request::{Fields, Request};
 use crate::security::{Needs, actions};
 
@@ -38,8 +38,12 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             interrupt: invocation.context.interrupt(),
             ..parse(&invocation.request)?
         };
-        let view = read_point::view(invocation).await?;
-        let count = long(true, || query::count(&*view, request))?;
+        let count = if oplog::is_meant(&invocation.request) {
+            oplog::count(invocation, request).await?
+        } else {
+            let view = read_point::view(invocation).await?;
+            long(true, || query::count(&*view, request))?
+        };
         let mut fields = DocumentWriter::new();
         write_count(&mut fields, "n", count);
         Ok(fields.into())

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawBsonRef, RawDocument};
 use database::transactions::SessionTransaction;
-use database::{timestamp_of, values, wall_ms};
+use database::{values, wall_ms};
 use document::raw::DocumentWriter;
 use query_language::filter::Filter;
 
@@ -253,7 +253,7 @@ fn write_transaction(
     row.i64("txnNumber", transaction.number);
     row.bool("autocommit", false);
     row.close();
-    row.timestamp("readTimestamp", timestamp_of(progress.read_index()));
+    row.timestamp("readTimestamp", progress.read_time());
     row.string("startWallClockTime", &iso(transaction.began_ms));
     row.i64(
         "timeOpenMicros",

@@ -1,9 +1,7 @@
 //! `getDefaultRWConcern` and `setDefaultRWConcern`: the concerns of commands that name none.
 
 use bson::raw::{RawBsonRef, RawDocument};
-use database::{
-    Acknowledgement, ReadLevel, WriteConcern, timestamp_of, values, wall_ms, write_path,
-};
+use database::{Acknowledgement, ReadLevel, WriteConcern, values, wall_ms, write_path};
 use document::raw::DocumentWriter;
 use node::FEATURE_LEVEL_NON_VOTING;
 
@@ -99,7 +97,7 @@ fn set<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if let Some(write) = write {
             concerns.write = changed_write_concern(invocation, write, concerns.write)?;
         }
-        let time = timestamp_of(server.node.reader().applied_index());
+        let time = server.node.reader().clock().time;
         concerns.updated = Some((time, bson::DateTime::from_millis(wall_ms())));
         let operation = write_path::replacement(ID, concerns.to_document()?);
         write_path::write_one(

@@ -11,7 +11,7 @@ use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::query_options::{context, hint};
-use crate::mongo_wire::read_point;
+use crate::mongo_wire::{oplog, read_point};
 use crate::request::{Fields, Request};
 use crate::security::{Needs, actions};
 
@@ -41,7 +41,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         };
         let view = read_point::view(invocation).await?;
         let time = read_point::at_cluster_time(invocation, &view);
-        let values = long(true, || query::distinct(&*view, request))?;
+        let values = if oplog::is_meant(&invocation.request) {
+            oplog::distinct(invocation, request).await?
+        } else {
+            long(true, || query::distinct(&*view, request))?
+        };
         let mut fields = DocumentWriter::new();
         fields.value("values", RawBsonRef::Array(&values));
         if let Some(time) = time {

@@ -57,7 +57,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let (mut request, mut shape) = parse(&invocation.request)?;
         if oplog::is_meant(&invocation.request) {
-            return oplog::find(invocation, &request.filter, shape).await;
+            return oplog::find(invocation, request, shape).await;
         }
         oplog::refuse_tailable(&invocation.request)?;
         if system_version::is_meant(&request.namespace) {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bson::oid::ObjectId;
 use bson::raw::{RawBsonRef, RawDocument};
 use database::topology::{Kind, Listing, View};
-use database::{timestamp_of, values, wall_ms};
+use database::{values, wall_ms};
 use document::raw::DocumentWriter;
 use tokio::time::Instant;
 use wire_protocol::compression::Compressor;
@@ -338,7 +338,7 @@ pub(super) fn write_listing(view: &View, fields: &mut DocumentWriter) {
 }
 
 fn write_last_write(server: &Server, view: &View, fields: &mut DocumentWriter) {
-    let applied = server.node.reader().applied_index();
+    let applied = server.node.reader().clock().time;
     // A primary has everything. What another lacks is not known until it has applied a write.
     let unknown = if view.is_primary() { wall_ms() } else { 0 };
     let date = server.node.written_ms().unwrap_or(unknown);
@@ -348,7 +348,7 @@ fn write_last_write(server: &Server, view: &View, fields: &mut DocumentWriter) {
         ("majorityOpTime", "majorityWriteDate"),
     ] {
         fields.open_document(time);
-        fields.timestamp("ts", timestamp_of(applied));
+        fields.timestamp("ts", applied);
         fields.i64("t", i64::try_from(view.term).unwrap_or(i64::MAX));
         fields.close();
         fields.date(day, date);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use database::{timestamp_of, wall_ms};
+use database::wall_ms;
 use document::raw::DocumentWriter;
 use node::NodeId;
 
@@ -113,7 +113,7 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
         fields.string("stateStr", name);
         fields.i64("uptime", i64::try_from(report.uptime_s).unwrap_or(i64::MAX));
         fields.open_document("optime");
-        fields.timestamp("ts", timestamp_of(report.applied_index));
+        fields.timestamp("ts", report.optime());
         fields.i64("t", term);
         fields.close();
         if report.reachable {

@@ -1,18 +1,26 @@
 //! The source of an oplog cursor. It builds one entry at a time in either direction.
 
-use bson::RawDocumentBuf;
+use std::sync::Arc;
+
+use bson::raw::RawDocument;
+use bson::{RawDocumentBuf, Timestamp};
 use database::change_streams::{
-    FedEntry, HistoryReader, LargeEventGate, Limiter, Look, Scan, Tail,
+    Chunk, ChunkStart, HistoryReader, Interest, LargeEventGate, Limiter, Look, Tail, locate,
+    locate_backfilled,
 };
-use database::{Database, Error};
+use database::{Database, Error, cluster_time};
 use document::{DocumentError, ErrorKind};
-use query::{Row, large_rows};
+use query::{Interrupt, QueryError, Row, large_rows};
 use query_language::aggregation::Pipeline;
+use state_machine::{is_wall_time, timestamp_of};
 use tokio::sync::watch;
 
-use super::entry::{self, EntryWriter};
+use super::bounds::TimeBounds;
+use super::entry::{self, EntryWriter, RecordProgress};
+use crate::failure::Failure;
 use crate::limits::DOCUMENT_BYTES_MAX;
-use crate::mongo_wire::batches;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::{batches, read_point};
 
 /// Log entries in a window of a backward read. Most clients want only the newest.
 const WINDOW_ENTRIES_MIN: u64 = 4;
@@ -20,25 +28,44 @@ const WINDOW_ENTRIES_MAX: u64 = 512;
 /// An entry may exceed the document limit, because the filter or projection may remove the excess.
 const ENTRY_BYTES_MAX: usize = 128 << 20;
 
-pub(super) struct OplogCursor {
-    pub reader: HistoryReader,
-    pub direction: Direction,
-    /// The log index of the no-op entry that precedes the history, while that entry is due.
-    pub beginning: Option<u64>,
-    pub output: Output,
-    /// Used only with `awaitData`, where a batch may be empty.
-    pub gate: LargeEventGate,
+/// MongoDB's number for the error of a scan whose position was trimmed.
+const CAPPED_POSITION_LOST: i32 = 136;
+
+/// The order in which entries are wanted.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Order {
+    Forward,
+    Backward,
+    Tailing { awaits: bool },
 }
 
-pub(super) enum Direction {
+pub(super) struct OplogCursor {
+    reader: HistoryReader,
+    /// Within the first record at the reader's position.
+    progress: RecordProgress,
+    direction: Direction,
+    /// The time of the no-op entry that precedes the history, while that entry is due.
+    beginning: Option<Timestamp>,
+    output: Output,
+    /// Used only with `awaitData`, where a batch may be empty.
+    gate: LargeEventGate,
+}
+
+/// A cursor that does not tail, as the input of a pipeline.
+pub(super) struct OplogRows {
+    cursor: OplogCursor,
+    interrupt: Interrupt,
+}
+
+enum Direction {
     Forward { end: u64 },
     Tailing { awaits: bool },
     Backward(Window),
 }
 
 /// The history can only be read forward, so a backward read lists the log indexes of one window
-/// after another and visits them in reverse.
-pub(super) struct Window {
+/// after another and visits them in reverse. It does the same with the entries of each record.
+struct Window {
     /// The read covers the log indexes after this one.
     first: u64,
     /// The window holds the log indexes after `start`, up to `end`.
@@ -47,23 +74,36 @@ pub(super) struct Window {
     /// How far the window has been listed.
     listed: u64,
     indexes: Vec<u64>,
+    /// The log index of the record whose entries are being listed.
+    listing: Option<u64>,
+    /// Where the entries of the current record start that are still due.
+    starts: Vec<(ChunkStart, RecordProgress)>,
 }
 
 /// Applies the filter, `skip` and the projection.
-pub(super) struct Output {
-    pub pipeline: Pipeline,
-    pub skip: u64,
-    pub ready: Option<RawDocumentBuf>,
+#[derive(Default)]
+struct Output {
+    pipeline: Option<Pipeline>,
+    skip: u64,
+    ready: Option<RawDocumentBuf>,
+}
+
+/// The result of one bounded read.
+enum Step {
+    Entry(RawDocumentBuf),
+    Other(Look),
 }
 
 impl Window {
-    pub(super) fn new(first: u64, end: u64) -> Window {
+    fn new(first: u64, end: u64) -> Window {
         Window {
             first,
             start: end,
             end,
             listed: end,
             indexes: Vec::new(),
+            listing: None,
+            starts: Vec::new(),
         }
     }
 
@@ -100,10 +140,12 @@ impl Window {
 
 impl Output {
     fn push(&mut self, entry: RawDocumentBuf) -> Result<(), Error> {
-        let passed = self
-            .pipeline
-            .run(Box::new(std::iter::once(Ok(entry))))
-            .next();
+        let passed = match &self.pipeline {
+            Some(pipeline) => batches::long(true, || {
+                pipeline.run(Box::new(std::iter::once(Ok(entry)))).next()
+            }),
+            None => Some(Ok(entry)),
+        };
         match passed.transpose()? {
             Some(_) if self.skip > 0 => self.skip -= 1,
             passed => self.ready = passed,
@@ -113,109 +155,217 @@ impl Output {
 }
 
 impl OplogCursor {
-    /// Does a bounded amount of work.
-    fn step(&mut self, database: &Database) -> Result<Look, Error> {
-        let has_advanced = match &mut self.direction {
-            Direction::Forward { end } => {
-                let end = *end;
-                self.push_beginning()? || self.scan_up_to(database, end)?
-            }
-            Direction::Tailing { .. } => {
-                self.reader.skip(database, 0);
-                if !self.push_beginning()? {
-                    return self.scan(database, u64::MAX);
-                }
-                true
-            }
-            Direction::Backward(window) if window.listed < window.end => {
-                window.list(database, &mut self.reader).map(|()| true)?
-            }
-            Direction::Backward(window) => match window.indexes.pop() {
-                Some(index) => {
-                    self.reader.seek(index - 1);
-                    self.scan_up_to(database, index)?
-                }
-                None => window.move_back() || self.push_beginning()?,
-            },
+    /// Opens a cursor over the part of the history in which `filter` can match. It does not apply
+    /// the filter.
+    pub(super) async fn open(
+        invocation: &Invocation<'_>,
+        filter: &RawDocument,
+        order: Order,
+    ) -> Result<OplogCursor, Failure> {
+        let (context, bounds) = (&invocation.context, TimeBounds::of(filter));
+        cluster_time::ensure_started(context.database).await;
+        let mut end = read_point::snapshot(invocation).await?.as_of();
+        read_point::wait_applied(context.database, end).await?;
+        let start = match bounds.first {
+            Some(time) => locate_backfilled(context, time).await?,
+            None => locate(context, timestamp_of(0)).await?,
         };
-        Ok(if has_advanced {
-            Look::ReadOn
+        if let Some(time) = bounds.last {
+            end = end.min(locate(context, time).await?.after + 1);
+        }
+        // Records from before the clock started may precede a location that has no earlier time.
+        let oldest = match bounds.first {
+            Some(time) if time <= start.previous => locate(context, timestamp_of(0)).await?,
+            _ => start,
+        };
+        let beginning = if is_wall_time(oldest.previous) {
+            oldest.previous
         } else {
-            Look::UpToDate
+            timestamp_of(oldest.since.max(1))
+        };
+        Ok(OplogCursor {
+            reader: HistoryReader::new(context, Interest::Everything, start.after),
+            progress: RecordProgress::default(),
+            direction: match order {
+                Order::Forward => Direction::Forward { end },
+                Order::Backward => Direction::Backward(Window::new(start.after, end)),
+                Order::Tailing { awaits } => Direction::Tailing { awaits },
+            },
+            beginning: Some(beginning).filter(|time| bounds.first <= Some(*time)),
+            output: Output::default(),
+            gate: LargeEventGate::new(context),
         })
     }
 
-    fn push_beginning(&mut self) -> Result<bool, Error> {
-        let Some(since) = self.beginning.take() else {
-            return Ok(false);
-        };
-        let entry = entry::beginning(since)?;
-        batches::long(true, || self.output.push(entry)).map(|()| true)
+    /// Passes each entry through `pipeline`, and omits the first `skip` results.
+    pub(super) fn through(mut self, pipeline: Pipeline, skip: u64) -> OplogCursor {
+        (self.output.pipeline, self.output.skip) = (Some(pipeline), skip);
+        self
     }
 
-    /// Like [`Self::scan`] for a cursor that cannot wait: missing history is an error, not its end.
-    fn scan_up_to(&mut self, database: &Database, end: u64) -> Result<bool, Error> {
-        let has_more = self.reader.after() < end;
-        if has_more && self.scan(database, end)? == Look::UpToDate {
-            return Err(self.reader.lost(database));
+    /// Does a bounded amount of work.
+    fn step(&mut self, database: &Database) -> Result<Step, Error> {
+        match self.direction {
+            Direction::Backward(_) => self.step_back(database),
+            _ if self.beginning.is_some() => Ok(self.take_beginning()),
+            Direction::Forward { end } if self.reader.after() >= end => {
+                Ok(Step::Other(Look::UpToDate))
+            }
+            Direction::Forward { end } => self.read_up_to(database, end),
+            Direction::Tailing { .. } => {
+                self.reader.skip(database, 0);
+                self.read(database, u64::MAX)
+            }
         }
-        Ok(has_more)
     }
 
-    /// Scans one chunk until an entry matches or `end` is passed.
-    fn scan(&mut self, database: &Database, end: u64) -> Result<Look, Error> {
+    fn step_back(&mut self, database: &Database) -> Result<Step, Error> {
+        let Direction::Backward(window) = &mut self.direction else {
+            unreachable!("the direction of a cursor does not change");
+        };
+        if let Some(index) = window.listing {
+            return self.list_entry(database, index);
+        } else if let Some((position, progress)) = window.starts.pop() {
+            self.reader.restore(position);
+            self.progress = progress;
+            return self.read_up_to(database, u64::MAX);
+        } else if window.listed < window.end {
+            window.list(database, &mut self.reader)?;
+        } else if let Some(index) = window.indexes.pop() {
+            window.listing = Some(index);
+            self.reader.seek(index - 1);
+            self.progress = RecordProgress::default();
+        } else if !window.move_back() {
+            return Ok(self.take_beginning());
+        }
+        Ok(Step::Other(Look::ReadOn))
+    }
+
+    /// Notes where the next entry of the record at `index` starts. The last one is due at once.
+    fn list_entry(&mut self, database: &Database, index: u64) -> Result<Step, Error> {
+        let start = (self.reader.position().clone(), self.progress);
+        let step = self.read_up_to(database, index)?;
+        if let Direction::Backward(window) = &mut self.direction {
+            if self.reader.after() < index {
+                window.starts.push(start);
+                return Ok(Step::Other(Look::ReadOn));
+            }
+            window.listing = None;
+        }
+        Ok(step)
+    }
+
+    fn take_beginning(&mut self) -> Step {
+        let entry = self.beginning.take().map(entry::beginning);
+        entry.map_or(Step::Other(Look::UpToDate), Step::Entry)
+    }
+
+    /// Like [`Self::read`] for a cursor that cannot wait: missing history is an error, not its end.
+    fn read_up_to(&mut self, database: &Database, end: u64) -> Result<Step, Error> {
+        match self.read(database, end)? {
+            Step::Other(Look::UpToDate) => Err(self.reader.lost(database)),
+            step => Ok(step),
+        }
+    }
+
+    /// Builds the next entry, if the current chunk starts one at or before the log index `end`.
+    fn read(&mut self, database: &Database, end: u64) -> Result<Step, Error> {
         let Some(mut scan) = self.reader.read(database)? else {
-            return Ok(Look::UpToDate);
+            return Ok(Step::Other(Look::UpToDate));
+        };
+        let next = scan.chunk.after(self.reader.after()).first();
+        let Some(piece) = next.filter(|piece| piece.index <= end) else {
+            self.reader.advance(&scan.chunk);
+            return Ok(Step::Other(Look::ReadOn));
         };
         if scan.chunk.is_fragment {
-            if self.awaits() && !self.gate.admits(scan.chunk.record_bytes()) {
-                return Ok(Look::Throttled);
+            let is_one_change =
+                piece.changed.times.is_some() && piece.changed.transaction.is_none();
+            let bytes = if is_one_change {
+                scan.chunk.bytes
+            } else {
+                scan.chunk.record_bytes()
+            };
+            if self.awaits() && !self.gate.admits(bytes) {
+                return Ok(Step::Other(Look::Throttled));
             }
-            if !self.awaits() && scan.chunk.record_bytes() > large_rows::SMALL_BYTES_MAX {
+            if !self.awaits() && bytes > large_rows::SMALL_BYTES_MAX {
                 // The holder of a lease may need this turn.
                 scan.turn = None;
-                large_rows::admit(scan.chunk.record_bytes())?;
+                large_rows::admit(bytes)?;
             }
             self.reader.take_turn(&mut scan)?;
         }
-        let entries = scan.chunk.after(self.reader.after()).iter();
-        for fed in entries.take_while(|fed| fed.index <= end) {
-            batches::long(true, || self.push_entry(database, &scan, fed))?;
-            if self.output.ready.is_some() || scan.chunk.is_fragment {
-                self.reader.seek(fed.index);
-                return Ok(Look::ReadOn);
-            }
-        }
-        self.reader.advance(&scan.chunk);
-        Ok(Look::ReadOn)
+        let chunk = scan.chunk.clone();
+        batches::long(chunk.is_fragment, || self.build(database, chunk)).map(Step::Entry)
     }
 
-    /// Builds the entry that starts with `fed`, reading the rest of its record if it is large.
-    fn push_entry(
+    /// Builds the entry that starts in `chunk`, and moves past it. It may continue in later chunks.
+    fn build(
         &mut self,
         database: &Database,
-        scan: &Scan,
-        fed: &FedEntry,
-    ) -> Result<(), Error> {
-        let mut rest = self.reader.rest_of_record(database, &scan.chunk)?;
-        let mut writer = EntryWriter::new(fed, rest.is_some());
-        writer.push(fed)?;
+        mut chunk: Arc<Chunk>,
+    ) -> Result<RawDocumentBuf, Error> {
+        let after = self.reader.after();
+        let has_more = |chunk: &Chunk| chunk.next.at.offset > 0;
+        let mut writer = EntryWriter::new(&chunk.after(after)[0], self.progress, has_more(&chunk));
         let mut oversized = None;
-        while let Some(chunk) = rest {
+        loop {
+            let piece = &chunk.after(after)[0];
+            let continues = writer.push(piece)?;
+            self.progress = writer.end();
+            if self.progress.changes < piece.first_place + piece.changed.changes.len() {
+                return Ok(writer.finish(piece, false));
+            }
+            if !has_more(&chunk) {
+                self.reader.seek(piece.index);
+                self.progress = RecordProgress::default();
+                return Ok(writer.finish(piece, true));
+            }
+            self.reader.advance(&chunk);
+            if !continues {
+                return Ok(writer.finish(piece, false));
+            }
             if writer.bytes() > DOCUMENT_BYTES_MAX && oversized.is_none() {
                 oversized = Some(database.changes.quotas.oversized_entry.acquire_blocking()?);
             }
             if writer.bytes() > ENTRY_BYTES_MAX {
-                return Err(DocumentError::new(ErrorKind::BsonObjectTooLarge,
-                    format!(
-                        "the oplog entry at log index {} exceeds {ENTRY_BYTES_MAX} bytes; use a change stream",
-                        fed.index
-                    ),).into());
+                let message = format!(
+                    "the oplog entry at log index {} exceeds {ENTRY_BYTES_MAX} bytes; use a change stream",
+                    piece.index
+                );
+                return Err(DocumentError::new(ErrorKind::BsonObjectTooLarge, message).into());
             }
-            chunk.after(0).iter().try_for_each(|fed| writer.push(fed))?;
-            rest = self.reader.rest_of_record(database, &chunk)?;
+            chunk = self.reader.rest_of_record(database, &chunk)?;
         }
-        self.output.push(writer.finish(fed)?)
+    }
+}
+
+impl OplogRows {
+    pub(super) fn new(cursor: OplogCursor, interrupt: Interrupt) -> OplogRows {
+        OplogRows { cursor, interrupt }
+    }
+}
+
+impl Iterator for OplogRows {
+    type Item = Result<Row, QueryError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            if let Some(reason) = self.interrupt.reason() {
+                return Some(Err(QueryError::Interrupted(reason)));
+            }
+            match self.cursor.look().map_err(Error::into_kind) {
+                Ok(Look::ReadOn) => {}
+                Ok(_) => return self.cursor.take().map(Ok),
+                Err(database::ErrorKind::Command(error)) => return Some(Err(error.into())),
+                Err(other) => {
+                    let message = format!("the oplog scan lost its position: {other}");
+                    let error = DocumentError::location(CAPPED_POSITION_LOST, message);
+                    return Some(Err(error.into()));
+                }
+            }
+        }
     }
 }
 
@@ -225,11 +375,14 @@ impl Tail for OplogCursor {
         if self.output.ready.is_some() {
             return Ok(Look::Ended);
         }
-        let look = self.step(&database)?;
+        match self.step(&database)? {
+            Step::Entry(entry) => self.output.push(entry)?,
+            Step::Other(look) => return Ok(look),
+        }
         Ok(if self.output.ready.is_some() {
             Look::Ended
         } else {
-            look
+            Look::ReadOn
         })
     }
 

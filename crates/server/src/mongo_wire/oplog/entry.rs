@@ -1,25 +1,59 @@
-//! One entry, with MongoDB's short field names.
+//! Oplog entries, with MongoDB's short field names.
+//!
+//! Each change is an entry with its own `ts`. A transaction is an `applyOps`, or a chain of them if
+//! it exceeds the document limit; the last one has the time of the commit. A record from before the
+//! cluster's clock started has only one time, so all its changes are one entry.
 
-use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
+use bson::{RawDocumentBuf, Timestamp};
+use database::Error;
 use database::change_streams::FedEntry;
-use database::{Error, timestamp_of};
 use document::raw::DocumentWriter;
-use state_machine::{Change, ChangeKind};
+use state_machine::{Change, ChangeKind, is_wall_time, timestamp_of};
 
 use super::difference;
+use crate::limits::DOCUMENT_BYTES_MAX;
 
-/// Builds the oplog entry of one log entry, whose changes may come in several pieces.
+/// The history does not record Raft terms.
+const TERM: i64 = 1;
+/// Room for an operation's type and key in the `applyOps` array.
+const ARRAY_KEY_BYTES: usize = 16;
+
+/// Where in a record the next entry starts.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct RecordProgress {
+    /// The changes in earlier entries.
+    pub changes: usize,
+    /// Their operations, which the last entry of a chain reports.
+    operations: usize,
+}
+
+/// Builds one entry from consecutive changes of a record.
 pub(super) struct EntryWriter {
     entry: DocumentWriter,
-    is_apply_ops: bool,
+    layout: Layout,
+    start: RecordProgress,
+    end: RecordProgress,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Layout {
+    /// One operation.
+    Plain,
+    /// The operations of one change.
+    Change,
+    /// As many changes as fit.
+    Transaction,
+    /// All changes of the record.
+    Record,
 }
 
 impl EntryWriter {
-    /// `has_more`: further pieces follow `first`.
-    pub(super) fn new(first: &FedEntry, has_more: bool) -> EntryWriter {
+    /// Starts at `start`, which lies in `piece`. `has_more`: further pieces of the record follow.
+    pub(super) fn new(piece: &FedEntry, start: RecordProgress, has_more: bool) -> EntryWriter {
         let mut entry = DocumentWriter::with_capacity(512);
-        if let Some(session) = &first.changed.transaction {
+        let changed = &piece.changed;
+        if let Some(session) = &changed.transaction {
             entry.open_document("lsid");
             if let Ok(id) = session.lsid.as_slice().try_into() {
                 entry.uuid("id", id);
@@ -27,9 +61,19 @@ impl EntryWriter {
             entry.close();
             entry.i64("txnNumber", session.txn_number);
         }
-        let operations = first.changed.changes.iter().flat_map(Operation::all_of);
-        let is_apply_ops = has_more || operations.take(2).count() != 1;
-        if is_apply_ops {
+        let rest = changed.changes[start.changes - piece.first_place..].iter();
+        let is_one = |changes| {
+            let operations = rest.clone().take(changes).flat_map(Operation::all_of);
+            operations.count() == 1
+        };
+        let layout = match changed.times {
+            Some(_) if changed.transaction.is_some() => Layout::Transaction,
+            Some(_) if is_one(1) => Layout::Plain,
+            Some(_) => Layout::Change,
+            None if !has_more && rest.len() == 1 && is_one(1) => Layout::Plain,
+            None => Layout::Record,
+        };
+        if layout != Layout::Plain {
             entry.string("op", "c");
             entry.string("ns", "admin.$cmd");
             entry.open_document("o");
@@ -37,60 +81,112 @@ impl EntryWriter {
         }
         EntryWriter {
             entry,
-            is_apply_ops,
+            layout,
+            start,
+            end: start,
         }
     }
 
-    pub(super) fn push(&mut self, piece: &FedEntry) -> Result<(), Error> {
-        for operation in piece.changed.changes.iter().flat_map(Operation::all_of) {
-            if self.is_apply_ops {
-                self.entry.push_open_document();
+    /// Adds the changes of `piece` that belong to this entry. Returns whether a later piece may
+    /// hold more of them.
+    pub(super) fn push(&mut self, piece: &FedEntry) -> Result<bool, Error> {
+        for change in &piece.changed.changes[self.end.changes - piece.first_place..] {
+            for operation in Operation::all_of(change) {
+                if self.layout == Layout::Plain {
+                    operation.write(&mut self.entry)?;
+                    continue;
+                }
+                let mut nested = DocumentWriter::new();
+                operation.write(&mut nested)?;
+                if self.layout == Layout::Transaction
+                    && operation.is_first
+                    && self.end.changes > self.start.changes
+                    && self.bytes() + nested.len() + ARRAY_KEY_BYTES > DOCUMENT_BYTES_MAX
+                {
+                    return Ok(false);
+                }
+                self.entry.push_document(&nested.finish());
+                self.end.operations += 1;
             }
-            operation.write(&mut self.entry)?;
-            if self.is_apply_ops {
-                self.entry.close();
+            self.end.changes += 1;
+            if matches!(self.layout, Layout::Plain | Layout::Change) {
+                return Ok(false);
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     pub(super) fn bytes(&self) -> usize {
         self.entry.len()
     }
 
-    pub(super) fn finish(self, first: &FedEntry) -> Result<RawDocumentBuf, Error> {
+    /// Where the following entry starts.
+    pub(super) fn end(&self) -> RecordProgress {
+        self.end
+    }
+
+    /// `is_last`: the record has no further changes.
+    pub(super) fn finish(self, piece: &FedEntry, is_last: bool) -> RawDocumentBuf {
         let mut entry = self.entry;
-        if self.is_apply_ops {
+        // An entry has the time of its last change.
+        let time_after = |progress: RecordProgress| {
+            Some(piece.changed.times?.at(progress.changes.checked_sub(1)?))
+        };
+        let previous = time_after(self.start);
+        if self.layout != Layout::Plain {
             entry.close();
+            if self.layout == Layout::Transaction && !is_last {
+                entry.bool("partialTxn", true);
+            } else if self.layout == Layout::Transaction && previous.is_some() {
+                entry.i64("count", self.end.operations as i64);
+            }
             entry.close();
         }
-        entry.timestamp("ts", timestamp_of(first.index));
-        entry.i64("t", 1);
-        entry.i64("v", 2);
-        entry.date("wall", first.changed.time_ms);
-        Ok(entry.finish())
+        let time = time_after(self.end).unwrap_or(timestamp_of(piece.index));
+        write_time(&mut entry, time);
+        entry.date("wall", piece.changed.time_ms);
+        if self.layout == Layout::Transaction {
+            let none = Timestamp {
+                time: 0,
+                increment: 0,
+            };
+            entry.open_document("prevOpTime");
+            entry.timestamp("ts", previous.unwrap_or(none));
+            entry.i64("t", previous.map_or(-1, |_| TERM));
+            entry.close();
+        }
+        entry.finish()
     }
 }
 
-/// The entry that stands before all changes that are kept: a log that nobody has written to yet is not
-/// empty either.
-pub(super) fn beginning(since: u64) -> Result<RawDocumentBuf, Error> {
+/// The no-op entry that precedes the retained changes, so that the oplog is never empty. Consumers
+/// compare its `time` with their checkpoint to detect that they have missed changes.
+pub(super) fn beginning(time: Timestamp) -> RawDocumentBuf {
     let mut entry = DocumentWriter::new();
     entry.string("op", "n");
     entry.string("ns", "");
     entry.open_document("o");
     entry.string("msg", "earlier changes are not kept");
     entry.close();
-    entry.timestamp("ts", timestamp_of(since));
-    entry.i64("t", 1);
+    write_time(&mut entry, time);
+    if is_wall_time(time) {
+        entry.date("wall", i64::from(time.time) * 1_000);
+    }
+    entry.finish()
+}
+
+fn write_time(entry: &mut DocumentWriter, time: Timestamp) {
+    entry.timestamp("ts", time);
+    entry.i64("t", TERM);
     entry.i64("v", 2);
-    Ok(entry.finish())
 }
 
 /// A change, or what of it concerns one index: MongoDB tells of each by itself.
 struct Operation<'a> {
     change: &'a Change,
     index: Option<&'a RawDocument>,
+    /// Whether it is the first of its change.
+    is_first: bool,
 }
 
 impl<'a> Operation<'a> {
@@ -98,7 +194,9 @@ impl<'a> Operation<'a> {
         match &change.kind {
             ChangeKind::CreateIndexes { indexes } | ChangeKind::DropIndexes { indexes } => indexes
                 .iter()
-                .map(|index| Operation {
+                .enumerate()
+                .map(|(place, index)| Operation {
+                    is_first: place == 0,
                     change,
                     index: Some(index),
                 })
@@ -106,6 +204,7 @@ impl<'a> Operation<'a> {
             _ => vec![Operation {
                 change,
                 index: None,
+                is_first: true,
             }],
         }
     }
@@ -124,7 +223,9 @@ fn write_operation(
     let mut begin = |operation: &str, namespace: &str| {
         entry.string("op", operation);
         entry.string("ns", namespace);
-        entry.uuid("ui", &change.uuid);
+        if change.kind != ChangeKind::DropDatabase {
+            entry.uuid("ui", &change.uuid);
+        }
     };
     match &change.kind {
         ChangeKind::Insert { document } => {
@@ -152,6 +253,9 @@ fn write_operation(
         _ => {
             begin("c", &format!("{}.$cmd", change.namespace.database));
             write_command(entry, change, index)?;
+            if let (ChangeKind::DropIndexes { .. }, Some(index)) = (&change.kind, index) {
+                entry.document("o2", index);
+            }
         }
     }
     Ok(())
@@ -190,9 +294,9 @@ fn write_command(
         ChangeKind::Rename { to, dropped } => {
             entry.string("renameCollection", &change.namespace.to_string());
             entry.string("to", &to.to_string());
-            match dropped {
-                Some(dropped) => entry.uuid("dropTarget", dropped),
-                None => entry.bool("dropTarget", false),
+            entry.bool("stayTemp", false);
+            if let Some(dropped) = dropped {
+                entry.uuid("dropTarget", dropped);
             }
         }
         ChangeKind::CreateIndexes { .. } => {

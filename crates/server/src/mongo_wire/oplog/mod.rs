@@ -1,31 +1,33 @@
-//! `local.oplog.rs`: the changes of the log as MongoDB's members write them down, for programs that
-//! read that. Made when it is read; nobody can write to it.
+//! `local.oplog.rs`: a read-only view of the change history in the format of MongoDB's oplog. Its
+//! entries are built when they are read.
 //!
-//! An entry of the log is an entry here, with its time: one that changes several documents is an
-//! `applyOps`. Found by `find` alone, from a time on (`{ts: {$gte: …}}`), in the order of the log or
-//! from its end; a tailable cursor goes on with what comes.
+//! Conditions on `ts` bound the scan. A `find` in natural order streams from a [`Tail`]; other
+//! sorts, `aggregate`, `count` and `distinct` run over [`OplogRows`].
 
+mod bounds;
 mod cursor;
 mod difference;
 mod entry;
 mod replay;
 
-use bson::raw::{RawArrayBuf, RawBsonRef, RawDocument};
-use bson::rawdoc;
-use database::change_streams::{
-    HistoryReader, Interest, LargeEventGate, Tail, admit, await_backfill,
+use bson::raw::{RawArray, RawArrayBuf, RawDocument};
+use bson::{RawDocumentBuf, rawdoc};
+use database::change_streams::{Tail, admit};
+use database::cursors::{Rows, Source};
+use database::values;
+use query::{
+    AggregateRequest, CountRequest, DistinctRequest, FindRequest, Hint, Interrupt, QueryError,
+    ScanDirection,
 };
-use database::cursors::Source;
-use database::{index_of, values};
+use query_language::Context;
 use query_language::aggregation::Pipeline;
 use state_machine::Namespace;
 
-use self::cursor::{Direction, OplogCursor, Output, Window};
+use self::cursor::{OplogCursor, OplogRows, Order};
 use super::batches::{self, Shape};
 use super::invocation::{Answer, Invocation};
-use super::member_collections::{OPLOG, is_oplog};
-use super::query_options::context;
-use super::read_point;
+use super::member_collections::is_oplog;
+use super::query_options::spilling;
 use crate::failure::{Code, Failure};
 use crate::request::Request;
 
@@ -40,109 +42,137 @@ pub(crate) fn is_meant(request: &Request<'_>) -> bool {
 /// Runs `find`.
 pub(crate) async fn find(
     invocation: &Invocation<'_>,
-    filter: &RawDocument,
-    mut shape: Shape,
+    find: FindRequest,
+    shape: Shape,
 ) -> Result<Answer, Failure> {
     let request = &invocation.request;
-    let is_tailable = request.boolean("tailable")?;
-    let is_backward = match request.document("sort")? {
-        Some(sort) if !sort.is_empty() => is_backward(sort)?,
-        _ => false,
-    };
-    if is_tailable && is_backward {
-        return Err(Failure::bad_value(
-            "cannot use tailable option with a sort other than {$natural: 1}",
-        ));
+    let mut order = hinted_order(find.hint.as_ref())?;
+    let mut sort = find.sort.filter(|sort| !sort.is_empty());
+    if let Some(natural) = sort.as_deref().map(natural_order).transpose()?.flatten() {
+        (order, sort) = (natural, None);
     }
-    let output = Output {
-        pipeline: pipeline(invocation, filter)?,
-        skip: request.count("skip")?.unwrap_or(0),
-        ready: None,
-    };
-    let (server, awaits) = (invocation.server, request.boolean("awaitData")?);
-    let end = read_point::snapshot(invocation).await?.as_of();
-    read_point::wait_applied(&server.database, end).await?;
-    let bound = first_time(filter)?;
-    let history = await_backfill(&server.database, |history| {
-        bound.is_none_or(|it| it >= history.since)
-    });
-    let (since, bound) = (history.await?.since, bound.unwrap_or(0));
-    let first = bound.max(since);
-    let cursor = OplogCursor {
-        reader: HistoryReader::new(&invocation.context, Interest::Everything, first),
-        direction: if is_backward {
-            Direction::Backward(Window::new(first, end))
-        } else if is_tailable {
-            Direction::Tailing { awaits }
-        } else {
-            Direction::Forward { end }
-        },
-        beginning: (bound < since.max(1)).then_some(since.max(1)),
-        output,
-        gate: LargeEventGate::new(&invocation.context),
-    };
-    shape.may_be_long = true;
-    let namespace = Namespace::new("local", OPLOG);
+    if request.boolean("tailable")? {
+        if order == Order::Backward || sort.is_some() {
+            return Err(Failure::bad_value(
+                "cannot use tailable option with a sort other than {$natural: 1}",
+            ));
+        }
+        let awaits = request.boolean("awaitData")?;
+        order = Order::Tailing { awaits };
+    }
+    let projection = find.projection.filter(|projection| !projection.is_empty());
+    let projection = projection.map(|projection| rawdoc! { "$project": projection });
+    if let Some(sort) = sort {
+        let mut stages = vec![rawdoc! { "$match": find.filter }, rawdoc! { "$sort": sort }];
+        stages.extend(window(find.skip, find.limit));
+        stages.extend(projection);
+        let context = spilling(invocation.server, request, find.context)?;
+        let open = aggregate_in(invocation, order, RawArrayBuf::from_iter(stages), context).await?;
+        return batches::first(invocation, shape, find.namespace, open);
+    }
+    let mut stages = vec![rawdoc! { "$match": find.filter.clone() }];
+    stages.extend(projection);
+    let pipeline = Pipeline::parse(&RawArrayBuf::from_iter(stages), &find.context)?;
+    let cursor = OplogCursor::open(invocation, &find.filter, order).await?;
+    let cursor = cursor.through(pipeline, find.skip);
     let _admitted = admit(cursor.limiter()).await?;
     let source = Source::Tail(Box::new(cursor));
-    batches::first_of(invocation, shape, namespace, |_| Ok(source))
+    batches::first_of(invocation, shape, find.namespace, |_| Ok(source))
 }
 
-fn is_backward(sort: &RawDocument) -> Result<bool, Failure> {
+/// Prepares a pipeline; the result starts it.
+pub(crate) async fn aggregate(
+    invocation: &Invocation<'_>,
+    request: AggregateRequest,
+) -> Result<impl FnOnce(Interrupt) -> Result<Rows, Failure> + Send + use<>, Failure> {
+    let order = hinted_order(request.hint.as_ref())?;
+    aggregate_in(invocation, order, request.pipeline, request.context).await
+}
+
+/// Runs `count`.
+pub(crate) async fn count(
+    invocation: &Invocation<'_>,
+    count: CountRequest,
+) -> Result<u64, Failure> {
+    let mut stages = vec![rawdoc! { "$match": count.filter }];
+    stages.extend(window(count.skip, count.limit));
+    let order = hinted_order(count.hint.as_ref())?;
+    let open = aggregate_in(
+        invocation,
+        order,
+        RawArrayBuf::from_iter(stages),
+        count.context,
+    )
+    .await?;
+    batches::long(true, || {
+        Ok(open(count.interrupt)?.try_fold(0, |count, row| row.map(|_| count + 1))?)
+    })
+}
+
+/// Runs `distinct`.
+pub(crate) async fn distinct(
+    invocation: &Invocation<'_>,
+    distinct: DistinctRequest,
+) -> Result<RawArrayBuf, Failure> {
+    let stages = RawArrayBuf::from_iter([rawdoc! { "$match": distinct.filter }]);
+    let order = hinted_order(distinct.hint.as_ref())?;
+    let open = aggregate_in(invocation, order, stages, distinct.context.clone()).await?;
+    batches::long(true, || {
+        let rows = open(distinct.interrupt)?;
+        Ok(query::distinct_of(rows, &distinct.key, &distinct.context)?)
+    })
+}
+
+async fn aggregate_in(
+    invocation: &Invocation<'_>,
+    order: Order,
+    stages: RawArrayBuf,
+    context: Context,
+) -> Result<impl FnOnce(Interrupt) -> Result<Rows, Failure> + Send + use<>, Failure> {
+    let filter = leading_filter(&stages).unwrap_or_default();
+    let cursor = OplogCursor::open(invocation, &filter, order).await?;
+    Ok(move |interrupt: Interrupt| {
+        let input = OplogRows::new(cursor, interrupt.clone());
+        let rows: Result<_, QueryError> = query::aggregate_of(input, &stages, context, interrupt);
+        Ok(Box::new(rows?) as Rows)
+    })
+}
+
+fn leading_filter(stages: &RawArray) -> Option<RawDocumentBuf> {
+    let first = stages.get_document(0).ok()?;
+    Some(first.get_document("$match").ok()?.to_owned())
+}
+
+fn window(skip: u64, limit: Option<u64>) -> impl Iterator<Item = RawDocumentBuf> {
+    let signed = |count| i64::try_from(count).unwrap_or(i64::MAX);
+    let limit = limit.map(|limit| rawdoc! { "$limit": signed(limit) });
+    std::iter::once(rawdoc! { "$skip": signed(skip) }).chain(limit)
+}
+
+fn hinted_order(hint: Option<&Hint>) -> Result<Order, Failure> {
+    match hint {
+        None | Some(Hint::Natural(ScanDirection::Forward)) => Ok(Order::Forward),
+        Some(Hint::Natural(ScanDirection::Backward)) => Ok(Order::Backward),
+        Some(_) => Err(Failure::bad_value(
+            "hint provided does not correspond to an existing index",
+        )),
+    }
+}
+
+/// The scan order that satisfies a sort, if one does. Entries are in the order of `ts`.
+fn natural_order(sort: &RawDocument) -> Result<Option<Order>, Failure> {
     let mut fields = sort.iter();
     if let (Some(Ok((name, order))), None) = (fields.next(), fields.next())
         && (name == "$natural" || name == "ts")
     {
-        return Ok(values::integer("sort", order)? < 0);
+        let is_backward = values::integer("sort", order)? < 0;
+        return Ok(Some(if is_backward {
+            Order::Backward
+        } else {
+            Order::Forward
+        }));
     }
-    Err(Failure::not_supported(
-        "sorting local.oplog.rs by anything other than {$natural: 1} or {$natural: -1}",
-    ))
-}
-
-/// Up to which entry nothing can match, from conditions on `ts`.
-fn first_time(filter: &RawDocument) -> Result<Option<u64>, Failure> {
-    let mut first = None;
-    for element in filter {
-        let (name, value) = element?;
-        let found = match (name.as_str(), value) {
-            ("ts", RawBsonRef::Timestamp(time)) => Some(index_of(time).saturating_sub(1)),
-            ("ts", RawBsonRef::Document(conditions)) => {
-                let after = conditions.iter().filter_map(|condition| match condition {
-                    Ok((name, RawBsonRef::Timestamp(time))) => match name.as_str() {
-                        "$gt" => Some(index_of(time)),
-                        "$gte" | "$eq" => Some(index_of(time).saturating_sub(1)),
-                        _ => None,
-                    },
-                    _ => None,
-                });
-                after.max()
-            }
-            ("$and", RawBsonRef::Array(all)) => {
-                let mut latest = None;
-                for part in all {
-                    if let RawBsonRef::Document(part) = part? {
-                        latest = latest.max(first_time(part)?);
-                    }
-                }
-                latest
-            }
-            _ => None,
-        };
-        first = first.max(found);
-    }
-    Ok(first)
-}
-
-fn pipeline(invocation: &Invocation<'_>, filter: &RawDocument) -> Result<Pipeline, Failure> {
-    let mut stages = RawArrayBuf::new();
-    stages.push(rawdoc! { "$match": filter.to_owned() });
-    if let Some(projection) = invocation.request.document("projection")?
-        && !projection.is_empty()
-    {
-        stages.push(rawdoc! { "$project": projection.to_owned() });
-    }
-    Ok(Pipeline::parse(&stages, &context(&invocation.request)?)?)
+    Ok(None)
 }
 
 /// What a write to it is answered.

@@ -1,6 +1,7 @@
 //! Change streams while others write: who waits gets what comes, who resumes gets exactly the rest, and
 //! nobody waits for them.
 
+mod cluster_time;
 mod readers;
 
 use std::time::Duration;
@@ -456,7 +457,9 @@ async fn a_time_of_day_begins_a_stream_too() {
         doc! { "insert": "c", "documents": [{ "_id": 2 }] },
     )
     .await;
-    let next = Batch::of(&run(&mut client, more(&later, FOREVER_MS)).await);
-    assert_eq!(next.events.len(), 1);
+    // A start in the future also holds for a stream that resumes before it.
+    let next = Batch::of(&run(&mut client, more(&later, 1)).await);
+    let resumed = watch("c", doc! { "resumeAfter": &later.token }, 10);
+    assert!(next.events.is_empty() && open(&mut client, resumed).await.events.is_empty());
     server.stop().await;
 }

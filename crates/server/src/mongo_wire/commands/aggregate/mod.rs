@@ -24,7 +24,7 @@ use crate::mongo_wire::batches::{self, Shape};
 use crate::mongo_wire::invocation::{Answer, Invocation};
 use crate::mongo_wire::query_options::{context, hint, spilling};
 use crate::mongo_wire::server::Server;
-use crate::mongo_wire::{member_collections, read_point};
+use crate::mongo_wire::{member_collections, oplog, read_point};
 use crate::request::{Fields, Request};
 use crate::security::Need;
 use crate::security::actions;
@@ -203,6 +203,15 @@ async fn run(
 ) -> Result<Answer, Failure> {
     let request = &invocation.request;
     let mut shape = shape(request)?;
+    if oplog::is_meant(request) {
+        let namespace = aggregate.namespace.clone();
+        let open = oplog::aggregate(invocation, aggregate).await?;
+        let Some(output) = output else {
+            return batches::first(invocation, shape, namespace, open);
+        };
+        let interrupt = invocation.context.interrupt();
+        return write_output(invocation, output, namespace, |_| open(interrupt)).await;
+    }
     if let Some(output) = output {
         aggregate.interrupt = invocation.context.interrupt();
         let namespace = aggregate.namespace.clone();

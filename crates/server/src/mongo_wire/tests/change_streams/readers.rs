@@ -7,7 +7,7 @@ use state_machine::Namespace;
 use super::*;
 
 /// Inserts documents of about `bytes` each with one command.
-async fn insert(
+pub(super) async fn insert(
     client: &mut TestClient,
     collection: &str,
     ids: std::ops::Range<i32>,
@@ -23,12 +23,12 @@ async fn insert(
     .await;
 }
 
-fn ids(events: &[Document]) -> Vec<i32> {
+pub(super) fn ids(events: &[Document]) -> Vec<i32> {
     let id = |event: &Document| event.get_document("documentKey").ok()?.get_i32("_id").ok();
     events.iter().filter_map(id).collect()
 }
 
-async fn read_oplog(client: &mut TestClient, options: Document) -> Vec<Bson> {
+pub(super) async fn read_oplog(client: &mut TestClient, options: Document) -> Vec<Bson> {
     let mut command = doc! { "find": "oplog.rs", "batchSize": 7, "$db": "local" };
     command.extend(options);
     let mut entries = Vec::new();
@@ -103,10 +103,10 @@ async fn the_oplog_has_the_same_entries_in_both_directions() {
         insert(&mut client, "c", entry * 10..entry * 10 + count, bytes).await;
     }
     let mut entries = read_oplog(&mut client, doc! {}).await;
-    assert_eq!(entries.len(), 41);
+    assert_eq!(entries.len(), 82);
     for (filter, count) in [
-        (doc! { "o.applyOps": { "$size": 5 } }, 8),
-        (doc! { "op": "i" }, 23),
+        (doc! { "op": "c" }, 1),
+        (doc! { "op": "i", "ns": "test.c" }, 80),
     ] {
         assert_eq!(
             read_oplog(&mut client, doc! { "filter": filter })

@@ -1,0 +1,130 @@
+//! Cluster time follows the planning times in the log, and only the log.
+
+use bson::{Timestamp, doc};
+
+use super::host::{Host, insert, write};
+use crate::{ChangedEntry, Command, Edition, index_of, timestamp_of};
+
+const START: u32 = 1_800_000_000;
+
+fn at(seconds: u32, increment: u32) -> Timestamp {
+    let time = START + seconds;
+    Timestamp { time, increment }
+}
+
+fn ms(seconds: u32) -> i64 {
+    i64::from(START + seconds) * 1_000 + 999
+}
+
+/// Inserts `count` new documents, planned `seconds` after the start. Returns the entry's time.
+fn insert_at(host: &mut Host, edition: Edition, seconds: u32, count: i64) -> Timestamp {
+    let first = 100 * host.machine.applied().index as i64;
+    let documents = (first..first + count).map(|id| insert(doc! { "_id": id }));
+    let mut command = write(documents.collect());
+    command.now_ms = ms(seconds);
+    host.apply_in(edition, &Command::Write(command));
+    host.snapshot().cluster_time()
+}
+
+fn noop(host: &mut Host) -> Timestamp {
+    host.machine.apply_noop(host.machine.applied().index + 1, 1);
+    host.snapshot().cluster_time()
+}
+
+#[test]
+fn log_positions_convert_both_ways() {
+    for index in [0, 1, u64::from(u32::MAX), 1 << 32, (7 << 32) + 5] {
+        assert_eq!(index_of(timestamp_of(index)), Some(index));
+        assert!(timestamp_of(index).time > 0 && timestamp_of(index) < timestamp_of(index + 1));
+    }
+    assert_eq!(index_of(at(0, 0)), None);
+}
+
+#[test]
+fn the_clock_starts_with_the_third_edition_and_never_goes_back() {
+    let host = &mut Host::new();
+    assert_eq!(insert_at(host, Edition::Second, 0, 3), timestamp_of(1));
+    assert_eq!(host.machine.changes()[0], 1, "the released record format");
+    assert_eq!(noop(host), timestamp_of(2));
+    assert_eq!(insert_at(host, Edition::Third, 5, 3), at(5, 3));
+    assert_eq!(noop(host), at(5, 4));
+    assert_eq!(insert_at(host, Edition::Third, 1, 1), at(5, 5));
+    assert_eq!(insert_at(host, Edition::Second, 6, 2), at(6, 2));
+    let record = ChangedEntry::decode(host.machine.changes()).expect("a record");
+    let times = record.times.expect("the clock runs");
+    assert_eq!(
+        [times.previous, times.at(0), times.at(1)],
+        [at(5, 5), at(6, 1), at(6, 2)]
+    );
+}
+
+#[test]
+fn only_set_clock_makes_a_large_step() {
+    let host = &mut Host::new();
+    insert_at(host, Edition::Third, 0, 1);
+    assert_eq!(insert_at(host, Edition::Third, 60, 1), at(60, 1));
+    assert_eq!(insert_at(host, Edition::Third, 121, 1), at(60, 2));
+    for (now_ms, expected) in [(ms(9_000), 1), (ms(0), 2), (i64::MAX, 3), (-1, 4)] {
+        let set = Command::SetClock { now_ms };
+        assert!(set.encode_for(6).is_err());
+        host.apply(&set);
+        assert_eq!(host.snapshot().cluster_time(), at(9_000, expected));
+    }
+}
+
+#[test]
+fn a_restart_at_any_entry_continues_with_the_same_times() {
+    let (host, restarted) = (&mut Host::new(), &mut Host::new());
+    for (seconds, count) in [
+        (0, 1),
+        (0, 1),
+        (0, 0),
+        (0, 0),
+        (0, 4),
+        (1, 0),
+        (1, 1),
+        (1, 1),
+    ] {
+        restarted.rotate();
+        *restarted = Host::on(restarted.durable_copy());
+        let [one, other] = [&mut *host, &mut *restarted].map(|host| {
+            insert_at(host, Edition::Third, seconds, count);
+            let reading = host.machine.reader().clock();
+            (reading, host.machine.changes().to_vec())
+        });
+        assert_eq!(one, other);
+    }
+}
+
+#[test]
+fn a_snapshot_at_a_time_includes_the_entry_with_that_time() {
+    let host = &mut Host::new();
+    insert_at(host, Edition::Second, 0, 1);
+    for (seconds, count) in [(1, 1), (1, 3), (4, 2), (4, 1)] {
+        insert_at(host, Edition::Third, seconds, count);
+    }
+    let reader = host.machine.reader();
+    for (time, index) in [
+        (timestamp_of(1), Some(1)),
+        (at(0, 1), None),
+        (at(1, 1), Some(2)),
+        (at(1, 2), Some(3)),
+        (at(1, 4), Some(3)),
+        (at(3, 7), Some(3)),
+        (at(4, 0), Some(3)),
+        (at(4, 1), Some(4)),
+        (at(4, 3), Some(5)),
+        (at(4, 4), None),
+    ] {
+        let snapshot = reader.snapshot_at_time(time).expect("no fault");
+        assert_eq!(snapshot.map(|it| it.as_of()), index, "{time}");
+    }
+    assert_eq!(reader.time_at(3).expect("no fault"), Some(at(1, 4)));
+    reader.release_old_versions();
+    assert_eq!(reader.time_at(3).expect("no fault"), None);
+    assert!(
+        reader
+            .snapshot_at_time(at(4, 2))
+            .is_ok_and(|it| it.is_none())
+    );
+}

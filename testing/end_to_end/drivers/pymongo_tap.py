@@ -25,7 +25,8 @@ class Tap:
         self.config = {"host": address[0], "port": address[1], "user": "tap", "password": "tap", "database": "singer"}
         self.catalog = json.loads(self.run("--discover", config=self.config))
         for stream in self.catalog["streams"]:
-            stream["metadata"][0]["metadata"].update({"selected": stream["stream"] == "orders", "replication-method": "LOG_BASED"})
+            settings = {"selected": stream["stream"] == "orders", "replication-method": "LOG_BASED"}
+            stream["metadata"][0]["metadata"].update(settings)
 
     def run(self, *arguments, **files):
         command = [self.program, *arguments]
@@ -38,7 +39,8 @@ class Tap:
 
     def sync(self, since):
         """The records, ordered by _id. Deletions must be dated between `since` and now."""
-        messages = [json.loads(line) for line in self.run(config=self.config, catalog=self.catalog, state=self.state).splitlines()]
+        output = self.run(config=self.config, catalog=self.catalog, state=self.state)
+        messages = [json.loads(line) for line in output.splitlines()]
         self.state = [message["value"] for message in messages if message["type"] == "STATE"][-1]
         records = [message["record"] for message in messages if message["type"] == "RECORD"]
         for record in records:

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Seek, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -172,6 +173,21 @@ impl SpillRun for Run {
         self.file.write_all(record).map_err(failed)
     }
 
+    fn position(&self) -> u64 {
+        self.share.bytes
+    }
+
+    fn read_at(&mut self, position: u64) -> Result<Vec<u8>, DocumentError> {
+        self.file.flush().map_err(failed)?;
+        let file = self.file.get_ref();
+        let mut length = [0; 4];
+        file.read_exact_at(&mut length, position).map_err(failed)?;
+        let mut record = vec![0; u32::from_le_bytes(length) as usize];
+        file.read_exact_at(&mut record, position + 4)
+            .map_err(failed)?;
+        Ok(record)
+    }
+
     fn read(self: Box<Self>) -> Result<Records, DocumentError> {
         let mut file = self
             .file
@@ -255,6 +271,27 @@ mod tests {
         assert_eq!(read, records);
         assert!(is_left_empty(&spill));
         drop(begun(&spill, &records).expect("enough space"));
+        assert!(is_left_empty(&spill));
+    }
+
+    #[test]
+    fn records_can_be_read_by_position_between_appends() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let spill = Spill::new(dir.path().join("spill"));
+        let mut run = spill.begin().expect("enough space");
+        let mut positions = Vec::new();
+        for number in 0..100usize {
+            positions.push(run.position());
+            run.append(&vec![number as u8; number])
+                .expect("enough space");
+            for earlier in [number, number / 2] {
+                assert_eq!(
+                    run.read_at(positions[earlier]),
+                    Ok(vec![earlier as u8; earlier])
+                );
+            }
+        }
+        drop(run);
         assert!(is_left_empty(&spill));
     }
 

@@ -3,7 +3,7 @@
 
 use crate::support::{Database, namespace, raw, rows};
 use bson::raw::RawArrayBuf;
-use bson::{Document, doc};
+use bson::{Document, bson, doc};
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{AggregateRequest, Interrupt};
 use query_language::Context;
@@ -99,6 +99,73 @@ fn lookup_runs_a_pipeline_with_variables() {
     assert_eq!(ids(&rows, "o"), [vec!["y", "z"], vec!["z"], vec![]]);
     let inner = rows[0].get_array("o").unwrap()[0].as_document().unwrap();
     assert_eq!(ids(std::slice::from_ref(inner), "inner"), [["x", "z"]]);
+}
+
+#[test]
+fn lookup_reads_local_values_by_position_and_joins_none_as_null() {
+    let joined = |value: bson::Bson, path: &str| {
+        let lookup = doc! {"from": "other", "localField": path, "foreignField": "k", "as": "l.o"};
+        let stages = [
+            doc! {"$documents": [{"l": value}]},
+            doc! {"$lookup": lookup},
+            // The target replaces the array on its path.
+            doc! {"$replaceWith": "$l"},
+        ];
+        ids(&run(&database(), &stages).unwrap(), "o").concat()
+    };
+    assert_eq!(joined(bson!([]), "l"), ["z"]);
+    assert_eq!(joined(bson!(["a", "b"]), "l.1"), ["y"]);
+    assert_eq!(
+        joined(bson!([{"m": ["a"]}, {}, {"m": "b"}]), "l.m"),
+        ["x", "y"]
+    );
+}
+
+#[test]
+fn lookup_keeps_a_missing_variable_missing_and_joins_literal_documents() {
+    let lookup = doc! {"$lookup": {
+        "localField": "_id", "foreignField": "n", "let": {"v": "$k"}, "as": "o",
+        "pipeline": [{"$documents": [{"n": 2}, {"n": 3}]}, {"$set": {"v": "$$v"}}],
+    }};
+    let rows = run(
+        &database(),
+        &[doc! {"$skip": 2}, doc! {"$limit": 1}, lookup],
+    );
+    assert_eq!(rows.unwrap(), [doc! {"_id": 3, "o": [{"n": 3}]}]);
+}
+
+#[test]
+fn a_join_fused_with_unwind_gives_what_the_separate_stages_give() {
+    let unwind = doc! {"$unwind": {
+        "path": "$k.o", "preserveNullAndEmptyArrays": true, "includeArrayIndex": "i",
+    }};
+    for join in [
+        doc! {"$lookup": {"from": "other", "localField": "_id", "foreignField": "n", "as": "k.o"}},
+        doc! {"$graphLookup": {
+            "from": "other", "startWith": "$k", "connectFromField": "next", "connectToField": "k",
+            "as": "k.o",
+        }},
+    ] {
+        let fused = run(&database(), &[join.clone(), unwind.clone()]).unwrap();
+        let separate = run(&database(), &[join, doc! {"$skip": 0}, unwind.clone()]).unwrap();
+        assert_eq!(fused, separate);
+    }
+}
+
+#[test]
+fn graph_lookup_does_not_match_null_with_a_missing_field() {
+    let found = |field: &str| {
+        let lookup = doc! {"$graphLookup": {
+            "from": "other", "startWith": null, "connectFromField": "none", "connectToField": field,
+            "as": "o",
+        }};
+        ids(
+            &run(&database(), &[doc! {"$limit": 1}, lookup]).unwrap(),
+            "o",
+        )
+        .concat()
+    };
+    assert_eq!((found("k"), found("next")), (vec!["z".to_owned()], vec![]));
 }
 
 #[test]

@@ -43,12 +43,16 @@ impl Accumulator for Deviation {
         Ok(())
     }
 
-    fn finish(self: Box<Self>) -> RawBson {
+    fn so_far(&self) -> Option<RawBson> {
         let divisor = self.count - u64::from(self.sample && self.count > 0);
-        match divisor {
+        Some(match divisor {
             0 => RawBson::Null,
             divisor => RawBson::Double((self.squares / divisor as f64).sqrt()),
-        }
+        })
+    }
+
+    fn finish(self: Box<Self>) -> RawBson {
+        self.so_far().expect("always known")
     }
 
     fn bytes(&self) -> usize {

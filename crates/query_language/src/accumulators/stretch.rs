@@ -129,6 +129,26 @@ impl Stretch {
         }
     }
 
+    /// The result for a window that documents can leave. MongoDB then returns the narrowest integer
+    /// for a sum, an integer 0 for the deviation of one number, and null instead of a NaN
+    /// deviation.
+    pub fn sliding_value(self) -> RawBson {
+        match self {
+            Stretch::Sum(total) => match total.sum() {
+                Numeric::Int64(sum) => {
+                    i32::try_from(sum).map_or(RawBson::Int64(sum), RawBson::Int32)
+                }
+                sum => sum.into(),
+            },
+            Stretch::Deviation { moments, .. } if !moments.mean.is_finite() => RawBson::Null,
+            Stretch::Deviation {
+                sample: false,
+                moments,
+            } if moments.count == 1 => RawBson::Int32(0),
+            other => other.value(),
+        }
+    }
+
     /// What the accumulator gives for it.
     pub fn value(self) -> RawBson {
         match self {

@@ -75,6 +75,11 @@ impl AccumulatedField {
 
     /// A new accumulator for the group with this `_id`.
     pub fn start(&self, id: RawBsonRef<'_>) -> Result<Box<dyn Accumulator>, DocumentError> {
+        Ok(self.kind.start(&self.order, self.n(id)?, &self.percentiles))
+    }
+
+    /// The option `n` for the group with this `_id`; 1 if the accumulator has none.
+    pub fn n(&self, id: RawBsonRef<'_>) -> Result<usize, DocumentError> {
         let n = match &self.n {
             None => 1,
             Some(n) => {
@@ -87,7 +92,7 @@ impl AccumulatedField {
                 positive_n(n.as_ref().map_or(RawBsonRef::Null, Value::as_ref))?
             }
         };
-        Ok(self.kind.start(&self.order, n, &self.percentiles))
+        Ok(n)
     }
 
     /// What the accumulator is handed the value of.
@@ -117,6 +122,33 @@ impl AccumulatedField {
             None => accumulator.add(value),
             Some(sort) => accumulator.add_at(sort.key(document)?, value),
         }
+    }
+
+    /// The operator, such as `$push`.
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// Which arguments the operator takes.
+    pub fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    /// The option `p` of `$percentile`.
+    pub fn percentiles(&self) -> &[f64] {
+        &self.percentiles
+    }
+
+    /// The key of a document under the option `sortBy`; empty without that option.
+    pub fn sort_key(&self, document: &RawDocument) -> Result<Vec<u8>, DocumentError> {
+        self.sort
+            .as_ref()
+            .map_or(Ok(Vec::new()), |sort| sort.key(document))
+    }
+
+    /// Fails if `bytes` exceeds the memory limit of one accumulator.
+    pub fn check_memory(&self, bytes: usize) -> Result<(), DocumentError> {
+        check_memory(self.name, bytes, self.bytes_max)
     }
 
     /// How values are compared.

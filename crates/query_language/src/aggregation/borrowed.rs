@@ -63,6 +63,7 @@ impl From<DocumentStream> for BorrowedDocuments {
 }
 
 /// Which fields a copy has.
+#[derive(Default)]
 pub(super) struct FieldSelection(Option<TopLevelFields>);
 
 impl FieldSelection {

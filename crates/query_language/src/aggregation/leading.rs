@@ -1,6 +1,7 @@
 //! Which leading stages are a find, after filters were moved forward.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bson::RawDocumentBuf;
 use document::DocumentError;
@@ -44,7 +45,7 @@ impl Pipeline {
 /// Takes leading `$match`, `$sort`, `$skip` and `$limit` stages, as far as one find can stand for
 /// them, and a count behind them.
 fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> {
-    let placed = pushdown::reorder(&pipeline.stages, &pipeline.context)?;
+    let mut placed = pushdown::reorder(&pipeline.stages, &pipeline.context)?;
     let mut filters: Vec<&RawDocumentBuf> = Vec::new();
     let mut sort = None;
     let mut skip = 0u64;
@@ -71,11 +72,20 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
         }
         taken += 1;
     }
+    let filter_document = conjunction(&filters);
+    if sort.is_none()
+        && (skip, limit, &count) == (0, None, &None)
+        && let Some((stage, _)) = placed.get_mut(taken)
+        && let Stage::Other(other) = stage.as_ref()
+        && let Some((order, rest)) = other.without_sort()
+    {
+        sort = Some(order);
+        *stage = Arc::new(Stage::Other(rest));
+    }
     let needed = match placed.get(taken).map(|(stage, _)| stage.as_ref()) {
         Some(Stage::Other(next)) => next.needed_fields(),
         _ => None,
     };
-    let filter_document = conjunction(&filters);
     let leading = LeadingFind {
         filter: Filter::parse_in(&filter_document, &pipeline.context)?,
         filter_document,

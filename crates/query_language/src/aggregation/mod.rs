@@ -2,21 +2,23 @@
 //! pulled.
 //!
 //! A pipeline is parsed whole before it runs. Stages come from the registry in `stages`,
-//! accumulators of `$group` from the one in `accumulators`. Stages that hold documents stop with an
-//! error at [`MEMORY_BYTES_MAX`](crate::resources::MEMORY_BYTES_MAX); `$sort` and `$group` go on
-//! outside memory where the context lends space. Nothing depends on a clock, on chance or on the
-//! order of hashing.
+//! accumulators of `$group` from the one in `accumulators`. Stages either stream, or spill to disk
+//! above [`MEMORY_BYTES_MAX`](crate::resources::MEMORY_BYTES_MAX) if the context provides spill
+//! space and fail if it does not. Nothing depends on a clock, on chance or on the order of hashing.
 
 mod accumulated_field;
 mod borrowed;
 mod foreign_reads;
 mod leading;
+mod nested_field;
 mod pipeline;
 mod pushdown;
+mod pushed;
 mod stage;
 mod stages;
 #[cfg(test)]
 mod tests;
+mod unwinding;
 
 pub use crate::context::{Collections, DocumentStream};
 pub use borrowed::{BorrowedDocuments, LendDocuments};

@@ -7,6 +7,7 @@ use bson::raw::{RawArray, RawBsonRef, cstr};
 use document::{DocumentError, Edition, raw};
 
 use super::borrowed::BorrowedDocuments;
+use super::pushed::{self, PushedPipeline, Run};
 use super::stage::{Stage, rows_wanted, stoppable};
 use super::stages;
 use crate::context::{Context, DocumentStream, TextScores};
@@ -111,23 +112,75 @@ impl Pipeline {
 
     /// The same over documents that are lent: the first stage decides whether they are copied.
     pub fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
-        let Some(first) = self.stages.first() else {
+        let Some((first, next)) = self.step(0) else {
             return until_error(input.into_stream());
         };
-        let bound = rows_wanted(&self.stages[1..]);
-        let stream = stages::run_borrowed(first, input, bound, &self.context);
-        until_error(self.run_from(1, stoppable(stream, &self.context)))
+        let bound = rows_wanted(&self.stages[next..]);
+        let stream = stages::run_borrowed(&first, input, bound, &self.context);
+        until_error(self.run_from(next, stoppable(stream, &self.context)))
+    }
+
+    /// A new execution whose input is pushed.
+    pub(super) fn pushed(&self) -> PushedPipeline {
+        let mut pushed = PushedPipeline::default();
+        let resources = self.context.resources();
+        let mut position = 0;
+        while let Some((stage, next)) = self.step(position) {
+            let (sink, rest) = match stage.as_ref() {
+                Stage::Sort(sort) => {
+                    let limit = rows_wanted(&self.stages[next..]);
+                    (stages::sorting::sink(sort.clone(), limit, resources), next)
+                }
+                Stage::Other(other) if !other.is_stateless() => match other.sink() {
+                    Some(sink) => (sink, next),
+                    None => (pushed::buffer(resources), position),
+                },
+                _ => {
+                    let (one, context) = (Arc::clone(&stage), self.context.clone());
+                    let run =
+                        move |input| stoppable(stages::run(&one, input, None, &context), &context);
+                    pushed.add_streaming(stage, Box::new(run));
+                    position = next;
+                    continue;
+                }
+            };
+            let all = self.clone();
+            let rest: Run = Box::new(move |rows| all.run_from(rest, stoppable(rows, &all.context)));
+            return pushed.ending_in(sink, rest);
+        }
+        pushed
     }
 
     /// Runs the stages from one on.
-    fn run_from(&self, first: usize, input: DocumentStream) -> DocumentStream {
+    fn run_from(&self, mut position: usize, input: DocumentStream) -> DocumentStream {
         let mut stream = input;
-        for (position, stage) in self.stages.iter().enumerate().skip(first) {
-            let bound = rows_wanted(&self.stages[position + 1..]);
-            stream = stages::run(stage, stream, bound, &self.context);
+        while let Some((stage, next)) = self.step(position) {
+            let is_sort = matches!(*stage, Stage::Sort(_));
+            let bound = is_sort.then(|| rows_wanted(&self.stages[next..])).flatten();
+            stream = stages::run(&stage, stream, bound, &self.context);
             stream = stoppable(stream, &self.context);
+            position = next;
         }
         stream
+    }
+
+    /// The stage to run at `position`, which may be fused with its successor, and the next
+    /// position.
+    fn step(&self, position: usize) -> Option<(Arc<Stage>, usize)> {
+        let stage = self.stages.get(position)?;
+        let next = self.stages.get(position + 1).map(AsRef::as_ref);
+        if let (Stage::Other(stage), Some(Stage::Other(next))) = (stage.as_ref(), next)
+            && let Some(fused) = stage.fused_with(next.as_ref())
+        {
+            return Some((Arc::new(Stage::Other(fused)), position + 2));
+        }
+        Some((Arc::clone(stage), position + 1))
+    }
+
+    /// Whether the output for each document depends on that document alone.
+    pub(super) fn is_stateless(&self) -> bool {
+        let is_stateless = |stage: &Stage| matches!(stage, Stage::Other(it) if it.is_stateless());
+        self.stages.iter().all(|stage| is_stateless(stage))
     }
 }
 

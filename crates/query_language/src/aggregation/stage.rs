@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use bson::raw::RawDocument;
 use bson::{Bson, RawDocumentBuf};
 use document::DocumentError;
 
 use super::borrowed::BorrowedDocuments;
+use super::unwinding::Unwinding;
 use crate::context::{Context, DocumentStream};
 use crate::filter::Filter;
 use crate::sort::SortSpec;
@@ -101,10 +103,55 @@ pub(super) trait RunStage: Debug + Send + Sync {
         false
     }
 
+    /// Whether the output for each document depends on that document alone.
+    fn is_stateless(&self) -> bool {
+        self.gives_one_for_each()
+    }
+
+    /// A new execution of a blocking stage whose input is pushed.
+    fn sink(&self) -> Option<Box<dyn Sink>> {
+        None
+    }
+
+    /// The options of an `$unwind` stage.
+    fn unwinding(&self) -> Option<&Arc<Unwinding>> {
+        None
+    }
+
+    /// One stage that does the work of this one and the next with less memory.
+    fn fused_with(&self, _next: &dyn RunStage) -> Option<Box<dyn RunStage>> {
+        None
+    }
+
+    /// The sort that this stage begins with, which an index may provide, and the rest of the stage.
+    fn without_sort(&self) -> Option<(SortSpec, Box<dyn RunStage>)> {
+        None
+    }
+
     /// Whether the stage takes no input and must come first.
     fn makes_documents(&self) -> bool {
         false
     }
+}
+
+/// A blocking stage that is handed its input one document at a time.
+pub(super) trait Sink {
+    /// Takes the next document.
+    fn push(&mut self, document: &RawDocument) -> Result<(), DocumentError>;
+
+    /// Ends the input and returns the stage's output.
+    fn finish(self: Box<Self>) -> Result<DocumentStream, DocumentError>;
+}
+
+/// A stage that makes any number of documents of each.
+pub(super) fn flat_map(
+    input: DocumentStream,
+    function: impl Fn(RawDocumentBuf) -> Result<DocumentStream, DocumentError> + Send + 'static,
+) -> DocumentStream {
+    Box::new(input.flat_map(move |document| {
+        let rows = document.and_then(&function);
+        rows.unwrap_or_else(|error| Box::new(std::iter::once(Err(error))))
+    }))
 }
 
 /// A stage that makes one document of each.
@@ -171,6 +218,7 @@ pub(super) fn rows_wanted(following: &[Arc<Stage>]) -> Option<usize> {
             Stage::Limit(rows) => {
                 return usize::try_from(skipped.saturating_add(*rows)).ok();
             }
+            Stage::Other(stage) if stage.gives_one_for_each() => {}
             _ => return None,
         }
     }

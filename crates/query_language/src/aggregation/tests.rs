@@ -289,40 +289,63 @@ fn number() -> impl Strategy<Value = Bson> {
     ]
 }
 
-/// As near as sums of doubles in another order are.
+/// Equal up to rounding and the numeric type, in which MongoDB's windows differ from its groups.
 fn is_near(left: &Bson, right: &Bson) -> bool {
-    match (left, right) {
-        (Bson::Double(left), Bson::Double(right)) => (left - right).abs() < 1e-9,
-        (left, right) => left == right,
+    let number = |value: &Bson| match value {
+        Bson::Int32(integer) => Some(f64::from(*integer)),
+        Bson::Int64(integer) => Some(*integer as f64),
+        other => other.as_f64(),
+    };
+    match (left, right, number(left).zip(number(right))) {
+        (_, _, Some((left, right))) => (left - right).abs() < 1e-9,
+        (Bson::Array(left), Bson::Array(right), _) => {
+            left.len() == right.len() && left.iter().zip(right).all(|(l, r)| is_near(l, r))
+        }
+        _ => left == right,
     }
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     /// A window that moves is put together from parts: the result is that of a group over the same
     /// documents.
     #[test]
     fn windows_give_what_groups_over_their_documents_give(
         values in prop::collection::vec(number(), 1..40), from in -6i32..3, width in 0i32..9,
+        only_grows in any::<bool>(),
     ) {
         let accumulators = [
             "$sum", "$avg", "$min", "$max", "$first", "$last", "$stdDevPop", "$stdDevSamp", "$push", "$addToSet",
+            "$firstN", "$lastN", "$minN", "$maxN", "$topN", "$bottomN", "$top", "$bottom", "$median", "$percentile",
         ];
+        let argument = |name: &str| -> Bson {
+            match name {
+                "$firstN" | "$lastN" | "$minN" | "$maxN" => doc! { "input": "$v", "n": 3 }.into(),
+                "$topN" | "$bottomN" => doc! { "output": "$_id", "sortBy": { "v": 1, "_id": 1 }, "n": 3 }.into(),
+                "$top" | "$bottom" => doc! { "output": "$_id", "sortBy": { "v": 1, "_id": 1 } }.into(),
+                "$median" => doc! { "input": "$v", "method": "approximate" }.into(),
+                "$percentile" => doc! { "input": "$v", "method": "approximate", "p": [0, 0.9, 1] }.into(),
+                _ => "$v".into(),
+            }
+        };
         let documents: Vec<Document> = (0i32..)
             .zip(&values)
             .map(|(id, value)| doc! { "_id": id, "v": value })
             .collect();
-        let window = doc! { "documents": [from, from + width] };
+        let lower = if only_grows { Bson::from("unbounded") } else { Bson::from(from) };
+        let window = doc! { "documents": [lower, from + width] };
         let mut output = Document::new();
         let mut group = doc! { "_id": null };
         for name in accumulators {
-            output.insert(&name[1..], doc! { name: "$v", "window": window.clone() });
-            group.insert(&name[1..], doc! { name: "$v" });
+            output.insert(&name[1..], doc! { name: argument(name), "window": window.clone() });
+            group.insert(&name[1..], doc! { name: argument(name) });
         }
         let stage = doc! { "$setWindowFields": { "sortBy": { "_id": 1 }, "output": output } };
         for (index, row) in (0i32..).zip(run(&[stage], &documents)) {
             let within = |document: &&Document| {
                 let id = document.get_i32("_id").expect("there");
-                (index + from..=index + from + width).contains(&id)
+                (only_grows || index + from <= id) && id <= index + from + width
             };
             let there: Vec<Document> = documents.iter().filter(within).cloned().collect();
             let Some(expected) = run(&[doc! { "$group": group.clone() }], &there).pop() else {

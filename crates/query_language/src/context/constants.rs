@@ -14,7 +14,8 @@ pub(super) struct Constants {
     /// The time of `$$NOW`.
     pub now: Option<DateTime>,
     pub random_numbers: Option<Arc<RandomSequence>>,
-    variables: Arc<Vec<(String, RawBson)>>,
+    /// `None` is a missing value.
+    variables: Arc<Vec<(String, Option<RawBson>)>>,
 }
 
 /// A sequence of random numbers that the seed and the order of drawing decide.
@@ -38,9 +39,10 @@ impl Constants {
     }
 
     /// Adds variables; later ones hide earlier ones of the same name.
-    pub fn add(&mut self, more: Vec<(String, RawBson)>) {
+    pub fn add(&mut self, more: impl IntoIterator<Item = (String, Option<RawBson>)>) {
         for (name, value) in self.variables.iter() {
-            work::charge(name.len() + work::value_bytes(value.as_raw_bson_ref())).ok();
+            let value = value.as_ref().map(RawBson::as_raw_bson_ref);
+            work::charge(name.len() + value.map_or(0, work::value_bytes)).ok();
         }
         let mut variables = self.variables.as_ref().clone();
         variables.extend(more);
@@ -48,15 +50,15 @@ impl Constants {
     }
 
     /// The variables, those that others hide included.
-    pub fn variables(&self) -> &[(String, RawBson)] {
+    pub fn variables(&self) -> &[(String, Option<RawBson>)] {
         &self.variables
     }
 
-    /// The value of a variable.
-    pub fn variable(&self, name: &str) -> Option<RawBsonRef<'_>> {
+    /// The value of a variable; `Some(None)` if it is defined but missing.
+    pub fn variable(&self, name: &str) -> Option<Option<RawBsonRef<'_>>> {
         work::charge_steps(self.variables.len() / 8).ok()?;
         let found = self.variables.iter().rev().find(|(known, _)| known == name);
-        found.map(|(_, value)| value.as_raw_bson_ref())
+        found.map(|(_, value)| value.as_ref().map(RawBson::as_raw_bson_ref))
     }
 }
 

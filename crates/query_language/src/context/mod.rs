@@ -145,7 +145,7 @@ impl Context {
     pub fn constants(&self) -> RawDocumentBuf {
         let mut constants = RawDocumentBuf::new();
         for (name, value) in self.constants.variables() {
-            if let Ok(name) = bson::raw::CString::try_from(name.as_str()) {
+            if let (Ok(name), Some(value)) = (bson::raw::CString::try_from(name.as_str()), value) {
                 constants.append(name, value.as_raw_bson_ref());
             }
         }
@@ -154,12 +154,22 @@ impl Context {
 
     /// Adds constants; later ones hide earlier ones of the same name.
     pub(crate) fn with_variables(mut self, more: Vec<(String, RawBson)>) -> Context {
+        self.constants
+            .add(more.into_iter().map(|(name, value)| (name, Some(value))));
+        self
+    }
+
+    /// The same for constants whose value can be missing.
+    pub(crate) fn with_optional_variables(
+        mut self,
+        more: Vec<(String, Option<RawBson>)>,
+    ) -> Context {
         self.constants.add(more);
         self
     }
 
-    /// The value of a `let` variable.
-    pub(crate) fn variable(&self, name: &str) -> Option<RawBsonRef<'_>> {
+    /// The value of a `let` variable; `Some(None)` if it is defined but missing.
+    pub(crate) fn variable(&self, name: &str) -> Option<Option<RawBsonRef<'_>>> {
         self.constants.variable(name)
     }
 

@@ -29,7 +29,6 @@ pub(crate) use environment::Environment;
 pub(crate) use operators::{TimeUnit, later_in_utc, operator_names, positive_n};
 pub(crate) use scope::Scope;
 pub use tree::Expression;
-pub(crate) use tree::follow;
 pub use value::{Evaluation, Value};
 
 impl Expression {

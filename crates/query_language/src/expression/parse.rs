@@ -139,7 +139,7 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
         _ => match context.variable(name) {
             Some(value) => {
                 // Each reference copies the value.
-                let value = follow(value, &names);
+                let value = value.and_then(|value| follow(value, &names));
                 work::hold(
                     value
                         .as_ref()

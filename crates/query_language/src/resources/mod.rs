@@ -71,11 +71,14 @@ pub trait SpillSpace: Debug + Send + Sync {
     }
 }
 
-/// Records that are written once, then read once. The space is given back when the run, or its
-/// reader, is dropped.
+/// Append-only records. The space is freed when the run, or its reader, is dropped.
 pub trait SpillRun: Send {
     /// Adds a record.
     fn append(&mut self, record: &[u8]) -> Result<(), DocumentError>;
+    /// The position that the next record will have.
+    fn position(&self) -> u64;
+    /// Reads the record at `position`; more records can be appended afterwards.
+    fn read_at(&mut self, position: u64) -> Result<Vec<u8>, DocumentError>;
     /// Reads them from the start.
     fn read(self: Box<Self>) -> Result<Records, DocumentError>;
 }

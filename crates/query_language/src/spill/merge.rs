@@ -29,15 +29,18 @@ impl KeyedDocument {
     }
 
     fn read(record: &[u8]) -> Result<KeyedDocument, DocumentError> {
-        let damaged = || DocumentError::bad_value("a temporary spill file is corrupt: try again");
-        let (length, rest) = record.split_first_chunk().ok_or_else(damaged)?;
+        let (length, rest) = record.split_first_chunk().ok_or_else(corrupt_file)?;
         let length = u32::from_le_bytes(*length) as usize;
-        let (key, document) = rest.split_at_checked(length).ok_or_else(damaged)?;
+        let (key, document) = rest.split_at_checked(length).ok_or_else(corrupt_file)?;
         Ok(KeyedDocument {
             key: key.to_vec(),
             document: RawDocumentBuf::from_bytes(document.to_vec())?,
         })
     }
+}
+
+pub(super) fn corrupt_file() -> DocumentError {
+    DocumentError::bad_value("a temporary spill file is corrupt: try again")
 }
 
 /// The documents of a run.

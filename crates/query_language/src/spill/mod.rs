@@ -1,12 +1,13 @@
-//! Sorting more documents than memory holds: the rest is put away on the disk that the caller
-//! lends.
+//! Sorting and buffering more documents than memory holds, in spill space that the caller provides.
 //!
-//! What was put away gives the same answers in the same order as what stays in memory.
+//! Spilling changes neither the results nor their order.
 
+mod buffer;
 mod merge;
 mod sorter;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub(crate) use buffer::DocumentBuffer;
 pub(crate) use merge::{KeyedDocument, KeyedStream};
 pub use sorter::{DocumentSorter, SortedDocuments};

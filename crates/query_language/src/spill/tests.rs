@@ -1,5 +1,7 @@
 //! What is put away gives what memory gives, and all space comes back.
 
+mod large_inputs;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -77,6 +79,14 @@ impl SpillRun for Run {
         }
         self.written.push(record.to_vec());
         Ok(())
+    }
+
+    fn position(&self) -> u64 {
+        self.written.len() as u64
+    }
+
+    fn read_at(&mut self, position: u64) -> Result<Vec<u8>, DocumentError> {
+        Ok(self.written[position as usize].clone())
     }
 
     fn read(mut self: Box<Self>) -> Result<Records, DocumentError> {
@@ -467,9 +477,9 @@ fn sorts_and_groups_share_memory_and_go_to_disk_earlier_when_it_is_short() {
     for stage in [
         doc! { "$sort": { "n": 1 } },
         doc! { "$bucketAuto": { "groupBy": "$n", "buckets": 2 } },
-        doc! { "$setWindowFields": { "output": { "all": { "$count": {} } } } },
+        doc! { "$setWindowFields": { "sortBy": { "n": 1 }, "output": { "all": { "$count": {} } } } },
         doc! { "$densify": { "field": "n", "range": { "step": 1, "bounds": "full" } } },
-        doc! { "$facet": { "all": [{ "$count": "n" }] } },
+        doc! { "$facet": { "all": [{ "$sort": { "n": 1 } }] } },
         doc! { "$sample": { "size": DOCUMENTS } },
         group[0].clone(),
     ] {

@@ -7,7 +7,7 @@ use document::{DocumentError, display, order};
 
 use super::group;
 use super::options::Options;
-use crate::aggregation::stage::{RunStage, Stage};
+use crate::aggregation::stage::{RunStage, Sink, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::expression::Expression;
 
@@ -185,5 +185,9 @@ pub(super) fn append_output(out: &mut DocumentWriter, output: Option<&RawDocumen
 impl RunStage for Bucket {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         self.group.run(input)
+    }
+
+    fn sink(&self) -> Option<Box<dyn Sink>> {
+        self.group.sink()
     }
 }

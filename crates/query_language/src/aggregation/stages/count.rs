@@ -1,11 +1,11 @@
 //! `$count`: one document with the number of documents; none when there are none.
 
 use bson::RawDocumentBuf;
-use bson::raw::RawBsonRef;
+use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
 use document::raw::DocumentWriter;
 
-use crate::aggregation::stage::{CountShape, RunStage, Stage, blocking};
+use crate::aggregation::stage::{CountShape, RunStage, Sink, Stage, blocking};
 use crate::context::{Context, DocumentStream};
 
 #[derive(Debug)]
@@ -41,14 +41,16 @@ pub(super) fn parse(argument: RawBsonRef<'_>, _: &Context) -> Result<Stage, Docu
 impl RunStage for Count {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         let field = self.field.clone();
-        blocking(input, move |input| {
-            let mut count = 0u64;
-            for document in input {
-                document?;
-                count += 1;
-            }
-            Ok((count > 0).then(|| Ok(counted(&field, count))))
+        blocking(input, move |mut input| {
+            let mut counter = Box::new(Counter { field, count: 0 });
+            input.try_for_each(|document| counter.push(&document?))?;
+            counter.finish()
         })
+    }
+
+    fn sink(&self) -> Option<Box<dyn Sink>> {
+        let field = self.field.clone();
+        Some(Box::new(Counter { field, count: 0 }))
     }
 
     fn count_shape(&self) -> Option<CountShape> {
@@ -56,6 +58,23 @@ impl RunStage for Count {
             id: None,
             field: self.field.clone(),
         })
+    }
+}
+
+struct Counter {
+    field: String,
+    count: u64,
+}
+
+impl Sink for Counter {
+    fn push(&mut self, _: &RawDocument) -> Result<(), DocumentError> {
+        self.count += 1;
+        Ok(())
+    }
+
+    fn finish(self: Box<Self>) -> Result<DocumentStream, DocumentError> {
+        let row = (self.count > 0).then(|| Ok(counted(&self.field, self.count)));
+        Ok(Box::new(row.into_iter()))
     }
 }
 

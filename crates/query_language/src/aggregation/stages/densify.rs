@@ -213,6 +213,7 @@ struct DenseRows {
     ends: Option<(RawBson, RawBson)>,
     current: Option<Steps>,
     generated: usize,
+    /// No document has a value in the field.
     is_empty: bool,
 }
 
@@ -220,11 +221,11 @@ struct DenseRows {
 struct Steps {
     /// What the keys of the partition begin with.
     partition: Vec<u8>,
-    id: Vec<RawBson>,
-    low: RawBson,
+    id: Vec<Option<RawBson>>,
+    /// The current step; `None` after an overflow.
+    current: Option<RawBson>,
     /// The last step; where the bounds are those of the partition, its last document says.
     high: Option<RawBson>,
-    index: i64,
     /// Whether there is a document at the current step.
     is_present: bool,
 }
@@ -236,11 +237,11 @@ impl DenseRows {
         let mut is_empty = true;
         for document in input {
             let document = document?;
-            is_empty = false;
             let Some(value) = inner.value(&document) else {
                 sorter.push(vec![WITHOUT_VALUE], document)?;
                 continue;
             };
+            is_empty = false;
             inner.check_type(value)?;
             let mut key = inner.partition(&document);
             key_encoding::encode(value, Direction::Ascending, &mut key);
@@ -316,13 +317,17 @@ impl Iterator for DenseRows {
 }
 
 impl Steps {
-    fn new(partition: Vec<u8>, id: Vec<RawBson>, low: &RawBson, high: Option<&RawBson>) -> Steps {
+    fn new(
+        partition: Vec<u8>,
+        id: Vec<Option<RawBson>>,
+        low: &RawBson,
+        high: Option<&RawBson>,
+    ) -> Steps {
         Steps {
             partition,
             id,
-            low: low.clone(),
+            current: Some(low.clone()),
             high: high.cloned(),
-            index: 0,
             is_present: false,
         }
     }
@@ -354,8 +359,8 @@ impl Inner {
     }
 
     /// The values that a document's partition is known by.
-    fn id(&self, document: &RawDocument) -> Vec<RawBson> {
-        let value = |path: &Path| path.get(document).map_or(RawBson::Null, raw::owned);
+    fn id(&self, document: &RawDocument) -> Vec<Option<RawBson>> {
+        let value = |path: &Path| path.get(document).map(raw::owned);
         self.partition_by.iter().map(value).collect()
     }
 
@@ -363,8 +368,11 @@ impl Inner {
     fn partition(&self, document: &RawDocument) -> Vec<u8> {
         let mut key = Vec::new();
         for path in &self.partition_by {
-            let value = path.get(document).unwrap_or(RawBsonRef::Null);
-            self.order.encode(value, &mut key);
+            let value = path.get(document);
+            self.order
+                .encode(value.unwrap_or(RawBsonRef::Null), &mut key);
+            // Null and missing are different partitions.
+            key.push(u8::from(value.is_some()));
         }
         key
     }
@@ -379,7 +387,7 @@ impl Inner {
     ) -> Result<Option<Row>, DocumentError> {
         let is_exclusive = matches!(self.bounds, Bounds::Between(_, _));
         loop {
-            let step = self.step_value(&steps.low, steps.index).filter(|step| {
+            let step = steps.current.clone().filter(|step| {
                 let high = steps.high.as_ref();
                 high.is_none_or(|high| match compare(step, high) {
                     Ordering::Less => true,
@@ -401,7 +409,10 @@ impl Inner {
                 let is_step = |step: &RawBson| {
                     value.is_some_and(|value| order::compare(value, step.as_raw_bson_ref()).is_eq())
                 };
-                steps.is_present |= step.as_ref().is_some_and(is_step);
+                if step.as_ref().is_some_and(is_step) {
+                    // The next steps take their numeric type from this document.
+                    (steps.current, steps.is_present) = (value.map(raw::owned), true);
+                }
                 return Ok(Some(Row::There(document)));
             }
             let Some(step) = step else {
@@ -414,7 +425,7 @@ impl Inner {
             if steps.high.is_none() && is_last {
                 return Ok(None);
             }
-            steps.index += 1;
+            steps.current = self.step_after(&step);
             if !std::mem::take(&mut steps.is_present) {
                 return self.made(&steps.id, &step).map(Row::Made).map(Some);
             }
@@ -443,23 +454,29 @@ impl Inner {
         }
     }
 
-    fn step_value(&self, low: &RawBson, index: i64) -> Option<RawBson> {
-        if let (RawBson::DateTime(start), Some(unit)) = (low, self.unit) {
-            let amount = index.checked_mul(self.step as i64)?;
-            let millis = later_in_utc(start.timestamp_millis(), unit, amount)?;
+    /// Each step is added to the previous one, as in MongoDB: rounding errors accumulate, and
+    /// months continue from the shortest one.
+    fn step_after(&self, previous: &RawBson) -> Option<RawBson> {
+        if let (RawBson::DateTime(start), Some(unit)) = (previous, self.unit) {
+            let millis = later_in_utc(start.timestamp_millis(), unit, self.step as i64)?;
             return Some(RawBson::DateTime(DateTime::from_millis(millis)));
         }
-        let low = Numeric::of(low.as_raw_bson_ref())?;
+        let previous = Numeric::of(previous.as_raw_bson_ref())?;
         let step = Numeric::of(self.exact_step.as_raw_bson_ref())?;
-        let count = i32::try_from(index).map_or(Numeric::Int64(index), Numeric::Int32);
-        Some(low.add(step.multiply(count).ok()?).ok()?.into())
+        Some(previous.add(step).ok()?.into())
     }
 
     /// A document with the fields of its partition and the step.
-    fn made(&self, id: &[RawBson], step: &RawBson) -> Result<RawDocumentBuf, DocumentError> {
+    fn made(
+        &self,
+        id: &[Option<RawBson>],
+        step: &RawBson,
+    ) -> Result<RawDocumentBuf, DocumentError> {
         let mut assignments: Assignments<&RawBson> = Assignments::new();
         for (path, part) in self.partition_by.iter().zip(id) {
-            assignments.insert(path.as_str(), part)?;
+            if let Some(part) = part {
+                assignments.insert(path.as_str(), part)?;
+            }
         }
         assignments.insert(self.field.as_str(), step)?;
         let mut out = DocumentWriter::with_capacity(64);

@@ -1,14 +1,16 @@
 //! `$facet`: several pipelines over the same input, each result an array of the one output
-//! document.
+//! document. The input is read once and pushed through all pipelines, so it is not kept.
 
 use bson::raw::{RawBsonRef, RawDocument};
+use bson::{RawArrayBuf, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
 use crate::aggregation::pipeline::Pipeline;
+use crate::aggregation::pushed::PushedPipeline;
 use crate::aggregation::stage::{RunStage, Stage, blocking, text_not_first};
 use crate::context::{Context, DocumentStream};
-use crate::resources::{MEMORY_BYTES_MAX, QueryResources};
+use crate::resources::{MEMORY_BYTES_MAX, MemoryShare, QueryResources};
 
 /// Stages that look at more than their input, or write.
 const NOT_INSIDE: &[&str] = &[
@@ -94,41 +96,65 @@ impl RunStage for Facet {
         let facets = self.facets.clone();
         let resources = self.resources.clone();
         blocking(input, move |input| {
-            let mut documents = Vec::new();
-            let mut share = resources.share_of(MEMORY_BYTES_MAX);
-            let mut bytes = 0;
-            for document in input {
-                let document = document?;
-                bytes += document.as_bytes().len();
-                if !share.hold(bytes) {
-                    return Err(share.refusal("$facet", bytes));
-                }
-                documents.push(document);
-            }
-            let documents = std::sync::Arc::new(documents);
-            let mut out = DocumentWriter::with_capacity(1024);
-            for (name, pipeline) in &facets {
-                let documents = std::sync::Arc::clone(&documents);
-                let count = documents.len();
-                let input = (0..count).map(move |index| Ok(documents[index].clone()));
-                let begun = out.begin_array(name);
-                for (index, document) in pipeline.run(Box::new(input)).enumerate() {
-                    let document = document?;
-                    let document: &RawDocument = &document;
-                    out.append(&index.to_string(), RawBsonRef::Document(document));
-                    if out.len() > MEMORY_BYTES_MAX {
-                        return Err(DocumentError::location(
-                            4_031_700,
-                            format!(
-                                "document constructed by $facet is {} bytes, which exceeds the limit of {MEMORY_BYTES_MAX} bytes",
-                                out.len()
-                            ),
-                        ));
-                    }
-                }
-                out.end(begun);
-            }
-            Ok(Some(Ok(out.finish())))
+            let row = collect(&facets, input, resources.share())?;
+            Ok(Some(Ok(row)))
         })
+    }
+}
+
+fn collect(
+    facets: &[(String, Pipeline)],
+    mut input: DocumentStream,
+    share: MemoryShare,
+) -> Result<RawDocumentBuf, DocumentError> {
+    let mut pipelines: Vec<_> = facets.iter().map(|it| it.1.pushed()).collect();
+    let mut output = Output {
+        arrays: vec![RawArrayBuf::new(); facets.len()],
+        bytes: 0,
+        share,
+    };
+    while !pipelines.iter().all(PushedPipeline::is_satisfied)
+        && let Some(document) = input.next().transpose()?
+    {
+        for (facet, pipeline) in pipelines.iter_mut().enumerate() {
+            pipeline.push(&document, &mut |row| output.append(facet, row))?;
+        }
+    }
+    // Frees the memory of the earlier stages.
+    drop(input);
+    for (facet, pipeline) in pipelines.into_iter().enumerate() {
+        pipeline.finish(&mut |row| output.append(facet, row))?;
+    }
+    let mut out = DocumentWriter::with_capacity(output.bytes + 256);
+    for ((name, _), array) in facets.iter().zip(output.arrays) {
+        out.append(name, RawBsonRef::Array(&array));
+    }
+    Ok(out.finish())
+}
+
+/// The results of all facets, which have to fit in one document.
+struct Output {
+    arrays: Vec<RawArrayBuf>,
+    bytes: usize,
+    share: MemoryShare,
+}
+
+impl Output {
+    fn append(&mut self, facet: usize, row: &RawDocument) -> Result<(), DocumentError> {
+        let array = &mut self.arrays[facet];
+        let before = array.as_bytes().len();
+        array.push(RawBsonRef::Document(row));
+        self.bytes += array.as_bytes().len() - before;
+        self.share.count(self.bytes);
+        if self.bytes > MEMORY_BYTES_MAX {
+            return Err(DocumentError::location(
+                4_031_700,
+                format!(
+                    "document constructed by $facet is {} bytes, which exceeds the limit of {MEMORY_BYTES_MAX} bytes",
+                    self.bytes
+                ),
+            ));
+        }
+        Ok(())
     }
 }

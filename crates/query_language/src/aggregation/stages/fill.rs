@@ -92,13 +92,6 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         }
     }
     let mut stages = RawArrayBuf::new();
-    if any_value {
-        let values = values.finish();
-        let mut stage = DocumentWriter::with_capacity(128);
-        let values: &RawDocument = &values;
-        stage.append("$addFields", RawBsonRef::Document(values));
-        stages.push(stage.finish());
-    }
     if any_window {
         let mut stage = DocumentWriter::with_capacity(256);
         let begun = stage.begin_document("$setWindowFields");
@@ -110,6 +103,14 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         let windows: &RawDocument = &windows;
         stage.append("output", RawBsonRef::Document(windows));
         stage.end(begun);
+        stages.push(stage.finish());
+    }
+    // After the methods, whose results a `value` expression can read.
+    if any_value {
+        let values = values.finish();
+        let mut stage = DocumentWriter::with_capacity(128);
+        let values: &RawDocument = &values;
+        stage.append("$addFields", RawBsonRef::Document(values));
         stages.push(stage.finish());
     }
     Ok(Stage::Other(Box::new(Fill {
@@ -155,5 +156,9 @@ fn write_partition(
 impl RunStage for Fill {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         self.stages.run(input)
+    }
+
+    fn is_stateless(&self) -> bool {
+        self.stages.is_stateless()
     }
 }

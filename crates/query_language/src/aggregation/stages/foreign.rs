@@ -4,16 +4,18 @@ use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use bson::{RawArrayBuf, RawDocumentBuf};
+use document::path::Path;
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
+use super::join::{self, Matcher};
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
+use crate::aggregation::nested_field::join_values;
 use crate::aggregation::pipeline::Pipeline;
-use crate::aggregation::stage::{RunStage, Stage, map};
-use crate::assignments::Assignments;
+use crate::aggregation::stage::{RunStage, Stage};
 use crate::context::{Context, DocumentStream, check_variable_name};
-use crate::expression::{self, Expression, Value, follow};
+use crate::expression::{Expression, Value};
 use crate::field_path::check_path;
 use crate::resources::MEMORY_BYTES_MAX;
 
@@ -36,18 +38,12 @@ fn check_reads(stages: &[RawBsonRef<'_>], stage: &str, code: i32) -> Result<(), 
 
 #[derive(Debug)]
 struct Lookup {
-    inner: Arc<Inner>,
-}
-
-#[derive(Debug)]
-struct Inner {
     from: ForeignCollection,
     context: Context,
     /// Local path and foreign field.
-    fields: Option<(Vec<String>, String)>,
+    fields: Option<(Path, String)>,
     variables: Vec<(String, Expression)>,
     pipeline: RawArrayBuf,
-    target: Assignments<()>,
 }
 
 pub(super) fn parse_lookup(
@@ -83,10 +79,7 @@ pub(super) fn parse_lookup(
         (Some(local), Some(foreign)) => {
             check_path(local)?;
             check_path(foreign)?;
-            Some((
-                local.split('.').map(str::to_owned).collect(),
-                foreign.to_owned(),
-            ))
+            Some((Path::parse(local), foreign.to_owned()))
         }
         (None, None) if stages.is_some() => None,
         (None, None) => {
@@ -117,60 +110,49 @@ pub(super) fn parse_lookup(
         .iter()
         .map(|(name, _)| (name.clone(), RawBson::Null));
     Pipeline::parse(&pipeline, &context.clone().with_variables(names.collect()))?;
-    let mut target = Assignments::new();
-    target.insert(target_path, ())?;
-    Ok(Stage::Other(Box::new(Lookup {
-        inner: Arc::new(Inner {
-            from: ForeignCollection::declare(context, "$lookup", from)?,
-            context: context.clone(),
-            fields,
-            variables,
-            pipeline,
-            target,
-        }),
-    })))
+    let lookup = Lookup {
+        from: ForeignCollection::declare(context, "$lookup", from)?,
+        context: context.clone(),
+        fields,
+        variables,
+        pipeline,
+    };
+    Ok(join::stage(lookup, target_path))
 }
 
-impl RunStage for Lookup {
-    fn run(&self, input: DocumentStream) -> DocumentStream {
-        let inner = Arc::clone(&self.inner);
-        map(input, move |document| inner.joined(&document))
-    }
-
-    fn origin(&self, path: &str) -> Option<String> {
-        self.inner.target.spares(path).then(|| path.to_owned())
-    }
-
-    fn gives_one_for_each(&self) -> bool {
-        true
-    }
-}
-
-impl Inner {
-    fn joined(&self, document: &RawDocument) -> Result<RawDocumentBuf, DocumentError> {
+impl Matcher for Lookup {
+    fn stream(self: Arc<Self>, document: &RawDocument) -> Result<DocumentStream, DocumentError> {
+        let mut written = raw::members(&self.pipeline).peekable();
         let mut stages = RawArrayBuf::new();
-        if let Some((local, foreign)) = &self.fields {
-            let value = follow(RawBsonRef::Document(document), local);
-            let value = value.as_ref().map_or(RawBsonRef::Null, Value::as_ref);
-            stages.push(match_stage(foreign, value));
+        if let Some(documents) = written.next_if(is_documents_stage) {
+            // `$documents` takes the place of the collection, so the join condition follows it.
+            stages.push(documents);
         }
-        for stage in raw::members(&self.pipeline) {
+        if let Some((local, foreign)) = &self.fields {
+            stages.push(match_stage(foreign, &join_values(document, local)));
+        }
+        for stage in written {
             stages.push(stage);
+        }
+        if self.variables.is_empty() {
+            return self.from.aggregate(&stages, &self.context);
         }
         let mut bound = Vec::with_capacity(self.variables.len());
         for (name, expression) in &self.variables {
             let value = expression.evaluate(document)?;
-            // A missing value has no constant; null is the nearest.
-            bound.push((name.clone(), value.map_or(RawBson::Null, Value::into_owned)));
+            bound.push((name.clone(), value.map(Value::into_owned)));
         }
-        let context = match bound.is_empty() {
-            true => self.context.clone(),
-            false => self.context.clone().with_variables(bound),
-        };
+        let context = self.context.clone().with_optional_variables(bound);
+        self.from.aggregate(&stages, &context)
+    }
+
+    fn array(self: Arc<Self>, document: &RawDocument) -> Result<RawArrayBuf, DocumentError> {
         let mut found = RawArrayBuf::new();
-        for row in self.from.aggregate(&stages, &context)? {
+        let mut share = self.context.resources().share();
+        for row in Arc::clone(&self).stream(document)? {
             found.push(row?);
             let bytes = found.as_bytes().len();
+            share.count(bytes);
             if bytes > MEMORY_BYTES_MAX {
                 return Err(DocumentError::location(
                     4568,
@@ -181,26 +163,24 @@ impl Inner {
                 ));
             }
         }
-        let found = RawBson::Array(found);
-        let bytes = document.as_bytes().len() + expression::bytes_of(found.as_raw_bson_ref());
-        let mut out = DocumentWriter::with_capacity(bytes + 64);
-        let mut value = |_: &()| Ok(Some(Value::Borrowed(found.as_raw_bson_ref())));
-        self.target.write(document, &mut value, &mut out)?;
-        Ok(out.finish())
+        Ok(found)
     }
 }
 
-/// `{$match: {field: {$in: […]}}}` for what equals the value, or a member of it when it is an
-/// array.
-pub(super) fn match_stage(field: &str, value: RawBsonRef<'_>) -> RawDocumentBuf {
-    let single = [value];
-    let members: Vec<RawBsonRef<'_>> = match value {
-        RawBsonRef::Array(array) => raw::members(array).collect(),
-        _ => single.to_vec(),
+fn is_documents_stage(stage: &RawBsonRef<'_>) -> bool {
+    let stage = stage.as_document();
+    stage.is_some_and(|stage| raw::field(stage, "$documents").is_some())
+}
+
+/// `{$match: {field: {$in: values}}}`. A document without local values joins as null does.
+fn match_stage(field: &str, values: &[RawBsonRef<'_>]) -> RawDocumentBuf {
+    let values = match values {
+        [] => &[RawBsonRef::Null],
+        values => values,
     };
     let mut out = DocumentWriter::with_capacity(128);
     let stage = out.begin_document("$match");
-    write_any_of(&mut out, field, &members);
+    write_any_of(&mut out, field, values);
     out.end(stage);
     out.finish()
 }

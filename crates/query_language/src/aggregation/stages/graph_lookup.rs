@@ -1,7 +1,7 @@
 //! `$graphLookup`: follows references through another collection, breadth first, each document
-//! once.
+//! once. The ids of the visited documents and the values to follow stay in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
@@ -9,35 +9,29 @@ use bson::{RawArrayBuf, RawDocumentBuf};
 use document::key_encoding::{self, Direction};
 use document::path::Path;
 use document::raw::{self, DocumentWriter};
-use document::value_order::ValueOrder;
 use document::{DocumentError, ErrorKind};
 
+use super::join::{self, Matcher};
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
-use crate::aggregation::stage::{RunStage, Stage, map};
-use crate::assignments::Assignments;
+use crate::aggregation::nested_field::{join_values, with_field};
+use crate::aggregation::stage::Stage;
 use crate::context::{Context, DocumentStream};
-use crate::expression::{self, Expression, Value, follow};
+use crate::expression::{Expression, Value, bytes_of};
 use crate::field_path::check_path;
 use crate::filter::Filter;
-use crate::resources::MEMORY_BYTES_MAX;
+use crate::resources::{MEMORY_BYTES_MAX, MemoryShare};
 
 #[derive(Debug)]
 struct GraphLookup {
-    inner: Arc<Inner>,
-}
-
-#[derive(Debug)]
-struct Inner {
     from: ForeignCollection,
     context: Context,
     start_with: Expression,
     connect_from: Path,
     connect_to: String,
     max_depth: Option<u64>,
-    depth_field: Option<String>,
+    depth_field: Option<Path>,
     restriction: Option<RawDocumentBuf>,
-    target: Assignments<()>,
 }
 
 pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
@@ -81,141 +75,147 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     if let Some(restriction) = &restriction {
         Filter::parse_in(restriction, context)?.check_no_text()?;
     }
-    let mut target = Assignments::new();
-    target.insert(target_path, ())?;
-    Ok(Stage::Other(Box::new(GraphLookup {
-        inner: Arc::new(Inner {
-            from: ForeignCollection::declare(context, "$graphLookup", Some(from.to_owned()))?,
-            context: context.clone(),
-            start_with: Expression::parse(start_with, context)?,
-            connect_from: Path::parse(connect_from),
-            connect_to: connect_to.to_owned(),
-            max_depth,
-            depth_field,
-            restriction,
-            target,
-        }),
-    })))
+    let lookup = GraphLookup {
+        from: ForeignCollection::declare(context, "$graphLookup", Some(from.to_owned()))?,
+        context: context.clone(),
+        start_with: Expression::parse(start_with, context)?,
+        connect_from: Path::parse(connect_from),
+        connect_to: connect_to.to_owned(),
+        max_depth,
+        depth_field: depth_field.map(Path::parse),
+        restriction,
+    };
+    Ok(join::stage(lookup, target_path))
 }
 
-impl RunStage for GraphLookup {
-    fn run(&self, input: DocumentStream) -> DocumentStream {
-        let inner = Arc::clone(&self.inner);
-        map(input, move |document| {
-            let found = RawBson::Array(inner.search(&document)?);
-            let bytes = document.as_bytes().len() + expression::bytes_of(found.as_raw_bson_ref());
-            let mut out = DocumentWriter::with_capacity(bytes + 64);
-            let mut value = |_: &()| Ok(Some(Value::Borrowed(found.as_raw_bson_ref())));
-            inner.target.write(&document, &mut value, &mut out)?;
-            Ok(out.finish())
-        })
+impl Matcher for GraphLookup {
+    fn stream(self: Arc<Self>, document: &RawDocument) -> Result<DocumentStream, DocumentError> {
+        let mut search = Search::new(self, document)?;
+        let matches = std::iter::from_fn(move || search.next_match().transpose());
+        Ok(Box::new(matches.map(|found| Ok(found?.1))))
     }
 
-    fn origin(&self, path: &str) -> Option<String> {
-        self.inner.target.spares(path).then(|| path.to_owned())
-    }
-
-    fn gives_one_for_each(&self) -> bool {
-        true
+    /// In `_id` order.
+    fn array(self: Arc<Self>, document: &RawDocument) -> Result<RawArrayBuf, DocumentError> {
+        let mut search = Search::new(self, document)?;
+        let mut found = BTreeMap::new();
+        while let Some((id, row)) = search.next_match()? {
+            search.charge(row.as_bytes().len())?;
+            found.insert(id, row);
+        }
+        Ok(found.into_values().collect())
     }
 }
 
-/// Of an `_id`, which is always compared by its bytes.
-fn key(value: RawBsonRef<'_>) -> Vec<u8> {
-    let mut key = Vec::new();
-    key_encoding::encode(value, Direction::Ascending, &mut key);
-    key
+/// The traversal for one input document.
+struct Search {
+    lookup: Arc<GraphLookup>,
+    /// The depth being read and its remaining documents.
+    level: Option<(u64, DocumentStream)>,
+    /// The values to query for at the next depth.
+    frontier: Vec<RawBson>,
+    /// The keys of all values that have been in the frontier.
+    queued: BTreeSet<Vec<u8>>,
+    /// The keys of the ids found so far, which are compared without a collation.
+    visited: BTreeSet<Vec<u8>>,
+    bytes: usize,
+    share: MemoryShare,
 }
 
-/// Adds a value, or the members of an array.
-fn add_values(
-    frontier: &mut BTreeMap<Vec<u8>, RawBson>,
-    value: RawBsonRef<'_>,
-    order: &ValueOrder,
-) {
-    match value {
-        RawBsonRef::Array(array) => {
-            for member in raw::members(array) {
-                frontier.insert(order.key(member), raw::owned(member));
-            }
-        }
-        other => {
-            frontier.insert(order.key(other), raw::owned(other));
-        }
-    }
-}
-
-impl Inner {
-    fn search(&self, document: &RawDocument) -> Result<RawArrayBuf, DocumentError> {
-        let order = self.context.value_order();
-        let mut frontier = BTreeMap::new();
-        let start = self.start_with.evaluate(document)?;
-        if let Some(start) = &start {
-            add_values(&mut frontier, start.as_ref(), &order);
-        }
-        let mut asked: BTreeMap<Vec<u8>, ()> = BTreeMap::new();
-        let mut found: BTreeMap<Vec<u8>, RawDocumentBuf> = BTreeMap::new();
-        let mut bytes = 0usize;
-        let mut depth = 0u64;
-        while !frontier.is_empty() && self.max_depth.is_none_or(|max| depth <= max) {
-            let values: Vec<RawBsonRef<'_>> =
-                frontier.values().map(RawBson::as_raw_bson_ref).collect();
-            let stages = self.stages(&values);
-            let mut next = BTreeMap::new();
-            for row in self.from.aggregate(&stages, &self.context)? {
-                let row = row?;
-                let id = key(row.get("_id").ok().flatten().unwrap_or(RawBsonRef::Null));
-                if found.contains_key(&id) {
-                    continue;
-                }
-                let names: Vec<String> =
-                    self.connect_from.components().map(str::to_owned).collect();
-                if let Some(value) = follow(RawBsonRef::Document(&row), &names) {
-                    add_values(&mut next, value.as_ref(), &order);
-                }
-                let row = self.with_depth(row, depth);
-                bytes += row.as_bytes().len() + 2 * id.len();
-                if bytes > MEMORY_BYTES_MAX {
-                    return Err(DocumentError::new(
-                        ErrorKind::Location(40099),
-                        "$graphLookup reached maximum memory consumption",
-                    ));
-                }
-                found.insert(id, row);
-            }
-            asked.extend(
-                std::mem::take(&mut frontier)
-                    .into_keys()
-                    .map(|key| (key, ())),
-            );
-            next.retain(|key, _| !asked.contains_key(key));
-            frontier = next;
-            depth += 1;
-        }
-        let mut all = RawArrayBuf::new();
-        for row in found.into_values() {
-            all.push(row);
-        }
-        Ok(all)
-    }
-
-    fn with_depth(&self, row: RawDocumentBuf, depth: u64) -> RawDocumentBuf {
-        let Some(field) = &self.depth_field else {
-            return row;
+impl Search {
+    fn new(lookup: Arc<GraphLookup>, document: &RawDocument) -> Result<Search, DocumentError> {
+        let mut search = Search {
+            lookup: Arc::clone(&lookup),
+            level: None,
+            frontier: Vec::new(),
+            queued: BTreeSet::new(),
+            visited: BTreeSet::new(),
+            bytes: 0,
+            share: lookup.context.resources().share(),
         };
-        let mut assignments = Assignments::new();
-        let depth = RawBson::Int64(i64::try_from(depth).unwrap_or(i64::MAX));
-        let mut out = DocumentWriter::with_capacity(row.as_bytes().len() + 32);
-        let written = assignments.insert(field, ()).and_then(|()| {
-            let mut value = |_: &()| Ok(Some(Value::Borrowed(depth.as_raw_bson_ref())));
-            assignments.write(&row, &mut value, &mut out)
-        });
-        match written {
-            Ok(()) => out.finish(),
-            Err(_) => row,
+        let start = lookup.start_with.evaluate(document)?;
+        match start.as_ref().map(Value::as_ref) {
+            Some(RawBsonRef::Array(array)) => search.enqueue(raw::members(array))?,
+            start => search.enqueue(start)?,
+        }
+        Ok(search)
+    }
+
+    /// The next document that has not been visited, with the key of its `_id`.
+    fn next_match(&mut self) -> Result<Option<(Vec<u8>, RawDocumentBuf)>, DocumentError> {
+        while let Some((depth, row)) = self.next_row()? {
+            let mut id = Vec::new();
+            let value = raw::field(&row, "_id").unwrap_or(RawBsonRef::Null);
+            key_encoding::encode(value, Direction::Ascending, &mut id);
+            if !self.visited.insert(id.clone()) {
+                continue;
+            }
+            self.charge(id.len() + size_of::<Vec<u8>>())?;
+            if self.lookup.max_depth.is_none_or(|max| depth < max) {
+                self.enqueue(join_values(&row, &self.lookup.connect_from))?;
+            }
+            let depth = RawBsonRef::Int64(i64::try_from(depth).unwrap_or(i64::MAX));
+            let row = match &self.lookup.depth_field {
+                Some(field) => with_field(&row, field, Some(depth)),
+                None => row,
+            };
+            return Ok(Some((id, row)));
+        }
+        Ok(None)
+    }
+
+    fn next_row(&mut self) -> Result<Option<(u64, RawDocumentBuf)>, DocumentError> {
+        loop {
+            if let Some((depth, rows)) = &mut self.level
+                && let Some(row) = rows.next()
+            {
+                return Ok(Some((*depth, row?)));
+            }
+            let depth = self.level.take().map_or(0, |(depth, _)| depth + 1);
+            let frontier = std::mem::take(&mut self.frontier);
+            if frontier.is_empty() {
+                return Ok(None);
+            }
+            let values: Vec<_> = frontier.iter().map(RawBson::as_raw_bson_ref).collect();
+            self.bytes -= values.iter().copied().map(bytes_of).sum::<usize>();
+            let lookup = &self.lookup;
+            let rows = lookup
+                .from
+                .aggregate(&lookup.stages(&values), &lookup.context)?;
+            self.level = Some((depth, rows));
         }
     }
 
+    fn enqueue<'v>(
+        &mut self,
+        values: impl IntoIterator<Item = RawBsonRef<'v>>,
+    ) -> Result<(), DocumentError> {
+        let order = self.lookup.context.value_order();
+        for value in values {
+            let key = order.key(value);
+            let bytes = key.len() + size_of::<Vec<u8>>() + bytes_of(value);
+            if self.queued.insert(key) {
+                self.frontier.push(raw::owned(value));
+                self.charge(bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn charge(&mut self, bytes: usize) -> Result<(), DocumentError> {
+        self.bytes += bytes;
+        self.share.count(self.bytes);
+        if self.bytes > MEMORY_BYTES_MAX {
+            return Err(DocumentError::new(
+                ErrorKind::Location(40099),
+                "$graphLookup reached maximum memory consumption",
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl GraphLookup {
     fn stages(&self, values: &[RawBsonRef<'_>]) -> RawArrayBuf {
         let mut out = DocumentWriter::with_capacity(256);
         let stage = out.begin_document("$match");
@@ -228,6 +228,15 @@ impl Inner {
             out.append("1", RawBsonRef::Document(restriction));
         }
         out.end(both);
+        // Unlike in a filter, null does not match a missing field.
+        if values
+            .iter()
+            .any(|it| matches!(it, RawBsonRef::Null | RawBsonRef::Undefined))
+        {
+            let condition = out.begin_document(&self.connect_to);
+            out.append("$exists", RawBsonRef::Boolean(true));
+            out.end(condition);
+        }
         out.end(stage);
         let mut stages = RawArrayBuf::new();
         stages.push(out.finish());

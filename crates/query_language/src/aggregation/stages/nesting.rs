@@ -21,4 +21,8 @@ impl RunStage for Nesting {
             Ok(document)
         })
     }
+
+    fn is_stateless(&self) -> bool {
+        true
+    }
 }

@@ -38,6 +38,10 @@ impl RunStage for Redact {
             redacted(&expression, &document, &document).transpose()
         }))
     }
+
+    fn is_stateless(&self) -> bool {
+        true
+    }
 }
 
 /// What is left of `current`; `None` when it is pruned.

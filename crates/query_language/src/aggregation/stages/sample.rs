@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use bson::raw::RawBsonRef;
+use bson::raw::{RawBsonRef, RawDocument};
 use document::number::Numeric;
 use document::{DocumentError, ErrorKind};
 
 use super::options::Options;
-use crate::aggregation::stage::{RunStage, Stage, blocking};
+use super::sorting;
+use crate::aggregation::stage::{RunStage, Sink, Stage, blocking};
 use crate::context::{Context, DocumentStream, RandomSequence};
 use crate::resources::QueryResources;
 use crate::spill::DocumentSorter;
@@ -69,5 +70,11 @@ impl RunStage for Sample {
             }
             sorter.finish()
         })
+    }
+
+    fn sink(&self) -> Option<Box<dyn Sink>> {
+        let draws = Arc::clone(&self.draws);
+        let key = move |_: &RawDocument| Ok(draws.next().to_be_bytes().to_vec());
+        Some(sorting::sink_by(key, Some(self.size), &self.resources))
     }
 }

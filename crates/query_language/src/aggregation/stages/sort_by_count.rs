@@ -1,12 +1,12 @@
 //! `$sortByCount`: groups by an expression, counts, and sorts by the count, greatest first.
 
-use bson::raw::{RawBson, RawBsonRef};
+use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use bson::rawdoc;
 use document::{DocumentError, raw};
 
 use super::{group, sorting};
 use crate::aggregation::borrowed::BorrowedDocuments;
-use crate::aggregation::stage::{RunStage, Stage};
+use crate::aggregation::stage::{RunStage, Sink, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::resources::QueryResources;
 use crate::sort::SortSpec;
@@ -62,5 +62,30 @@ impl RunStage for SortByCount {
     fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         let groups = self.group.run_borrowed(input);
         sorting::run(self.sort.clone(), None, self.resources.clone(), groups)
+    }
+
+    fn sink(&self) -> Option<Box<dyn Sink>> {
+        Some(Box::new(Counts {
+            groups: self.group.sink()?,
+            sort: self.sort.clone(),
+            resources: self.resources.clone(),
+        }))
+    }
+}
+
+struct Counts {
+    groups: Box<dyn Sink>,
+    sort: SortSpec,
+    resources: QueryResources,
+}
+
+impl Sink for Counts {
+    fn push(&mut self, document: &RawDocument) -> Result<(), DocumentError> {
+        self.groups.push(document)
+    }
+
+    fn finish(self: Box<Self>) -> Result<DocumentStream, DocumentError> {
+        let groups = self.groups.finish()?;
+        Ok(sorting::run(self.sort, None, self.resources, groups))
     }
 }

@@ -1,10 +1,10 @@
 //! `$sort`: in memory, then on disk where there is space for it; with a limit behind it only the
 //! first rows are held.
 
-use bson::raw::RawBsonRef;
+use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
 
-use crate::aggregation::stage::{Stage, blocking};
+use crate::aggregation::stage::{Sink, Stage, blocking};
 use crate::context::{Context, DocumentStream};
 use crate::resources::QueryResources;
 use crate::sort::SortSpec;
@@ -47,4 +47,38 @@ pub(super) fn run(
         }
         sorter.finish()
     })
+}
+
+/// The same for input that is pushed.
+pub(crate) fn sink(
+    sort: SortSpec,
+    limit: Option<usize>,
+    resources: &QueryResources,
+) -> Box<dyn Sink> {
+    sink_by(move |document| sort.key(document), limit, resources)
+}
+
+/// A sink that keeps the first `limit` documents in the order of `key`.
+pub(super) fn sink_by(
+    key: impl Fn(&RawDocument) -> Result<Vec<u8>, DocumentError> + 'static,
+    limit: Option<usize>,
+    resources: &QueryResources,
+) -> Box<dyn Sink> {
+    let sorter = DocumentSorter::new(limit, resources);
+    Box::new(SortSink { key, sorter })
+}
+
+struct SortSink<Key> {
+    key: Key,
+    sorter: DocumentSorter,
+}
+
+impl<Key: Fn(&RawDocument) -> Result<Vec<u8>, DocumentError>> Sink for SortSink<Key> {
+    fn push(&mut self, document: &RawDocument) -> Result<(), DocumentError> {
+        self.sorter.push((self.key)(document)?, document.to_owned())
+    }
+
+    fn finish(self: Box<Self>) -> Result<DocumentStream, DocumentError> {
+        self.sorter.finish()
+    }
 }

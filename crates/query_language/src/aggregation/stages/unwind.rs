@@ -2,31 +2,17 @@
 
 use std::sync::Arc;
 
-use bson::RawDocumentBuf;
-use bson::raw::{RawBson, RawBsonRef, RawDocument};
-use document::path::Path;
-use document::raw::{self, DocumentWriter};
-use document::{DocumentError, display};
+use bson::raw::{RawBsonRef, RawDocument};
+use document::path::{Path, split_first};
+use document::{DocumentError, display, raw};
 
-use crate::aggregation::stage::{RunStage, Stage};
-use crate::assignments::Assignments;
+use crate::aggregation::stage::{RunStage, Stage, flat_map};
+use crate::aggregation::unwinding::Unwinding;
 use crate::context::{Context, DocumentStream};
-use crate::expression::{self, Value};
 use crate::field_path::check_path;
 
-#[derive(Debug, Clone)]
-struct Unwind {
-    path: Path,
-    /// Where the member and its index go.
-    assignments: Arc<Assignments<Part>>,
-    preserve_empty: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
-    Member,
-    Index,
-}
+#[derive(Debug)]
+struct Unwind(Arc<Unwinding>);
 
 #[derive(Default)]
 struct Options<'a> {
@@ -62,8 +48,6 @@ pub(super) fn parse(argument: RawBsonRef<'_>, _: &Context) -> Result<Stage, Docu
         )
     })?;
     check_path(path)?;
-    let mut assignments = Assignments::new();
-    assignments.insert(path, Part::Member)?;
     if let Some(index_path) = options.index_path {
         if index_path.starts_with('$') {
             return Err(DocumentError::location(
@@ -74,13 +58,12 @@ pub(super) fn parse(argument: RawBsonRef<'_>, _: &Context) -> Result<Stage, Docu
             ));
         }
         check_path(index_path)?;
-        assignments.insert(index_path, Part::Index)?;
     }
-    Ok(Stage::Other(Box::new(Unwind {
+    Ok(Stage::Other(Box::new(Unwind(Arc::new(Unwinding {
         path: Path::parse(path),
-        assignments: Arc::new(assignments),
+        index_path: options.index_path.map(Path::parse),
         preserve_empty: options.preserve_empty,
-    })))
+    })))))
 }
 
 fn parse_options(specification: &RawDocument) -> Result<Options<'_>, DocumentError> {
@@ -135,73 +118,21 @@ fn parse_options(specification: &RawDocument) -> Result<Options<'_>, DocumentErr
 
 impl RunStage for Unwind {
     fn run(&self, input: DocumentStream) -> DocumentStream {
-        let unwind = self.clone();
-        Box::new(input.flat_map(move |document| unwind.expand(document)))
+        let unwinding = Arc::clone(&self.0);
+        flat_map(input, move |document| Ok(unwinding.of_array(document)))
     }
 
     fn origin(&self, path: &str) -> Option<String> {
-        self.assignments.spares(path).then(|| path.to_owned())
-    }
-}
-
-impl Unwind {
-    /// The documents one document becomes, made as they are pulled.
-    fn expand(
-        &self,
-        document: Result<RawDocumentBuf, DocumentError>,
-    ) -> Box<dyn Iterator<Item = Result<RawDocumentBuf, DocumentError>> + Send> {
-        let document = match document {
-            Ok(document) => document,
-            Err(error) => return Box::new(std::iter::once(Err(error))),
-        };
-        let members: Vec<RawBson> = match self.path.get(&document) {
-            Some(RawBsonRef::Array(array)) if !array.is_empty() => {
-                raw::members(array).map(raw::owned).collect()
-            }
-            // An empty array is left out altogether, null and missing stay what they are.
-            None | Some(RawBsonRef::Null | RawBsonRef::Undefined | RawBsonRef::Array(_)) => {
-                if !self.preserve_empty {
-                    return Box::new(std::iter::empty());
-                }
-                let member = match self.path.get(&document) {
-                    None | Some(RawBsonRef::Array(_)) => None,
-                    Some(value) => Some(raw::owned(value)),
-                };
-                return Box::new(std::iter::once(self.with(&document, member.as_ref(), None)));
-            }
-            Some(single) => {
-                let member = raw::owned(single);
-                return Box::new(std::iter::once(self.with(&document, Some(&member), None)));
-            }
-        };
-        let unwind = self.clone();
-        let indexed = members.into_iter().zip(0i64..);
-        Box::new(
-            indexed.map(move |(member, index)| unwind.with(&document, Some(&member), Some(index))),
-        )
+        let mut written = self.0.index_path.iter().chain([&self.0.path]);
+        let is_spared = written.all(|it| split_first(it.as_str()).0 != split_first(path).0);
+        is_spared.then(|| path.to_owned())
     }
 
-    fn with(
-        &self,
-        document: &RawDocument,
-        member: Option<&RawBson>,
-        index: Option<i64>,
-    ) -> Result<RawDocumentBuf, DocumentError> {
-        let index = index.map_or(RawBson::Null, RawBson::Int64);
-        // Without the array, which may be most of it.
-        let array = self.path.get(document).map_or(0, expression::bytes_of);
-        let member_bytes =
-            member.map_or(0, |member| expression::bytes_of(member.as_raw_bson_ref()));
-        let mut out =
-            DocumentWriter::with_capacity(document.as_bytes().len() - array + member_bytes + 32);
-        let mut value = |part: &Part| {
-            let value = match part {
-                Part::Member => member,
-                Part::Index => Some(&index),
-            };
-            Ok(value.map(|value| Value::Borrowed(value.as_raw_bson_ref())))
-        };
-        self.assignments.write(document, &mut value, &mut out)?;
-        Ok(out.finish())
+    fn is_stateless(&self) -> bool {
+        true
+    }
+
+    fn unwinding(&self) -> Option<&Arc<Unwinding>> {
+        Some(&self.0)
     }
 }

@@ -23,8 +23,8 @@ use document::{DocumentError, ErrorKind};
 
 use crate::accumulators::Accumulator;
 use crate::aggregation::accumulated_field::{AccumulatedField, check_memory};
-use crate::aggregation::borrowed::BorrowedDocuments;
-use crate::aggregation::stage::{CountShape, RunStage, Stage, blocking, stoppable};
+use crate::aggregation::borrowed::{BorrowedDocuments, FieldSelection};
+use crate::aggregation::stage::{CountShape, RunStage, Sink, Stage, blocking, stoppable};
 use crate::context::{Context, DocumentStream};
 use crate::expression::{Expression, Scope, Value};
 use crate::resources::{MemoryShare, Need};
@@ -126,7 +126,18 @@ impl RunStage for Group {
 
     fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         let inner = Arc::clone(&self.inner);
-        blocking(input, move |input| Inner::collect(&inner, input))
+        blocking(input, move |mut input| {
+            let mut collector = Box::new(Collector::new(inner, input.keeping()));
+            while let Some(document) = input.lend() {
+                collector.push(document?)?;
+            }
+            collector.finish()
+        })
+    }
+
+    fn sink(&self) -> Option<Box<dyn Sink>> {
+        let inner = Arc::clone(&self.inner);
+        Some(Box::new(Collector::new(inner, FieldSelection::default())))
     }
 
     fn needed_fields(&self) -> Option<BTreeSet<String>> {
@@ -149,74 +160,102 @@ impl RunStage for Group {
     }
 }
 
-impl Inner {
-    /// All groups.
-    fn collect(inner: &Arc<Inner>, mut input: BorrowedDocuments) -> Result<Groups, DocumentError> {
+/// The groups while the input is being read.
+struct Collector {
+    inner: Arc<Inner>,
+    /// The fields of a document that are spilled.
+    keeping: FieldSelection,
+    held: OpenGroups,
+    bytes: usize,
+    bytes_max: usize,
+    share: MemoryShare,
+    /// No group grows any more, except the dominant one.
+    is_full: bool,
+    dominant_key: Option<Vec<u8>>,
+    away: Option<DocumentSorter>,
+}
+
+impl Collector {
+    fn new(inner: Arc<Inner>, keeping: FieldSelection) -> Collector {
         let resources = inner.context.resources();
         let bytes_max = resources.bytes_max();
-        // What groups that are begun may still grow by, and what waits to be put away.
-        let (growth, waiting) = (bytes_max / 8, bytes_max / 4);
-        let mut share = resources.share_of(bytes_max + growth);
+        // Open groups may grow by an eighth after spilling has begun.
+        let mut share = resources.share_of(bytes_max + bytes_max / 8);
         if resources.disk().is_some() {
             share = share.with_need(Need::MaySpill);
         }
-        // No group grows any more, except the dominant one.
-        let mut is_full = false;
-        let mut dominant_key = None;
-        let mut away: Option<DocumentSorter> = None;
-        let mut held = OpenGroups::new();
-        let mut bytes = 0usize;
-        let keeping = input.keeping();
-        while let Some(document) = input.lend() {
-            let document = document?;
-            let found = inner.names.find(document);
-            let id = inner.id.of(document, &found)?;
-            let id = id.as_ref().map_or(RawBsonRef::Null, Value::as_ref);
-            let entry = if is_full {
-                held.encode(id, &inner.order);
-                if dominant_key.as_ref() == Some(&held.key) {
-                    held.find(id, &inner.order)
-                } else {
-                    None
-                }
-            } else {
-                held.find(id, &inner.order)
-            };
-            let entry = if let Some(entry) = entry {
-                entry
-            } else if let Some(away) = &mut away {
-                // From its first document here on, all of a group come here.
-                away.push(held.key.clone(), keeping.copy(document))?;
-                continue;
-            } else {
-                let entry = inner.begin(id)?;
-                bytes += 2 * held.key.len() + entry_bytes(&entry);
-                held.insert(entry)
-            };
-            bytes = inner.feed(entry, document, &found, bytes)?;
-            if bytes > bytes_max {
-                check_memory("$group", entry_bytes(entry), bytes_max)?;
-            }
-            if is_full {
-                share.count(bytes);
-            } else if !share.hold(bytes) {
-                is_full = true;
-                dominant_key = (entry_bytes(entry) > bytes / 2).then(|| inner.order.key(id));
-            }
-            if away.is_none() && (is_full || bytes > bytes_max) {
-                if resources.disk().is_none() {
-                    if held.entries.len() == 1 {
-                        check_memory("$group", bytes, bytes_max)?;
-                    }
-                    return Err(too_much());
-                }
-                away = Some(DocumentSorter::with_memory(None, resources, waiting));
-            }
+        Collector {
+            inner,
+            keeping,
+            held: OpenGroups::new(),
+            bytes: 0,
+            bytes_max,
+            share,
+            is_full: false,
+            dominant_key: None,
+            away: None,
         }
-        let away = away.map(|away| away.finish_keyed()).transpose()?;
-        Groups::new(Arc::clone(inner), held, away, share)
+    }
+}
+
+impl Sink for Collector {
+    fn push(&mut self, document: &RawDocument) -> Result<(), DocumentError> {
+        let (inner, held, bytes_max) = (&*self.inner, &mut self.held, self.bytes_max);
+        let found = inner.names.find(document);
+        let id = inner.id.of(document, &found)?;
+        let id = id.as_ref().map_or(RawBsonRef::Null, Value::as_ref);
+        let entry = if self.is_full {
+            held.encode(id, &inner.order);
+            if self.dominant_key.as_ref() == Some(&held.key) {
+                held.find(id, &inner.order)
+            } else {
+                None
+            }
+        } else {
+            held.find(id, &inner.order)
+        };
+        let entry = if let Some(entry) = entry {
+            entry
+        } else if let Some(away) = &mut self.away {
+            // From its first document here on, all of a group come here.
+            return away.push(held.key.clone(), self.keeping.copy(document));
+        } else {
+            let entry = inner.begin(id)?;
+            self.bytes += 2 * held.key.len() + entry_bytes(&entry);
+            held.insert(entry)
+        };
+        let bytes = inner.feed(entry, document, &found, self.bytes)?;
+        self.bytes = bytes;
+        if bytes > bytes_max {
+            check_memory("$group", entry_bytes(entry), bytes_max)?;
+        }
+        if self.is_full {
+            self.share.count(bytes);
+        } else if !self.share.hold(bytes) {
+            self.is_full = true;
+            self.dominant_key = (entry_bytes(entry) > bytes / 2).then(|| inner.order.key(id));
+        }
+        if self.away.is_none() && (self.is_full || bytes > bytes_max) {
+            let resources = inner.context.resources();
+            if resources.disk().is_none() {
+                if held.entries.len() == 1 {
+                    check_memory("$group", bytes, bytes_max)?;
+                }
+                return Err(too_much());
+            }
+            self.away = Some(DocumentSorter::with_memory(None, resources, bytes_max / 4));
+        }
+        Ok(())
     }
 
+    fn finish(self: Box<Self>) -> Result<DocumentStream, DocumentError> {
+        let away = self.away.map(|away| away.finish_keyed()).transpose()?;
+        let groups = Groups::new(self.inner, self.held, away, self.share)?;
+        Ok(Box::new(groups))
+    }
+}
+
+impl Inner {
     fn begin(&self, id: RawBsonRef<'_>) -> Result<Entry, DocumentError> {
         let accumulators = self
             .fields

@@ -2,15 +2,15 @@
 
 use std::ops::Range;
 
+use bson::DateTime;
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
-use document::key_encoding::Direction;
 use document::number::Numeric;
-use document::{DocumentError, display, raw};
+use document::{DocumentError, display, order, raw};
 
+use super::arithmetic::add;
 use super::partition::Partition;
 use crate::context::Context;
 use crate::expression::{Expression, TimeUnit, Value, later_in_utc};
-use crate::sort::SortSpec;
 
 /// One end of a window.
 #[derive(Debug, Clone, Copy)]
@@ -18,7 +18,7 @@ pub(crate) enum End {
     Unbounded,
     Current,
     /// Documents or units of the sort field from the current document.
-    Offset(f64),
+    Offset(Numeric),
 }
 
 /// A window.
@@ -71,107 +71,104 @@ impl Bounds {
         }
     }
 
-    /// The positions in the window of the document at `index`.
-    pub fn window(
+    /// Whether the window is the whole partition.
+    pub fn is_whole(&self) -> bool {
+        matches!(self.ends(), (End::Unbounded, End::Unbounded))
+    }
+
+    /// Whether no document ever leaves the window.
+    pub fn only_grows(&self) -> bool {
+        matches!(self.ends().0, End::Unbounded)
+    }
+
+    /// The window of the document at `index`, given that of the previous document. Neither end
+    /// moves back, even where the end of a month would make it.
+    pub(super) fn window(
         &self,
         index: usize,
-        partition: &Partition,
-        sort: Option<&SortSpec>,
+        previous: &Range<usize>,
+        partition: &mut Partition,
     ) -> Result<Range<usize>, DocumentError> {
-        let count = partition.documents.len();
-        match self {
-            Bounds::Documents(from, to) => {
-                let at = |end: &End, unbounded: usize, past: i64| match end {
-                    End::Unbounded => unbounded,
-                    End::Current => index + past as usize,
-                    End::Offset(offset) => {
-                        let position = index as i64 + *offset as i64 + past;
-                        position.clamp(0, count as i64) as usize
+        let range = match self {
+            Bounds::Documents(..) => None,
+            Bounds::Range { unit, .. } => Some((range_origin(partition, index, *unit)?, *unit)),
+        };
+        // The first position in the window for the lower end, or after it for the upper end.
+        let mut position = |end: End, is_upper: bool, mut position: usize| match (end, range) {
+            (End::Unbounded, _) if is_upper => partition.len_up_to(usize::MAX),
+            (End::Unbounded, _) => Ok(0),
+            // In a range too, "current" is this document and not its peers.
+            (End::Current, _) => Ok(index + usize::from(is_upper)),
+            (End::Offset(offset), None) => {
+                let own = (index + usize::from(is_upper)) as i64;
+                let there = own.saturating_add(offset.as_double() as i64);
+                partition.len_up_to(usize::try_from(there).unwrap_or(0))
+            }
+            (End::Offset(offset), Some((origin, unit))) => {
+                let bound = range_bound(origin, offset, unit);
+                while partition.has(position)? {
+                    let value = partition.sort_value(position)?;
+                    let ordering = order::compare(value.as_raw_bson_ref(), bound.as_raw_bson_ref());
+                    if ordering.is_gt() || (ordering.is_eq() && !is_upper) {
+                        break;
                     }
-                };
-                let (start, end) = (at(from, 0, 0), at(to, count, 1));
-                Ok(start..end.max(start))
-            }
-            Bounds::Range { from, to, unit } => {
-                let descending = sort.is_some_and(|sort| {
-                    sort.fields()
-                        .iter()
-                        .any(|field| field.direction == Direction::Descending)
-                });
-                if descending || sort.is_none_or(|sort| sort.fields().len() != 1) {
-                    return Err(DocumentError::location(
-                        5_339_902,
-                        "Range-based bounds require sortBy a single ascending field",
-                    ));
+                    position += 1;
                 }
-                let start = position(from, *unit, index, partition, 0, false)?;
-                let end = position(to, *unit, index, partition, count, true)?;
-                Ok(start..end.max(start))
+                Ok(position)
             }
+        };
+        let (from, to) = self.ends();
+        let start = position(from, false, previous.start)?;
+        let end = position(to, true, previous.end.max(start))?;
+        Ok(start..end.max(start))
+    }
+
+    fn ends(&self) -> (End, End) {
+        match *self {
+            Bounds::Documents(from, to) | Bounds::Range { from, to, .. } => (from, to),
         }
     }
 }
 
-/// The first position at or after an end of a range; behind it for the upper end.
-fn position(
-    end: &End,
-    unit: Option<TimeUnit>,
+/// The sort value that a range is relative to; a date in milliseconds.
+fn range_origin(
+    partition: &mut Partition,
     index: usize,
-    partition: &Partition,
-    unbounded: usize,
-    upper: bool,
-) -> Result<usize, DocumentError> {
-    let offset = match end {
-        End::Unbounded => return Ok(unbounded),
-        End::Current => 0.0,
-        End::Offset(offset) => *offset,
-    };
-    let own = measure(partition.sort_values[index].as_raw_bson_ref(), unit)?;
-    let bound = match unit {
-        Some(unit) => {
-            let moved = later_in_utc(own as i64, unit, offset as i64);
-            moved.map_or(f64::INFINITY.copysign(offset), |millis| millis as f64)
-        }
-        None => own + offset,
-    };
-    let mut low = 0;
-    let mut high = partition.documents.len();
-    while low < high {
-        let middle = usize::midpoint(low, high);
-        let value = measure(partition.sort_values[middle].as_raw_bson_ref(), unit)?;
-        let before = if upper { value <= bound } else { value < bound };
-        if before {
-            low = middle + 1;
-        } else {
-            high = middle;
-        }
+    unit: Option<TimeUnit>,
+) -> Result<Numeric, DocumentError> {
+    if !partition.is_ascending() {
+        return Err(DocumentError::location(
+            8_947_401,
+            "Range-based bounds require an ascending sortBy",
+        ));
     }
-    Ok(low)
+    let value = partition.sort_value(index)?;
+    let (code, expected) = match (&value, Numeric::of(value.as_raw_bson_ref()), unit) {
+        (RawBson::DateTime(date), _, Some(_)) => {
+            return Ok(Numeric::Int64(date.timestamp_millis()));
+        }
+        (_, Some(number), None) => return Ok(number),
+        (_, _, Some(_)) => (5_429_513, "a Date"),
+        (RawBson::DateTime(_), _, None) => (5_429_413, "a number, as the window has no unit"),
+        _ => (5_429_414, "a number"),
+    };
+    Err(DocumentError::location(
+        code,
+        format!(
+            "Invalid range: Expected the sortBy field to be {expected}, but it was {}",
+            display::type_name(value.element_type())
+        ),
+    ))
 }
 
-/// The sort value as a number, a date as milliseconds.
-pub(super) fn measure(value: RawBsonRef<'_>, unit: Option<TimeUnit>) -> Result<f64, DocumentError> {
-    match (value, unit) {
-        (RawBsonRef::DateTime(date), Some(_)) => Ok(date.timestamp_millis() as f64),
-        (_, None) if Numeric::of(value).is_some() => {
-            Ok(Numeric::of(value).map_or(0.0, Numeric::as_double))
-        }
-        (_, Some(_)) => Err(DocumentError::location(
-            5_429_513,
-            format!(
-                "PlanExecutor error during aggregation :: caused by :: Invalid range: Expected the sortBy field to be a \
-                 Date, but it was {}",
-                display::type_name(value.element_type())
-            ),
-        )),
-        _ => Err(DocumentError::location(
-            5_429_414,
-            format!(
-                "Invalid range: Expected the sortBy field to be a number, but it was {}",
-                display::type_name(value.element_type())
-            ),
-        )),
-    }
+fn range_bound(origin: Numeric, offset: Numeric, unit: Option<TimeUnit>) -> RawBson {
+    let (Some(unit), Some(millis)) = (unit, origin.as_integer()) else {
+        return add(origin, offset).into();
+    };
+    let amount = offset.as_double() as i64;
+    let beyond = if amount < 0 { i64::MIN } else { i64::MAX };
+    let moved = later_in_utc(millis, unit, amount).unwrap_or(beyond);
+    RawBson::DateTime(DateTime::from_millis(moved))
 }
 
 fn ends(
@@ -193,7 +190,7 @@ fn ends(
     let place = |end: &End, unbounded: f64| match end {
         End::Unbounded => unbounded,
         End::Current => 0.0,
-        End::Offset(offset) => *offset,
+        End::Offset(offset) => offset.as_double(),
     };
     if place(&from, f64::NEG_INFINITY) > place(&to, f64::INFINITY) {
         return Err(DocumentError::location(
@@ -224,9 +221,7 @@ fn end(value: RawBsonRef<'_>, whole: bool, context: &Context) -> Result<End, Doc
         RawBsonRef::String("unbounded") => Ok(End::Unbounded),
         RawBsonRef::String("current") => Ok(End::Current),
         _ => match Numeric::of(value) {
-            Some(number) if !whole || number.as_whole().is_some() => {
-                Ok(End::Offset(number.as_double()))
-            }
+            Some(number) if !whole || number.as_whole().is_some() => Ok(End::Offset(number)),
             Some(_) => fail("Numeric document-based bounds must be an integer"),
             None => fail(format!(
                 "Window bounds must be 'unbounded', 'current', or a number: {}",

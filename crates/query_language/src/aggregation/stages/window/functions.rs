@@ -1,16 +1,19 @@
 //! The functions of `$setWindowFields`: one value for each document of a partition.
 
-use bson::raw::{RawBson, RawBsonRef, RawDocument};
-use document::DocumentError;
-use document::number::Numeric;
+use std::ops::Range;
 
+use bson::raw::RawBson;
+use document::DocumentError;
+use document::order::Decimal;
+
+use super::accumulation::Accumulation;
 use super::bounds::Bounds;
+use super::covariance::Pairs;
 use super::partition::Partition;
-use super::series;
+use super::series::{Area, Derivative, LinearFill, MovingAverage, input_value};
 use super::sliding::SlidingWindow;
-use crate::accumulators::Stretch;
 use crate::aggregation::accumulated_field::AccumulatedField;
-use crate::expression::{Expression, TimeUnit, Value};
+use crate::expression::{Expression, TimeUnit, bytes_of};
 use crate::sort::SortSpec;
 
 /// A parsed function.
@@ -31,7 +34,7 @@ pub(super) enum Function {
     Integral(Expression, Option<TimeUnit>, Bounds),
     MovingAverage {
         input: Expression,
-        alpha: f64,
+        alpha: Decimal,
     },
     Covariance {
         x: Expression,
@@ -44,208 +47,161 @@ pub(super) enum Function {
     LinearFill(Expression),
 }
 
+/// The progress of one function through one partition.
+pub(super) struct Column {
+    /// The window of the previous document, if the function has bounds.
+    window: Range<usize>,
+    state: State,
+}
+
+enum State {
+    Stateless,
+    Accumulated(Accumulation),
+    /// The rank and sort key of the previous document.
+    Rank(usize, Option<Vec<u8>>),
+    Derivative(Derivative),
+    Integral(SlidingWindow<Area>),
+    MovingAverage(MovingAverage),
+    Covariance(SlidingWindow<Pairs>),
+    CarriedForward(RawBson),
+    LinearFill(LinearFill),
+}
+
 impl Function {
-    /// The value for each document.
-    pub fn column(
-        &self,
-        partition: &Partition,
-        sort: Option<&SortSpec>,
-    ) -> Result<Vec<RawBson>, DocumentError> {
-        match self {
-            Function::Accumulated(specification, bounds) => {
-                accumulated(specification, bounds, partition, sort)
+    /// The column for a new partition.
+    pub fn start(&self) -> Result<Column, DocumentError> {
+        let state = match self {
+            Function::DocumentNumber | Function::Shift { .. } => State::Stateless,
+            Function::Accumulated(field, bounds) => {
+                State::Accumulated(Accumulation::start(field, bounds)?)
             }
-            Function::Rank { dense } => Ok(ranks(partition, *dense)),
-            Function::DocumentNumber => {
-                let count = partition.documents.len() as i64;
-                Ok((1..=count).map(integer).collect())
-            }
-            Function::Shift {
-                output,
-                by,
-                default,
-            } => shifted(output, *by, default, partition),
-            Function::Derivative(input, unit, bounds) => {
-                windows(bounds, partition, sort, |range| {
-                    // Between the ends of the window, whatever lies inside.
-                    let (first, last) = (range.start, range.end.saturating_sub(1));
-                    if first >= last {
-                        return Ok(RawBson::Null);
-                    }
-                    let mut ends = series::points(input, *unit, partition, first..first + 1)?;
-                    ends.extend(series::points(input, *unit, partition, last..last + 1)?);
-                    Ok(series::derivative(&ends, *unit))
-                })
-            }
-            Function::Integral(input, unit, bounds) => {
-                let of = |index| {
-                    let points = series::points(input, *unit, partition, index..index + 1)?;
-                    Ok(points.first().copied().map(series::Area::of))
-                };
-                let join = |earlier: &Option<series::Area>, later: &Option<series::Area>| {
-                    earlier
-                        .zip(*later)
-                        .map(|(earlier, later)| earlier.joined(later, *unit))
-                        .or(*earlier)
-                        .or(*later)
-                };
-                let mut areas = SlidingWindow::new(of, join);
-                windows(bounds, partition, sort, |range| {
-                    let area = areas.over(range)?.flatten();
-                    Ok(area.map_or(RawBson::Null, series::Area::value))
-                })
-            }
-            Function::MovingAverage { input, alpha } => {
-                series::moving_average(&values(input, &partition.documents)?, *alpha)
-            }
-            Function::Covariance {
-                x,
-                y,
-                sample,
-                bounds,
-            } => {
-                let (x, y) = (
-                    values(x, &partition.documents)?,
-                    values(y, &partition.documents)?,
-                );
-                let of = |index: usize| Ok(series::Spread::of(&x[index], &y[index]));
-                let mut spreads = SlidingWindow::new(of, series::Spread::joined);
-                windows(bounds, partition, sort, |range| {
-                    let spread = spreads.over(range)?;
-                    Ok(spread.map_or(RawBson::Null, |spread| spread.covariance(*sample)))
-                })
-            }
-            Function::CarriedForward(input) => {
-                let mut last = RawBson::Null;
-                let values = values(input, &partition.documents)?.into_iter();
-                let carried = values.map(|value| {
-                    if value != RawBson::Null {
-                        last = value;
-                    }
-                    last.clone()
-                });
-                Ok(carried.collect())
-            }
-            Function::LinearFill(input) => {
-                let values = values(input, &partition.documents)?;
-                series::linear_fill(&values, partition)
-            }
-        }
-    }
-}
-
-fn integer(value: i64) -> RawBson {
-    i32::try_from(value).map_or(RawBson::Int64(value), RawBson::Int32)
-}
-
-/// The values of an expression; missing ones are null.
-fn values(
-    expression: &Expression,
-    documents: &[bson::RawDocumentBuf],
-) -> Result<Vec<RawBson>, DocumentError> {
-    let value = |document: &bson::RawDocumentBuf| {
-        let document: &RawDocument = document;
-        let value = expression.evaluate(document)?;
-        Ok(match value {
-            None => RawBson::Null,
-            Some(value) => match value.into_owned() {
-                RawBson::Undefined => RawBson::Null,
-                value => value,
-            },
-        })
-    };
-    documents.iter().map(value).collect()
-}
-
-fn windows(
-    bounds: &Bounds,
-    partition: &Partition,
-    sort: Option<&SortSpec>,
-    mut compute: impl FnMut(std::ops::Range<usize>) -> Result<RawBson, DocumentError>,
-) -> Result<Vec<RawBson>, DocumentError> {
-    (0..partition.documents.len())
-        .map(|index| compute(bounds.window(index, partition, sort)?))
-        .collect()
-}
-
-fn accumulated(
-    specification: &AccumulatedField,
-    bounds: &Bounds,
-    partition: &Partition,
-    sort: Option<&SortSpec>,
-) -> Result<Vec<RawBson>, DocumentError> {
-    let count = partition.documents.len();
-    let mut column: Vec<RawBson> = Vec::with_capacity(count);
-    let mut sliding = specification.stretches().map(|kind| {
-        let of = move |index: usize| {
-            let value = specification
-                .argument()
-                .evaluate(&partition.documents[index])?;
-            Ok(kind.of(value.as_ref().map(Value::as_ref)))
+            Function::Rank { .. } => State::Rank(0, None),
+            Function::Derivative(..) => State::Derivative(Derivative::default()),
+            Function::Integral(..) => State::Integral(SlidingWindow::new()),
+            Function::MovingAverage { .. } => State::MovingAverage(MovingAverage::default()),
+            Function::Covariance { .. } => State::Covariance(SlidingWindow::new()),
+            Function::CarriedForward(_) => State::CarriedForward(RawBson::Null),
+            Function::LinearFill(_) => State::LinearFill(LinearFill::default()),
         };
-        let join =
-            |earlier: &Stretch, later: &Stretch| earlier.joined(later, specification.order());
-        SlidingWindow::new(of, join)
-    });
-    let mut last_window = 0..0;
-    for index in 0..count {
-        let window = bounds.window(index, partition, sort)?;
-        if index > 0 && window == last_window {
-            let same = column[index - 1].clone();
-            column.push(same);
-            continue;
-        }
-        last_window = window.clone();
-        if let Some(sliding) = &mut sliding
-            && let Some(stretch) = sliding.over(window.clone())?
-        {
-            column.push(stretch.value());
-            continue;
-        }
-        let mut accumulator = specification.start(RawBsonRef::Null)?;
-        for document in &partition.documents[window] {
-            specification.feed(document, accumulator.as_mut())?;
-        }
-        column.push(accumulator.finish());
+        Ok(Column {
+            window: 0..0,
+            state,
+        })
     }
-    Ok(column)
-}
 
-fn ranks(partition: &Partition, dense: bool) -> Vec<RawBson> {
-    let mut rank = 0;
-    let mut ranks = Vec::with_capacity(partition.keys.len());
-    for (index, key) in partition.keys.iter().enumerate() {
-        if index == 0 || *key != partition.keys[index - 1] {
-            rank = if dense { rank + 1 } else { index as i64 + 1 };
+    /// The value for the document at `index`; must be called for each document in order.
+    pub fn value(
+        &self,
+        column: &mut Column,
+        index: usize,
+        partition: &mut Partition,
+        sort: Option<&SortSpec>,
+    ) -> Result<RawBson, DocumentError> {
+        if let Some(bounds) = self.bounds() {
+            column.window = bounds.window(index, &column.window, partition)?;
         }
-        ranks.push(integer(rank));
-    }
-    ranks
-}
-
-fn shifted(
-    output: &Expression,
-    by: i64,
-    default: &RawBson,
-    partition: &Partition,
-) -> Result<Vec<RawBson>, DocumentError> {
-    let value = |index: usize| {
-        let position = (index as i64).checked_add(by);
-        let there = position
-            .and_then(|position| usize::try_from(position).ok())
-            .and_then(|position| partition.documents.get(position));
-        match there {
-            None => Ok(default.clone()),
-            Some(document) => {
-                let value = output.evaluate(document)?;
-                Ok(value.map_or(RawBson::Null, Value::into_owned))
+        let window = column.window.clone();
+        match (self, &mut column.state) {
+            (Function::Accumulated(field, _), State::Accumulated(state)) => {
+                state.over(window, field, partition)
             }
+            (Function::Rank { dense }, State::Rank(rank, previous)) => {
+                let document = partition.document(index)?;
+                let key = sort.map(|sort| sort.key(document)).transpose()?;
+                if key != *previous {
+                    *rank = if *dense { *rank + 1 } else { index + 1 };
+                    *previous = key;
+                }
+                Ok(integer(*rank))
+            }
+            (Function::DocumentNumber, _) => Ok(integer(index + 1)),
+            (
+                Function::Shift {
+                    output,
+                    by,
+                    default,
+                },
+                _,
+            ) => {
+                let value = match shifted(index, *by) {
+                    Some(there) if partition.has(there)? => partition.evaluate(output, there)?,
+                    _ => None,
+                };
+                Ok(value.unwrap_or_else(|| default.clone()))
+            }
+            (Function::Derivative(input, unit, _), State::Derivative(state)) => {
+                state.over(window, input, *unit, partition)
+            }
+            (Function::Integral(input, unit, _), State::Integral(areas)) => {
+                let of = |index| Area::of(input, *unit, partition, index);
+                let area = areas.over(window, of, Area::joined)?;
+                Ok(area.map_or(RawBson::Null, |area| area.value(*unit)))
+            }
+            (Function::MovingAverage { input, alpha }, State::MovingAverage(state)) => {
+                Ok(state.next(&input_value(input, partition, index)?, *alpha))
+            }
+            (Function::Covariance { x, y, sample, .. }, State::Covariance(pairs)) => {
+                let of = |index| {
+                    let x = input_value(x, partition, index)?;
+                    Ok(Pairs::of(&x, &input_value(y, partition, index)?))
+                };
+                let pairs = pairs.over(window, of, Pairs::joined)?;
+                Ok(pairs.unwrap_or_default().covariance(*sample))
+            }
+            (Function::CarriedForward(input), State::CarriedForward(last)) => {
+                let value = input_value(input, partition, index)?;
+                if value != RawBson::Null {
+                    *last = value;
+                }
+                Ok(last.clone())
+            }
+            (Function::LinearFill(input), State::LinearFill(state)) => {
+                state.next(input, partition, index)
+            }
+            _ => unreachable!("the column was started by this function"),
         }
-    };
-    (0..partition.documents.len()).map(value).collect()
+    }
+
+    /// No document before this one is read for the values from `index` on.
+    pub fn oldest_needed(&self, column: &Column, index: usize) -> usize {
+        match (self, self.bounds()) {
+            (Function::Shift { by, .. }, _) => shifted(index, *by).unwrap_or(0),
+            // `$derivative` reads the last document of its window again.
+            (_, Some(bounds)) if bounds.only_grows() => column.window.end.saturating_sub(1),
+            (_, Some(_)) => column.window.start,
+            (_, None) => index,
+        }
+    }
+
+    fn bounds(&self) -> Option<&Bounds> {
+        match self {
+            Function::Accumulated(_, bounds)
+            | Function::Derivative(_, _, bounds)
+            | Function::Integral(_, _, bounds)
+            | Function::Covariance { bounds, .. } => Some(bounds),
+            _ => None,
+        }
+    }
 }
 
-/// The number in a value.
-pub(super) fn number(value: &RawBson) -> Option<Numeric> {
-    Numeric::of(value.as_raw_bson_ref())
+impl Column {
+    /// The memory that it holds beyond its own size.
+    pub fn bytes(&self) -> usize {
+        match &self.state {
+            State::Accumulated(state) => state.bytes(),
+            State::Integral(areas) => areas.bytes(),
+            State::Covariance(pairs) => pairs.bytes(),
+            State::CarriedForward(value) => bytes_of(value.as_raw_bson_ref()),
+            _ => 0,
+        }
+    }
+}
+
+fn integer(value: usize) -> RawBson {
+    i32::try_from(value).map_or(RawBson::Int64(value as i64), RawBson::Int32)
+}
+
+/// `None` before the start of the partition.
+fn shifted(index: usize, by: i64) -> Option<usize> {
+    usize::try_from((index as i64).saturating_add(by)).ok()
 }

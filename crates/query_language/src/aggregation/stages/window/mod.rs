@@ -1,25 +1,29 @@
 //! `$setWindowFields`: functions over the documents around each document, by partition and order.
 //!
-//! The documents are sorted by partition and order, on disk where they do not fit in memory; one
-//! partition at a time is held. The output comes by partition, then in the order asked for.
+//! The documents are sorted by partition and order, then stream through the functions. Only the
+//! documents that some window still covers are kept. Both the sort and those documents spill to
+//! disk. The output comes by partition, then in the order asked for.
 
+mod accumulation;
+mod arithmetic;
 mod bounds;
+mod covariance;
 mod functions;
+mod ordered;
 mod parse;
 mod partition;
 mod series;
 mod sliding;
 
-use std::iter::Peekable;
 use std::sync::Arc;
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::DocumentError;
-use document::key_encoding::{self, Direction};
 use document::raw::DocumentWriter;
 use document::value_order::ValueOrder;
 
+use crate::aggregation::accumulated_field::check_memory;
 use crate::aggregation::stage::{RunStage, blocking};
 use crate::assignments::Assignments;
 use crate::context::DocumentStream;
@@ -27,13 +31,15 @@ use crate::expression::{Expression, Value};
 use crate::resources::{MemoryShare, QueryResources};
 use crate::sort::SortSpec;
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
-use functions::Function;
+use functions::{Column, Function};
 pub(super) use parse::parse;
 use partition::Partition;
 
 #[derive(Debug)]
 struct SetWindowFields {
     inner: Arc<Inner>,
+    /// The planner has taken over the sort.
+    is_input_sorted: bool,
 }
 
 #[derive(Debug)]
@@ -50,114 +56,118 @@ struct Inner {
 
 impl RunStage for SetWindowFields {
     fn run(&self, input: DocumentStream) -> DocumentStream {
-        let inner = Arc::clone(&self.inner);
-        blocking(input, move |input| Partitions::new(inner, input))
-    }
-}
-
-/// The output, made partition by partition as it is pulled.
-struct Partitions {
-    inner: Arc<Inner>,
-    /// By partition, then by the sort.
-    rows: Peekable<KeyedStream>,
-    current: Option<Output>,
-}
-
-/// The rows of one partition.
-struct Output {
-    documents: std::vec::IntoIter<RawDocumentBuf>,
-    columns: Vec<std::vec::IntoIter<RawBson>>,
-    /// Given back at the end.
-    _share: MemoryShare,
-}
-
-impl Partitions {
-    fn new(inner: Arc<Inner>, input: DocumentStream) -> Result<Partitions, DocumentError> {
-        let mut sorter = DocumentSorter::new(None, &inner.resources);
-        for document in input {
-            let document = document?;
-            sorter.push(inner.key(&document)?, document)?;
-        }
-        Ok(Partitions {
-            rows: sorter.finish_keyed()?.peekable(),
-            current: None,
-            inner,
+        let (inner, is_sorted) = (Arc::clone(&self.inner), self.is_input_sorted);
+        blocking(input, move |input| {
+            let rows = inner.sorted(input, is_sorted)?;
+            let is_partitioned = inner.partition_by.is_some();
+            Ok(Rows {
+                partition: Partition::first(
+                    rows,
+                    is_partitioned,
+                    inner.sort.as_ref(),
+                    &inner.resources,
+                ),
+                index: 0,
+                columns: Vec::new(),
+                share: inner.resources.share(),
+                has_ended: false,
+                inner,
+            })
         })
     }
 
-    /// The next partition with its functions computed.
-    fn advance(&mut self) -> Result<bool, DocumentError> {
-        let Some(first) = self.rows.next().transpose()? else {
-            return Ok(false);
-        };
-        let id = first.key[..self.inner.partition_bytes(&first.key)].to_vec();
-        let mut partition = Partition {
-            documents: Vec::new(),
-            sort_values: Vec::new(),
-            keys: Vec::new(),
-        };
-        let mut share = self.inner.resources.share();
-        let mut bytes = 0;
-        let mut next = Some(first);
-        while let Some(row) = next {
-            bytes += row.document.as_bytes().len() + row.key.len();
-            if !share.hold(bytes) {
-                return Err(share.refusal("$setWindowFields", bytes));
-            }
-            partition
-                .sort_values
-                .push(self.inner.sort_value(&row.document));
-            partition.keys.push(row.key[id.len()..].to_vec());
-            partition.documents.push(row.document);
-            let belongs = |row: &Result<KeyedDocument, DocumentError>| {
-                row.as_ref().map_or(true, |row| {
-                    row.key[..self.inner.partition_bytes(&row.key)] == id
-                })
-            };
-            next = self.rows.next_if(belongs).transpose()?;
-        }
-        let functions = self.inner.functions.iter();
-        let columns = functions.map(|function| {
-            let column = function.column(&partition, self.inner.sort.as_ref())?;
-            Ok(column.into_iter())
+    fn without_sort(&self) -> Option<(SortSpec, Box<dyn RunStage>)> {
+        let sort = self.inner.sort.clone()?;
+        let stage = Box::new(SetWindowFields {
+            inner: Arc::clone(&self.inner),
+            is_input_sorted: true,
         });
-        self.current = Some(Output {
-            columns: columns.collect::<Result<_, DocumentError>>()?,
-            documents: partition.documents.into_iter(),
-            _share: share,
-        });
-        Ok(true)
-    }
-
-    fn next_row(&mut self) -> Result<Option<RawDocumentBuf>, DocumentError> {
-        loop {
-            if let Some(current) = &mut self.current
-                && let Some(document) = current.documents.next()
-            {
-                let values = current.columns.iter_mut().map(|column| {
-                    let value = column.next();
-                    value.expect("a column has a value for each document")
-                });
-                let values: Vec<RawBson> = values.collect();
-                return self.inner.output(&document, &values).map(Some);
-            }
-            self.current = None;
-            if !self.advance()? {
-                return Ok(None);
-            }
-        }
+        let is_plain = self.inner.partition_by.is_none() && !sort.is_by_score();
+        is_plain.then_some((sort, stage))
     }
 }
 
-impl Iterator for Partitions {
+/// The output, computed as it is pulled.
+struct Rows {
+    inner: Arc<Inner>,
+    partition: Partition,
+    /// The next document of the partition.
+    index: usize,
+    /// One for each function.
+    columns: Vec<Column>,
+    /// Accounts for `columns`.
+    share: MemoryShare,
+    has_ended: bool,
+}
+
+impl Rows {
+    fn next_row(&mut self) -> Result<Option<RawDocumentBuf>, DocumentError> {
+        let Inner {
+            functions,
+            sort,
+            resources,
+            ..
+        } = &*self.inner;
+        while !self.partition.has(self.index)? {
+            if !self.partition.advance() {
+                return Ok(None);
+            }
+            self.index = 0;
+        }
+        if self.index == 0 {
+            let columns = functions.iter().map(Function::start);
+            self.columns = columns.collect::<Result<_, _>>()?;
+        }
+        let index = self.index;
+        self.index += 1;
+        let mut values = Vec::with_capacity(functions.len());
+        let (mut oldest, mut bytes) = (self.index, 0);
+        for (function, column) in functions.iter().zip(&mut self.columns) {
+            values.push(function.value(column, index, &mut self.partition, sort.as_ref())?);
+            oldest = oldest.min(function.oldest_needed(column, self.index));
+            bytes += column.bytes();
+            check_memory("$setWindowFields", bytes, resources.bytes_max())?;
+        }
+        self.share.count(bytes);
+        let row = self
+            .inner
+            .output(self.partition.document(index)?, &values)?;
+        self.partition.release_before(oldest);
+        Ok(Some(row))
+    }
+}
+
+impl Iterator for Rows {
     type Item = Result<RawDocumentBuf, DocumentError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.next_row().transpose()
+        if self.has_ended {
+            return None;
+        }
+        let row = self.next_row().transpose();
+        // An error leaves the columns at different positions.
+        self.has_ended = !matches!(row, Some(Ok(_)));
+        row
     }
 }
 
 impl Inner {
+    fn sorted(&self, input: DocumentStream, is_sorted: bool) -> Result<KeyedStream, DocumentError> {
+        if is_sorted || (self.partition_by.is_none() && self.sort.is_none()) {
+            let unkeyed = |document| KeyedDocument {
+                key: Vec::new(),
+                document,
+            };
+            return Ok(Box::new(input.map(move |document| document.map(unkeyed))));
+        }
+        let mut sorter = DocumentSorter::new(None, &self.resources);
+        for document in input {
+            let document = document?;
+            sorter.push(self.key(&document)?, document)?;
+        }
+        sorter.finish_keyed()
+    }
+
     /// The partition, then the sort.
     fn key(&self, document: &RawDocument) -> Result<Vec<u8>, DocumentError> {
         let mut key = Vec::new();
@@ -175,26 +185,6 @@ impl Inner {
             sort.encode_key(document, &mut key)?;
         }
         Ok(key)
-    }
-
-    /// How much of a key says the partition.
-    fn partition_bytes(&self, key: &[u8]) -> usize {
-        match self.partition_by {
-            None => 0,
-            Some(_) => key_encoding::skip(key, Direction::Ascending)
-                .expect("the key begins with the partition"),
-        }
-    }
-
-    fn sort_value(&self, document: &RawDocumentBuf) -> RawBson {
-        let field = match self.sort.as_ref().map(SortSpec::fields) {
-            Some([only]) => &only.path,
-            _ => return RawBson::Null,
-        };
-        let value = document::path::Path::parse(field.as_str())
-            .get(document)
-            .map(document::raw::owned);
-        value.unwrap_or(RawBson::Null)
     }
 
     /// The document with the value of each function.

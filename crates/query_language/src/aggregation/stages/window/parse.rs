@@ -9,6 +9,7 @@ use document::{DocumentError, display};
 
 use super::bounds::{Bounds, WHOLE};
 use super::functions::Function;
+use super::series::MovingAverage;
 use super::{Inner, SetWindowFields};
 use crate::aggregation::accumulated_field::AccumulatedField;
 use crate::aggregation::stage::Stage;
@@ -62,6 +63,7 @@ pub(crate) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
             order: context.value_order(),
             resources: context.resources().clone(),
         }),
+        is_input_sorted: false,
     })))
 }
 
@@ -271,11 +273,11 @@ fn moving_average(argument: RawBsonRef<'_>, context: &Context) -> Result<Functio
     options.finish(9)?;
     let alpha = match (n, alpha) {
         (Some(n), None) => match Numeric::of(n).and_then(Numeric::as_whole) {
-            Some(n @ 1..) => 2.0 / (n as f64 + 1.0),
+            Some(n @ 1..) => MovingAverage::alpha_of_periods(n),
             _ => return fail("'N' field must be an integer greater than zero"),
         },
-        (None, Some(alpha)) => match Numeric::of(alpha).map(Numeric::as_double) {
-            Some(alpha) if alpha > 0.0 && alpha < 1.0 => alpha,
+        (None, Some(alpha)) => match Numeric::of(alpha) {
+            Some(alpha) if alpha.as_double() > 0.0 && alpha.as_double() < 1.0 => alpha.as_decimal(),
             _ => {
                 return fail(format!(
                     "'alpha' must be between 0 and 1 (exclusive), found alpha: {}",

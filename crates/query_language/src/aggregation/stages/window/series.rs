@@ -1,192 +1,337 @@
-//! Functions over points of an ordered partition: slopes, areas, averages, gaps.
+//! Window functions over a numeric series: `$derivative`, `$integral`, `$expMovingAvg` and
+//! `$linearFill`. A result is a decimal if one of its inputs is.
 
 use std::ops::Range;
 
-use bson::raw::{RawBson, RawBsonRef};
-use document::DocumentError;
-use document::number::Numeric;
+use bson::raw::RawBson;
+use document::number::{Numeric, decimal};
+use document::order::Decimal;
+use document::value_order::ValueOrder;
+use document::{DocumentError, display};
 
-use super::bounds::measure;
-use super::functions::number;
+use super::arithmetic::{add, multiply, subtract};
 use super::partition::Partition;
-use crate::expression::{Expression, TimeUnit, Value};
+use super::sliding::Summary;
+use crate::accumulators::{Stretch, StretchKind};
+use crate::expression::{Expression, TimeUnit};
 
-/// A point: where on the sort field, and the value there.
-pub(super) type Point = (f64, f64);
-
-/// The points of a window whose value is a number.
-pub(super) fn points(
-    input: &Expression,
-    unit: Option<TimeUnit>,
-    partition: &Partition,
-    range: Range<usize>,
-) -> Result<Vec<Point>, DocumentError> {
-    let mut points = Vec::with_capacity(range.len());
-    for index in range {
-        let sort_value = partition.sort_values[index].as_raw_bson_ref();
-        let is_date = matches!(sort_value, RawBsonRef::DateTime(_));
-        if is_date && unit.is_none() {
-            return Err(DocumentError::location(
-                5_624_901,
-                "For windowed functions $derivative and $integral, 'unit' must be specified if the sortBy is a Date",
-            ));
-        }
-        let place = measure(sort_value, unit)?;
-        let value = input.evaluate(&partition.documents[index])?;
-        let value = value.as_ref().map_or(RawBsonRef::Null, Value::as_ref);
-        if let Some(number) = Numeric::of(value) {
-            points.push((place, number.as_double()));
-        }
-    }
-    Ok(points)
-}
-
-/// Milliseconds of a unit; 1 for sort fields that are numbers.
-fn scale(unit: Option<TimeUnit>) -> f64 {
-    unit.and_then(TimeUnit::millis)
-        .map_or(1.0, |millis| millis as f64)
-}
-
-/// The slope between two points.
-pub(super) fn derivative(points: &[Point], unit: Option<TimeUnit>) -> RawBson {
-    match points {
-        [first, last] if last.0 != first.0 => {
-            RawBson::Double((last.1 - first.1) / ((last.0 - first.0) / scale(unit)))
-        }
-        _ => RawBson::Null,
-    }
-}
-
-/// The area below some neighbouring points, by trapezoids.
+/// A number, or a date in milliseconds.
 #[derive(Debug, Clone, Copy)]
+struct Quantity {
+    number: Numeric,
+    is_date: bool,
+}
+
+impl Quantity {
+    fn of(value: &RawBson) -> Option<Quantity> {
+        let (number, is_date) = match value {
+            RawBson::DateTime(date) => (Numeric::Int64(date.timestamp_millis()), true),
+            _ => (Numeric::of(value.as_raw_bson_ref())?, false),
+        };
+        Some(Quantity { number, is_date })
+    }
+}
+
+/// A position on the sort field, and the input there.
+#[derive(Debug, Clone, Copy)]
+struct Point {
+    x: Numeric,
+    y: Numeric,
+}
+
+impl Point {
+    fn slope_to(self, other: Point) -> Option<Numeric> {
+        let run = subtract(other.x, self.x);
+        (!run.is_zero()).then(|| subtract(other.y, self.y).divide(run))
+    }
+}
+
+fn unit_millis(unit: Option<TimeUnit>) -> Option<Numeric> {
+    unit.and_then(TimeUnit::millis).map(Numeric::Int64)
+}
+
+fn type_name(value: &RawBson) -> &'static str {
+    display::type_name(value.element_type())
+}
+
+/// `$derivative`: the slope between the ends of the window.
+#[derive(Default)]
+pub(super) struct Derivative {
+    /// The first point with its index, which outlives its document in a window that only grows.
+    first: Option<(usize, (Point, bool))>,
+}
+
+impl Derivative {
+    pub fn over(
+        &mut self,
+        window: Range<usize>,
+        input: &Expression,
+        unit: Option<TimeUnit>,
+        partition: &mut Partition,
+    ) -> Result<RawBson, DocumentError> {
+        if window.is_empty() {
+            return Ok(RawBson::Null);
+        }
+        let first = match self.first {
+            Some((index, first)) if index == window.start => first,
+            _ => Derivative::point(input, unit, partition, window.start)?,
+        };
+        self.first = Some((window.start, first));
+        let last = Derivative::point(input, unit, partition, window.end - 1)?;
+        if first.1 != last.1 {
+            let message = "$derivative input must not mix numbers and dates";
+            return Err(DocumentError::type_mismatch(message));
+        }
+        Ok(match (first.0.slope_to(last.0), unit_millis(unit)) {
+            (Some(slope), Some(millis)) => multiply(slope, millis).into(),
+            (Some(slope), None) => slope.into(),
+            (None, _) => RawBson::Null,
+        })
+    }
+
+    /// The point of a document, and whether its input is a date.
+    fn point(
+        input: &Expression,
+        unit: Option<TimeUnit>,
+        partition: &mut Partition,
+        index: usize,
+    ) -> Result<(Point, bool), DocumentError> {
+        let fail = |code, text| Err(DocumentError::location(code, format!("$derivative {text}")));
+        let x = match (Quantity::of(&partition.sort_value(index)?), unit) {
+            (Some(x), _) if x.is_date == unit.is_some() => x.number,
+            (_, Some(_)) => {
+                return fail(
+                    5_624_900,
+                    "with 'unit' expects the sortBy field to be a Date",
+                );
+            }
+            (Some(_), None) => {
+                return fail(5_624_901, "where the sortBy is a Date requires a 'unit'");
+            }
+            (None, None) => {
+                return fail(
+                    5_624_902,
+                    "without 'unit' expects the sortBy field to be numeric",
+                );
+            }
+        };
+        let value = input_value(input, partition, index)?;
+        match Quantity::of(&value) {
+            Some(y) => Ok((Point { x, y: y.number }, y.is_date)),
+            None if value == RawBson::Null => fail(5_624_903, "input must not be null or missing"),
+            None => Err(DocumentError::type_mismatch(format!(
+                "$derivative input must be numeric or a date, but found {}",
+                type_name(&value)
+            ))),
+        }
+    }
+}
+
+/// `$integral`: the area below consecutive points, by the trapezoidal rule.
+#[derive(Debug, Clone)]
 pub(super) struct Area {
     first: Point,
     last: Point,
-    area: f64,
+    sum: Stretch,
 }
 
+impl Summary for Area {}
+
 impl Area {
-    /// Of a single point.
-    pub fn of(point: Point) -> Area {
-        Area {
+    /// The area of a single document.
+    pub fn of(
+        input: &Expression,
+        unit: Option<TimeUnit>,
+        partition: &mut Partition,
+        index: usize,
+    ) -> Result<Area, DocumentError> {
+        let fail = |code, text| Err(DocumentError::location(code, format!("$integral {text}")));
+        let x = Quantity::of(&partition.sort_value(index)?);
+        let y = Numeric::of(input_value(input, partition, index)?.as_raw_bson_ref());
+        let point = match (x, y) {
+            (Some(x), Some(y)) if x.is_date == unit.is_some() => Point { x: x.number, y },
+            (Some(x), Some(_)) if x.is_date => {
+                return fail(
+                    5_423_902,
+                    "without 'unit' expects the sortBy field to be numeric",
+                );
+            }
+            (Some(_), Some(_)) => {
+                return fail(
+                    5_423_901,
+                    "with 'unit' expects the sortBy field to be a Date",
+                );
+            }
+            _ => {
+                return fail(
+                    5_423_900,
+                    "needs a numeric input and a numeric or date sortBy field",
+                );
+            }
+        };
+        let nan = [point.x, point.y]
+            .into_iter()
+            .find(|it| it.as_double().is_nan());
+        Ok(Area {
             first: point,
             last: point,
-            area: 0.0,
-        }
+            sum: term(nan.unwrap_or(Numeric::Int32(0))),
+        })
     }
 
-    /// With the points behind them.
-    pub fn joined(self, later: Area, unit: Option<TimeUnit>) -> Area {
+    /// This area, the one after it, and the trapezoid between them.
+    pub fn joined(&self, later: &Area) -> Area {
         let (left, right) = (self.last, later.first);
-        let between = (right.0 - left.0) / scale(unit) * (left.1 + right.1) / 2.0;
+        let twice = multiply(add(left.y, right.y), subtract(right.x, left.x));
+        let between = term(twice.divide(Numeric::Int32(2)));
+        let order = ValueOrder::default();
         Area {
             first: self.first,
             last: later.last,
-            area: self.area + between + later.area,
+            sum: self.sum.joined(&between, &order).joined(&later.sum, &order),
         }
     }
 
-    pub fn value(self) -> RawBson {
-        RawBson::Double(self.area)
-    }
-}
-
-/// Values that are no numbers leave the average as it is.
-pub(super) fn moving_average(
-    values: &[RawBson],
-    alpha: f64,
-) -> Result<Vec<RawBson>, DocumentError> {
-    let mut average: Option<f64> = None;
-    let averages = values.iter().map(|value| {
-        if let Some(number) = number(value) {
-            let double = number.as_double();
-            average = Some(average.map_or(double, |last| alpha * double + (1.0 - alpha) * last));
-        }
-        average.map_or(RawBson::Null, RawBson::Double)
-    });
-    Ok(averages.collect())
-}
-
-/// How far pairs of numbers lie from their means together.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Spread {
-    count: u64,
-    mean: (f64, f64),
-    products: f64,
-}
-
-impl Spread {
-    /// Of one pair; of none if one of the values is no number.
-    pub fn of(x: &RawBson, y: &RawBson) -> Spread {
-        match (number(x), number(y)) {
-            (Some(x), Some(y)) => Spread {
-                count: 1,
-                mean: (x.as_double(), y.as_double()),
-                products: 0.0,
-            },
-            _ => Spread::default(),
-        }
-    }
-
-    /// Of both together.
-    pub fn joined(&self, later: &Spread) -> Spread {
-        if self.count == 0 || later.count == 0 {
-            return *if self.count == 0 { later } else { self };
-        }
-        let count = self.count + later.count;
-        let share = later.count as f64 / count as f64;
-        let apart = (later.mean.0 - self.mean.0, later.mean.1 - self.mean.1);
-        Spread {
-            count,
-            mean: (self.mean.0 + apart.0 * share, self.mean.1 + apart.1 * share),
-            products: self.products
-                + later.products
-                + apart.0 * apart.1 * share * self.count as f64,
-        }
-    }
-
-    pub fn covariance(self, sample: bool) -> RawBson {
-        match self.count - u64::from(sample && self.count > 0) {
-            0 => RawBson::Null,
-            divisor => RawBson::Double(self.products / divisor as f64),
+    pub fn value(self, unit: Option<TimeUnit>) -> RawBson {
+        let sum = self.sum.value();
+        match Numeric::of(sum.as_raw_bson_ref()).zip(unit_millis(unit)) {
+            Some((sum, millis)) => sum.divide(millis).into(),
+            None => sum,
         }
     }
 }
 
-/// Nulls between two numbers lie on the line between them; others stay.
-pub(super) fn linear_fill(
-    values: &[RawBson],
-    partition: &Partition,
-) -> Result<Vec<RawBson>, DocumentError> {
-    let place = |index: usize| {
-        let value = partition.sort_values[index].as_raw_bson_ref();
-        match value {
-            RawBsonRef::DateTime(date) => Ok(date.timestamp_millis() as f64),
-            _ => measure(value, None),
+fn term(number: Numeric) -> Stretch {
+    StretchKind::Sum.of(Some(RawBson::from(number).as_raw_bson_ref()))
+}
+
+/// `$expMovingAvg`. Like MongoDB, it computes in decimal whatever the input types.
+#[derive(Default)]
+pub(super) struct MovingAverage {
+    average: Option<Decimal>,
+    has_decimals: bool,
+}
+
+impl MovingAverage {
+    /// The weight of a new value for the option `N`.
+    pub fn alpha_of_periods(n: i64) -> Decimal {
+        let periods = decimal::add(Decimal::from_integer(n), Decimal::from_integer(1));
+        decimal::divide(Decimal::from_integer(2), periods)
+    }
+
+    /// The average after `value`, which is ignored unless it is a number.
+    pub fn next(&mut self, value: &RawBson, alpha: Decimal) -> RawBson {
+        if let Some(number) = Numeric::of(value.as_raw_bson_ref()) {
+            self.has_decimals |= matches!(number, Numeric::Decimal(_));
+            let number = number.as_decimal();
+            let rest = decimal::add(Decimal::from_integer(1), decimal::negate(alpha));
+            self.average = Some(self.average.map_or(number, |last| {
+                decimal::add(
+                    decimal::multiply(number, alpha),
+                    decimal::multiply(last, rest),
+                )
+            }));
         }
-    };
-    let mut filled = values.to_vec();
-    let mut last: Option<usize> = None;
-    for index in 0..values.len() {
-        let Some(right) = number(&values[index]) else {
-            if values[index] != RawBson::Null {
-                return Err(DocumentError::type_mismatch(
-                    "Value to be filled must be numeric or nullish",
+        match self.average.map(Numeric::Decimal) {
+            None => RawBson::Null,
+            Some(average) if self.has_decimals => average.into(),
+            Some(average) => RawBson::Double(average.as_double()),
+        }
+    }
+}
+
+/// `$linearFill`: nulls between two numbers are interpolated, others stay null.
+#[derive(Default)]
+pub(super) struct LinearFill {
+    previous_x: Option<Quantity>,
+    /// The last point that had a number.
+    left: Option<Point>,
+    /// The slope across the current gap once it is known; `Some(None)` if no number follows.
+    slope: Option<Option<Numeric>>,
+}
+
+impl LinearFill {
+    /// The value for `index`; must be called for each document in order.
+    pub fn next(
+        &mut self,
+        input: &Expression,
+        partition: &mut Partition,
+        index: usize,
+    ) -> Result<RawBson, DocumentError> {
+        let (x, y) = LinearFill::read(input, partition, index)?;
+        if let Some(previous) = self.previous_x.replace(x) {
+            if previous.is_date != x.is_date {
+                let message = "The sortBy field of $linearFill must not mix numbers and dates";
+                return Err(DocumentError::type_mismatch(message));
+            }
+            if subtract(x.number, previous.number).is_zero() {
+                return Err(DocumentError::location(
+                    6_050_106,
+                    "There can be no repeated values in the sort field in the same partition",
                 ));
             }
-            continue;
-        };
-        if let Some(from) = last.filter(|from| index - from > 1) {
-            let left = number(&values[from])
-                .expect("remembered as a number")
-                .as_double();
-            let (start, end) = (place(from)?, place(index)?);
-            for (gap, slot) in filled.iter_mut().enumerate().take(index).skip(from + 1) {
-                let share = (place(gap)? - start) / (end - start);
-                *slot = RawBson::Double(left + (right.as_double() - left) * share);
-            }
         }
-        last = Some(index);
+        if let Some(y) = y {
+            (self.left, self.slope) = (Some(Point { x: x.number, y }), None);
+            return Ok(y.into());
+        }
+        let Some(left) = self.left else {
+            return Ok(RawBson::Null);
+        };
+        if self.slope.is_none() {
+            let right = LinearFill::next_point(input, partition, index + 1)?;
+            self.slope = Some(right.and_then(|right| left.slope_to(right)));
+        }
+        let on_line = |slope| add(left.y, multiply(slope, subtract(x.number, left.x))).into();
+        Ok(self.slope.flatten().map_or(RawBson::Null, on_line))
     }
-    Ok(filled)
+
+    fn next_point(
+        input: &Expression,
+        partition: &mut Partition,
+        mut index: usize,
+    ) -> Result<Option<Point>, DocumentError> {
+        while partition.has(index)? {
+            if let (x, Some(y)) = LinearFill::read(input, partition, index)? {
+                return Ok(Some(Point { x: x.number, y }));
+            }
+            index += 1;
+        }
+        Ok(None)
+    }
+
+    fn read(
+        input: &Expression,
+        partition: &mut Partition,
+        index: usize,
+    ) -> Result<(Quantity, Option<Numeric>), DocumentError> {
+        let value = input_value(input, partition, index)?;
+        let y = Numeric::of(value.as_raw_bson_ref());
+        if y.is_none() && value != RawBson::Null {
+            return Err(DocumentError::type_mismatch(format!(
+                "Value to be filled must be numeric or nullish, but found {}",
+                type_name(&value)
+            )));
+        }
+        let place = partition.sort_value(index)?;
+        let x = Quantity::of(&place).ok_or_else(|| {
+            DocumentError::type_mismatch(format!(
+                "Value of the sortBy field must be numeric or a date, but found {}",
+                type_name(&place)
+            ))
+        })?;
+        Ok((x, y))
+    }
+}
+
+/// The value of an expression; missing and undefined become null.
+pub(super) fn input_value(
+    input: &Expression,
+    partition: &mut Partition,
+    index: usize,
+) -> Result<RawBson, DocumentError> {
+    Ok(match partition.evaluate(input, index)? {
+        None | Some(RawBson::Undefined) => RawBson::Null,
+        Some(value) => value,
+    })
 }

@@ -1,86 +1,112 @@
-//! Windows that move along a partition: each position is looked at twice at most, however wide the
-//! windows are.
+//! Aggregation over a window that moves forward, with two stacks and no inverse operation, so that
+//! rounding errors do not accumulate.
 //!
-//! The window is kept as two halves. For every position of the earlier half there is what is known
-//! from there to its end; the later half grows at its end. When the earlier half is used up, the
-//! later one is taken apart to become it.
+//! The window has two halves. The later half is one summary that grows at its end. The earlier half
+//! is a stack of summaries, each from some position to the end of that half; when it is used up,
+//! the whole window becomes the earlier half. For a wide window the stack holds only every √n-th
+//! position and the gaps are filled when they are reached, so memory is O(√n) and each position is
+//! read O(log log n) times.
 
 use std::ops::Range;
 
 use document::DocumentError;
 
-/// Where windows are put together from.
-pub(super) struct SlidingWindow<T, Of, Join> {
-    /// What is known of one position.
-    of: Of,
-    /// What is known of two neighbouring stretches together.
-    join: Join,
-    window: Range<usize>,
-    /// From each position of the earlier half to its end, the first position last.
-    earlier: Vec<T>,
-    later: Option<T>,
+/// A gap of up to this many positions gets a summary for each.
+const DENSE_POSITIONS_MAX: usize = 32;
+
+/// The aggregate of consecutive positions.
+pub(super) trait Summary: Clone {
+    /// The memory that it holds.
+    fn bytes(&self) -> usize {
+        size_of::<Self>()
+    }
 }
 
-impl<T, Of, Join> SlidingWindow<T, Of, Join>
-where
-    T: Clone,
-    Of: Fn(usize) -> Result<T, DocumentError>,
-    Join: Fn(&T, &T) -> T,
-{
-    pub fn new(of: Of, join: Join) -> Self {
+/// See the module documentation.
+pub(super) struct SlidingWindow<T> {
+    /// The start of each summary, the first position last.
+    earlier: Vec<(usize, T)>,
+    earlier_bytes: usize,
+    /// Where the later half begins.
+    middle: usize,
+    later: Option<T>,
+    end: usize,
+}
+
+impl<T: Summary> SlidingWindow<T> {
+    pub fn new() -> Self {
         SlidingWindow {
-            of,
-            join,
-            window: 0..0,
             earlier: Vec::new(),
+            earlier_bytes: 0,
+            middle: 0,
             later: None,
+            end: 0,
         }
     }
 
-    /// What is known of the positions of a window; `None` if it has none. Quick where neither end
-    /// moves back.
-    pub fn over(&mut self, window: Range<usize>) -> Result<Option<T>, DocumentError> {
-        if window.is_empty() {
-            return Ok(None);
+    /// The summary of `window`, or `None` if it is empty. Neither end may move back. `of`
+    /// summarizes one position and is only called inside the window; `join` combines adjacent
+    /// summaries.
+    pub fn over(
+        &mut self,
+        window: Range<usize>,
+        mut of: impl FnMut(usize) -> Result<T, DocumentError>,
+        join: impl Fn(&T, &T) -> T,
+    ) -> Result<Option<T>, DocumentError> {
+        assert!(self.end <= window.end, "a window only moves forward");
+        while let Some((_, left)) = self.earlier.pop_if(|(start, _)| *start < window.start) {
+            self.earlier_bytes -= left.bytes();
         }
-        let moves_on = window.start >= self.window.start && window.end >= self.window.end;
-        if !moves_on || window.start >= self.window.end {
-            self.earlier.clear();
-            self.later = None;
-            self.window = window.start..window.start;
+        if window.start > self.middle {
+            (self.middle, self.end, self.later) = (window.end, window.end, None);
         }
-        for position in self.window.end..window.end {
-            let one = (self.of)(position)?;
+        for position in self.end..window.end {
+            let one = of(position)?;
             self.later = Some(match &self.later {
-                Some(later) => (self.join)(later, &one),
+                Some(later) => join(later, &one),
                 None => one,
             });
         }
-        self.window.end = window.end;
-        let gone = window.start - self.window.start;
-        if gone > 0 && gone >= self.earlier.len() {
-            self.turn(window.start)?;
-        } else {
-            self.earlier.truncate(self.earlier.len() - gone);
-        }
-        self.window.start = window.start;
+        self.end = window.end;
+        self.extend_earlier(window.start, of, &join)?;
         Ok(match (self.earlier.last(), &self.later) {
-            (Some(earlier), Some(later)) => Some((self.join)(earlier, later)),
-            (earlier, later) => earlier.or(later.as_ref()).cloned(),
+            (Some((_, earlier)), Some(later)) => Some(join(earlier, later)),
+            (Some((_, earlier)), None) => Some(earlier.clone()),
+            (None, later) => later.clone(),
         })
     }
 
-    /// Makes all from `start` on the earlier half.
-    fn turn(&mut self, start: usize) -> Result<(), DocumentError> {
-        self.earlier.clear();
-        self.later = None;
-        for position in (start..self.window.end).rev() {
-            let one = (self.of)(position)?;
-            let joined = match self.earlier.last() {
-                Some(rest) => (self.join)(&one, rest),
+    /// The memory that the summaries hold.
+    pub fn bytes(&self) -> usize {
+        self.earlier_bytes + self.later.as_ref().map_or(0, Summary::bytes)
+    }
+
+    /// Makes the summary from `start` the top of the stack.
+    fn extend_earlier(
+        &mut self,
+        start: usize,
+        mut of: impl FnMut(usize) -> Result<T, DocumentError>,
+        join: impl Fn(&T, &T) -> T,
+    ) -> Result<(), DocumentError> {
+        let gap = start..self.earlier.last().map_or(self.middle, |(start, _)| *start);
+        let stride = match gap.len() {
+            0..=DENSE_POSITIONS_MAX => 1,
+            positions => positions.isqrt(),
+        };
+        let mut unstacked = None;
+        for position in gap.rev() {
+            let one = of(position)?;
+            let joined = match unstacked.as_ref().or(self.earlier.last().map(|top| &top.1)) {
+                Some(rest) => join(&one, rest),
                 None => one,
             };
-            self.earlier.push(joined);
+            if (position - start).is_multiple_of(stride) {
+                self.earlier_bytes += joined.bytes();
+                self.earlier.push((position, joined));
+                unstacked = None;
+            } else {
+                unstacked = Some(joined);
+            }
         }
         Ok(())
     }
@@ -88,46 +114,47 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-
     use proptest::prelude::*;
 
     use super::*;
 
+    impl Summary for Vec<usize> {}
+    impl Summary for usize {}
+
     proptest! {
         #[test]
-        fn windows_hold_what_stands_in_them_in_order(
-            steps in prop::collection::vec((0usize..4, 0usize..4), 0..60), goes_back in any::<bool>(),
+        fn a_summary_covers_its_window_in_order(
+            steps in prop::collection::vec((0usize..4, 0usize..4), 0..60), width in 0usize..100,
         ) {
-            let mut sliding = SlidingWindow::new(
-                |position| Ok(vec![position]),
-                |left: &Vec<usize>, right: &Vec<usize>| [left.clone(), right.clone()].concat(),
-            );
-            let (mut start, mut end) = (0, 0);
-            for (number, (first, last)) in steps.into_iter().enumerate() {
-                (start, end) = (start + first, end + last);
-                if goes_back && number % 7 == 6 {
-                    start /= 2;
-                }
-                let window = start..end.max(start);
-                let expected: Vec<usize> = window.clone().collect();
-                let found = sliding.over(window).expect("nothing fails");
-                prop_assert_eq!(found.unwrap_or_default(), expected);
+            let mut sliding = SlidingWindow::new();
+            let (mut start, mut end) = (0, width);
+            for (first, last) in steps {
+                (start, end) = (start + first, (end + last).max(start + first));
+                let of = |position| {
+                    assert!((start..end).contains(&position));
+                    Ok(vec![position])
+                };
+                let join = |left: &Vec<usize>, right: &Vec<usize>| [&left[..], right].concat();
+                let found = sliding.over(start..end, of, join).expect("nothing fails");
+                prop_assert_eq!(found.unwrap_or_default(), Vec::from_iter(start..end));
             }
         }
     }
 
     #[test]
-    fn every_position_is_looked_at_twice_at_most() {
-        let looks = Cell::new(0);
-        let of = |position: usize| {
-            looks.set(looks.get() + 1);
-            Ok(position)
-        };
-        let mut sliding = SlidingWindow::new(of, |left: &usize, right: &usize| left + right);
-        for index in 0..10_000 {
-            sliding.over(index..index + 1_000).expect("nothing fails");
+    fn a_wide_window_takes_few_reads_and_little_memory() {
+        let (mut sliding, mut reads) = (SlidingWindow::new(), 0);
+        for index in 0..30_000 {
+            let of = |_| {
+                reads += 1;
+                Ok(1)
+            };
+            let count = sliding.over(index..index + 10_000, of, |left: &usize, right| {
+                left + right
+            });
+            assert_eq!(count, Ok(Some(10_000)));
+            assert!(sliding.bytes() <= 200 * size_of::<usize>());
         }
-        assert!(looks.get() <= 2 * 11_000, "{}", looks.get());
+        assert!(reads <= 4 * 40_000, "{reads}");
     }
 }

@@ -1,0 +1,89 @@
+//! The execution that `$lookup` and `$graphLookup` share: the matches of each document become an
+//! array in it, or, if an `$unwind` of that array follows, stream through without being collected.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use bson::RawArrayBuf;
+use bson::raw::{RawBsonRef, RawDocument};
+use document::DocumentError;
+use document::path::{Path, split_first};
+
+use crate::aggregation::nested_field::with_field;
+use crate::aggregation::stage::{RunStage, Stage, flat_map, map};
+use crate::aggregation::unwinding::Unwinding;
+use crate::context::DocumentStream;
+
+/// Finds the documents that are joined to an input document.
+pub(super) trait Matcher: Debug + Send + Sync {
+    /// The matches, read as they are pulled.
+    fn stream(self: Arc<Self>, document: &RawDocument) -> Result<DocumentStream, DocumentError>;
+
+    /// All matches; fails if they exceed the stage's size limit.
+    fn array(self: Arc<Self>, document: &RawDocument) -> Result<RawArrayBuf, DocumentError>;
+}
+
+/// A stage that stores the matches at `target`.
+pub(super) fn stage(matcher: impl Matcher + 'static, target: &str) -> Stage {
+    Stage::Other(Box::new(Join {
+        matcher: Arc::new(matcher),
+        target: Path::parse(target),
+    }))
+}
+
+#[derive(Debug)]
+struct Join {
+    matcher: Arc<dyn Matcher>,
+    target: Path,
+}
+
+impl RunStage for Join {
+    fn run(&self, input: DocumentStream) -> DocumentStream {
+        let (matcher, target) = (Arc::clone(&self.matcher), self.target.clone());
+        map(input, move |document| {
+            let found = Arc::clone(&matcher).array(&document)?;
+            let found = Some(RawBsonRef::Array(&found));
+            Ok(with_field(&document, &target, found))
+        })
+    }
+
+    fn origin(&self, path: &str) -> Option<String> {
+        let is_spared = split_first(path).0 != split_first(self.target.as_str()).0;
+        is_spared.then(|| path.to_owned())
+    }
+
+    fn gives_one_for_each(&self) -> bool {
+        true
+    }
+
+    fn fused_with(&self, next: &dyn RunStage) -> Option<Box<dyn RunStage>> {
+        let unwinding = next.unwinding()?;
+        if unwinding.path.as_str() != self.target.as_str() {
+            return None;
+        }
+        Some(Box::new(UnwoundJoin {
+            matcher: Arc::clone(&self.matcher),
+            unwinding: Arc::clone(unwinding),
+        }))
+    }
+}
+
+#[derive(Debug, Clone)]
+struct UnwoundJoin {
+    matcher: Arc<dyn Matcher>,
+    unwinding: Arc<Unwinding>,
+}
+
+impl RunStage for UnwoundJoin {
+    fn run(&self, input: DocumentStream) -> DocumentStream {
+        let UnwoundJoin { matcher, unwinding } = self.clone();
+        flat_map(input, move |document| {
+            let matches = Arc::clone(&matcher).stream(&document)?;
+            Ok(unwinding.of_matches(&document, matches))
+        })
+    }
+
+    fn is_stateless(&self) -> bool {
+        true
+    }
+}

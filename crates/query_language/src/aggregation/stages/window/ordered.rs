@@ -1,0 +1,256 @@
+//! Window functions that pick from the window's values in some order: `$push`, `$addToSet`, the
+//! `$firstN`, `$minN` and `$top` families, and percentiles. As in MongoDB, these values must fit in
+//! memory; a window that only grows keeps just those that can still be in a result.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use bson::raw::{RawBson, RawBsonRef};
+use document::number::Numeric;
+use document::{DocumentError, raw};
+
+use super::partition::Partition;
+use crate::accumulators::{Kind, Which};
+use crate::aggregation::accumulated_field::AccumulatedField;
+use crate::expression::bytes_of;
+use crate::interruption;
+
+/// The sort key of a value, then the index of its document.
+type Place = (Vec<u8>, usize);
+
+/// The values of a window, except for percentiles.
+pub(super) struct OrderedValues {
+    pick: Pick,
+    n: usize,
+    values: BTreeMap<Place, RawBson>,
+    /// The places in document order, for removal; `None` if the window only grows.
+    arrivals: Option<VecDeque<Place>>,
+    end: usize,
+    bytes: usize,
+}
+
+#[derive(Clone, Copy)]
+enum Pick {
+    All,
+    Distinct,
+    /// `n` by position or by value.
+    Some(Which),
+    /// `n` by `sortBy`.
+    Sorted(Which),
+}
+
+impl OrderedValues {
+    pub fn new(field: &AccumulatedField, only_grows: bool) -> Result<Self, DocumentError> {
+        let pick = match (field.kind(), field.name()) {
+            (Kind::Some(which), _) => Pick::Some(which),
+            (Kind::Top(which) | Kind::TopN(which), _) => Pick::Sorted(which),
+            (_, "$push") => Pick::All,
+            (_, "$addToSet") => Pick::Distinct,
+            (_, name) => {
+                let message = format!("{name} is not supported over a moving window");
+                return Err(DocumentError::failed_to_parse(message));
+            }
+        };
+        Ok(OrderedValues {
+            pick,
+            n: field.n(RawBsonRef::Null)?,
+            values: BTreeMap::new(),
+            arrivals: (!only_grows).then(VecDeque::new),
+            end: 0,
+            bytes: 0,
+        })
+    }
+
+    /// The result for `window`, neither end of which may move back.
+    pub fn over(
+        &mut self,
+        window: Range<usize>,
+        field: &AccumulatedField,
+        partition: &mut Partition,
+    ) -> Result<RawBson, DocumentError> {
+        while let Some(arrivals) = &mut self.arrivals
+            && arrivals.front().is_some_and(|it| it.1 < window.start)
+        {
+            let place = arrivals.pop_front().expect("checked above");
+            self.remove(&place);
+        }
+        for index in self.end.max(window.start)..window.end {
+            if let Some((key, value)) = self.entry(field, partition, index)? {
+                self.insert((key, index), value);
+                field.check_memory(self.bytes)?;
+            }
+        }
+        self.end = window.end;
+        let picked = self.picked();
+        interruption::count(picked.len())?;
+        Ok(match field.kind() {
+            Kind::Top(_) => picked.first().map_or(RawBson::Null, |&only| only.clone()),
+            _ => RawBson::Array(raw::array_of(picked.iter().map(|it| it.as_raw_bson_ref()))),
+        })
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The key and value of a document; `None` if it does not take part.
+    fn entry(
+        &self,
+        field: &AccumulatedField,
+        partition: &mut Partition,
+        index: usize,
+    ) -> Result<Option<(Vec<u8>, RawBson)>, DocumentError> {
+        let value = partition.evaluate(field.argument(), index)?;
+        let by_value = |value: RawBson| (field.order().key(value.as_raw_bson_ref()), value);
+        Ok(match self.pick {
+            Pick::All => value.map(|value| (Vec::new(), value)),
+            Pick::Distinct => value.map(by_value),
+            Pick::Some(Which::First | Which::Last) => {
+                Some((Vec::new(), value.unwrap_or(RawBson::Null)))
+            }
+            Pick::Some(_) => value
+                .filter(|value| !matches!(value, RawBson::Null | RawBson::Undefined))
+                .map(by_value),
+            Pick::Sorted(_) => {
+                let key = field.sort_key(partition.document(index)?)?;
+                Some((key, value.unwrap_or(RawBson::Null)))
+            }
+        })
+    }
+
+    fn insert(&mut self, place: Place, value: RawBson) {
+        if let Some(arrivals) = &mut self.arrivals {
+            arrivals.push_back(place.clone());
+        } else if !self.make_room(&place.0) {
+            return;
+        }
+        self.bytes += entry_bytes(&place, &value);
+        self.values.insert(place, value);
+    }
+
+    /// For a window that only grows: whether a new value with this key belongs in the result. If
+    /// so, the value that it displaces is removed.
+    fn make_room(&mut self, key: &[u8]) -> bool {
+        let mut places = self.values.keys();
+        let displaced = match self.pick {
+            Pick::All => return true,
+            Pick::Distinct => {
+                let equal = (key.to_vec(), 0)..(key.to_vec(), usize::MAX);
+                return self.values.range(equal).next().is_none();
+            }
+            _ if self.values.len() < self.n => return true,
+            Pick::Some(which) | Pick::Sorted(which) => match which {
+                Which::First => None,
+                Which::Last => places.next(),
+                Which::Least => places.next_back().filter(|worst| *key < *worst.0),
+                Which::Greatest => places.next().filter(|worst| *key > *worst.0),
+            },
+        };
+        let displaced = displaced.cloned();
+        displaced.inspect(|place| self.remove(place)).is_some()
+    }
+
+    fn remove(&mut self, place: &Place) {
+        let value = self.values.remove(place).expect("it was inserted");
+        self.bytes -= entry_bytes(place, &value);
+    }
+
+    fn picked(&self) -> Vec<&RawBson> {
+        let values = self.values.values();
+        match self.pick {
+            Pick::All => values.collect(),
+            Pick::Distinct => {
+                let next = |(place, _): &(&Place, _)| {
+                    self.values.range((place.0.clone(), usize::MAX)..).next()
+                };
+                let firsts = std::iter::successors(self.values.first_key_value(), next);
+                firsts.map(|(_, value)| value).collect()
+            }
+            Pick::Some(Which::First | Which::Least) | Pick::Sorted(Which::First | Which::Least) => {
+                values.take(self.n).collect()
+            }
+            Pick::Some(Which::Greatest) => values.rev().take(self.n).collect(),
+            Pick::Some(Which::Last) | Pick::Sorted(_) => {
+                let mut last: Vec<&RawBson> = values.rev().take(self.n).collect();
+                last.reverse();
+                last
+            }
+        }
+    }
+}
+
+fn entry_bytes(place: &Place, value: &RawBson) -> usize {
+    let places = 2 * (size_of::<Place>() + place.0.len());
+    places + size_of::<RawBson>() + bytes_of(value.as_raw_bson_ref())
+}
+
+/// The numbers of a window, for `$median` and `$percentile`.
+pub(super) struct Percentiles {
+    sorted: Vec<f64>,
+    /// The numbers with their documents' indexes, for removal; `None` if the window only grows.
+    arrivals: Option<VecDeque<(usize, f64)>>,
+    end: usize,
+}
+
+impl Percentiles {
+    pub fn new(only_grows: bool) -> Percentiles {
+        Percentiles {
+            sorted: Vec::new(),
+            arrivals: (!only_grows).then(VecDeque::new),
+            end: 0,
+        }
+    }
+
+    /// The result for `window`, neither end of which may move back.
+    pub fn over(
+        &mut self,
+        window: Range<usize>,
+        field: &AccumulatedField,
+        partition: &mut Partition,
+    ) -> Result<RawBson, DocumentError> {
+        while let Some(arrivals) = &mut self.arrivals
+            && let Some(&(_, number)) = arrivals.front().filter(|it| it.0 < window.start)
+        {
+            arrivals.pop_front();
+            let place = self.place_of(number)?;
+            self.sorted.remove(place);
+        }
+        for index in self.end.max(window.start)..window.end {
+            let value = partition.evaluate(field.argument(), index)?;
+            let number = value.and_then(|value| Numeric::of(value.as_raw_bson_ref()));
+            if let Some(number) = number.map(Numeric::as_double).filter(|it| !it.is_nan()) {
+                let place = self.place_of(number)?;
+                self.sorted.insert(place, number);
+                if let Some(arrivals) = &mut self.arrivals {
+                    arrivals.push_back((index, number));
+                }
+                field.check_memory(self.bytes())?;
+            }
+        }
+        self.end = window.end;
+        let at = |p: f64| {
+            let rank = ((self.sorted.len() as f64 * p).ceil() as usize).saturating_sub(1);
+            let found = self.sorted.get(rank);
+            found.map_or(RawBsonRef::Null, |number| RawBsonRef::Double(*number))
+        };
+        Ok(match field.kind() {
+            Kind::Median => raw::owned(at(0.5)),
+            _ => RawBson::Array(raw::array_of(field.percentiles().iter().copied().map(at))),
+        })
+    }
+
+    pub fn bytes(&self) -> usize {
+        let arrivals = self.arrivals.as_ref().map_or(0, VecDeque::len);
+        self.sorted.len() * size_of::<f64>() + arrivals * size_of::<(usize, f64)>()
+    }
+
+    /// The first position of `number`. Counts the work of moving the numbers after it.
+    fn place_of(&self, number: f64) -> Result<usize, DocumentError> {
+        const NUMBERS_PER_STEP: usize = 64;
+        let place = self
+            .sorted
+            .partition_point(|it| it.total_cmp(&number).is_lt());
+        interruption::count((self.sorted.len() - place) / NUMBERS_PER_STEP)?;
+        Ok(place)
+    }
+}

@@ -27,6 +27,6 @@ pub const RESERVED_TRANSACTIONS: usize = OPEN_TRANSACTIONS_MAX / 16;
 /// A client with fewer open transactions than this may use the reserve.
 pub const FEW_TRANSACTIONS: usize = RESERVED_TRANSACTIONS / 4;
 /// What one transaction may hold in memory.
-pub const TRANSACTION_MEMORY_BYTES_MAX: usize = 2 * TRANSACTION_BYTES_MAX;
+pub const TRANSACTION_MEMORY_BYTES_MAX: usize = 4 * TRANSACTION_BYTES_MAX;
 /// For so long this member itself remembers how a transaction ended. The log does for longer.
 pub const ENDED_TRANSACTION_KEPT: Duration = Duration::from_secs(60);

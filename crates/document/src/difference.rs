@@ -1,8 +1,8 @@
-//! What an update has done to a document, field by field, as change streams tell it: fields that
-//! have another value by their dotted paths, fields that are gone, arrays that were cut.
+//! The dotted paths of an update's change event: fields with new values, removed fields and
+//! truncated arrays.
 //!
-//! Follows from the two documents alone, so a field that was set to the value it had is not in it.
-//! An array is told whole where that is shorter.
+//! Log entries before the third edition compute them by comparing the two documents, as this module
+//! does. Later entries record what the update wrote, from which readers derive the same structure.
 //!
 //! Time and size are linear in the two documents. A dotted path repeats the names above it, so paths
 //! have a budget; a difference that exceeds it reports the changed top-level fields whole.

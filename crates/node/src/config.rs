@@ -89,6 +89,13 @@ pub const FEATURE_LEVEL_MEMBERSHIP: u32 = 2;
 
 // Which levels read which commands is told where commands are written.
 const _: () = assert!(FEATURE_LEVEL >= state_machine::COMMAND_FEATURE_LEVEL);
+// The largest commit must fit one frame, together with the entries that are batched before it.
+const _: () = assert!(
+    state_machine::limits::TRANSACTION_BYTES_MAX
+        + state_machine::limits::TRANSACTION_EVENT_BYTES_MAX
+        + 2 * peer_transport::frame::BATCH_BYTES_TARGET
+        < peer_transport::frame::BODY_BYTES_MAX
+);
 
 /// Most proposals and reads that may wait for the core thread.
 pub const INBOX_ITEMS_MAX: usize = 16_384;

@@ -9,15 +9,21 @@
 //! ```
 
 mod decoder;
+mod description;
+mod pending;
 
-use bson::{RawBson, RawDocument, RawDocumentBuf};
+use bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::Edition;
 use document::difference::Difference;
+use query_language::update::Diff;
 
 use crate::catalog::{CollectionEntry, Namespace};
 use crate::command::{DecodeError, Input, Output, SessionStamp};
 
 pub use decoder::ChangeDecoder;
+pub use description::UpdateDescription;
+pub(crate) use description::{DocumentWrite, UpdateForm};
+pub(crate) use pending::{PendingEvent, PendingEvents};
 
 const VERSION: u8 = 1;
 /// Before the third edition, paths in an update's difference had no budget. Such entries keep their
@@ -60,7 +66,7 @@ pub enum ChangeKind {
         /// Its `_id`.
         id: RawBson,
         /// Which, and how.
-        difference: Difference,
+        difference: UpdateDescription,
         /// The document before and after, where the collection keeps them.
         images: Option<Box<(RawDocumentBuf, RawDocumentBuf)>>,
     },
@@ -116,6 +122,7 @@ pub enum ChangeKind {
 mod kind {
     pub(super) const COLLECTION: u8 = 0;
     pub(super) const INSERT: u8 = 1;
+    /// With dotted paths.
     pub(super) const UPDATE: u8 = 2;
     pub(super) const REPLACE: u8 = 3;
     pub(super) const DELETE: u8 = 4;
@@ -126,6 +133,8 @@ mod kind {
     pub(super) const RENAME: u8 = 9;
     pub(super) const CREATE_INDEXES: u8 = 10;
     pub(super) const DROP_INDEXES: u8 = 11;
+    /// With a nested diff; from the third edition on.
+    pub(super) const UPDATE_DIFF: u8 = 12;
 }
 
 /// How many changes of each sort an entry has made.
@@ -145,7 +154,7 @@ impl ChangeCounts {
     fn add(&mut self, kind: u8) {
         match kind {
             kind::INSERT => self.inserted += 1,
-            kind::UPDATE | kind::REPLACE => self.updated += 1,
+            kind::UPDATE | kind::UPDATE_DIFF | kind::REPLACE => self.updated += 1,
             kind::DELETE => self.deleted += 1,
             _ => self.others += 1,
         }
@@ -162,11 +171,8 @@ pub(crate) struct ChangeRecord {
     /// The collection that the last change was in.
     collection: Option<u32>,
     transaction: Option<SessionStamp>,
-    /// Whoever writes documents tells what became of them himself.
-    is_silent: bool,
-    /// The keys of the documents that are written, in their order, where those are asked for
-    /// instead.
-    keys: Option<Vec<Vec<u8>>>,
+    /// Set while a statement of an open transaction is evaluated; receives its events instead.
+    pending: Option<PendingEvents>,
 }
 
 impl ChangeRecord {
@@ -183,32 +189,36 @@ impl ChangeRecord {
         self.output.bytes.len()
     }
 
-    /// Notes only in which order documents are written.
-    pub(crate) fn of_keys() -> ChangeRecord {
+    /// For a statement of an open transaction.
+    pub(crate) fn pending() -> ChangeRecord {
         ChangeRecord {
-            is_silent: true,
-            keys: Some(Vec::new()),
+            pending: Some(PendingEvents::default()),
             ..ChangeRecord::default()
         }
     }
 
-    /// The keys of the documents that were written, in their order.
-    pub(crate) fn into_keys(self) -> Vec<Vec<u8>> {
-        self.keys.unwrap_or_default()
+    /// The events of such a statement.
+    pub(crate) fn into_pending(self) -> PendingEvents {
+        self.pending.unwrap_or_default()
     }
 
-    /// A document was written; whether it is to be told what became of it.
-    pub(crate) fn wants(&mut self, key: &[u8]) -> bool {
-        if let Some(keys) = &mut self.keys {
-            keys.push(key.to_vec());
+    /// Reports a write to the document at `key`. Ignored in a commit, which records its own events.
+    pub(crate) fn written(
+        &mut self,
+        collection: &CollectionEntry,
+        key: &[u8],
+        write: DocumentWrite<'_>,
+    ) {
+        if let Some(pending) = &mut self.pending {
+            pending.write(collection, key, write);
+        } else if self.transaction.is_none() {
+            self.record(collection, write);
         }
-        !self.is_silent
     }
 
     /// The changes are those of a transaction.
     pub(crate) fn of_transaction(&mut self, session: SessionStamp) {
         self.transaction = Some(session);
-        self.is_silent = true;
     }
 
     fn begin(&mut self, collection: &CollectionEntry, kind: u8) -> &mut Output {
@@ -231,47 +241,77 @@ impl ChangeRecord {
         self.begin(collection, kind::INSERT).document(document);
     }
 
-    /// `is_whole`: the client gave the new document, not changes of the old one.
+    /// Records a write, with its images if the collection keeps them.
+    pub(crate) fn record(&mut self, collection: &CollectionEntry, write: DocumentWrite<'_>) {
+        let image = |document| collection.rules.keeps_images.then_some(document);
+        match write {
+            DocumentWrite::Insert(after) => self.insert(collection, after),
+            DocumentWrite::Delete(before) => self.delete(collection, id_of(before), image(before)),
+            DocumentWrite::Update(before, after, form) => {
+                let images = image(before).map(|before| (before, after));
+                let compared =
+                    matches!(form, UpdateForm::Compared).then(|| self.compare(before, after));
+                if let UpdateForm::Diff(diff) = form {
+                    self.update(collection, id_of(before), &diff, images);
+                } else if let Some(difference) = compared.flatten() {
+                    let output = self.begin(collection, kind::UPDATE);
+                    output.value(id_of(before));
+                    write_difference(output, &difference);
+                    write_images(output, images);
+                } else {
+                    self.replace(collection, image(before), after);
+                }
+            }
+        }
+    }
+
+    fn compare(&self, before: &RawDocument, after: &RawDocument) -> Option<Difference> {
+        if self.edition >= Edition::Third {
+            return Difference::between(before, after);
+        }
+        let allowance = UNBUDGETED_RECORD_BYTES.saturating_sub(self.bytes());
+        Difference::with_allowance(before, after, allowance)
+    }
+
+    pub(crate) fn update(
+        &mut self,
+        collection: &CollectionEntry,
+        id: RawBsonRef<'_>,
+        diff: &Diff,
+        images: Option<(&RawDocument, &RawDocument)>,
+    ) {
+        let output = self.begin(collection, kind::UPDATE_DIFF);
+        output.value(id);
+        output.document(diff.as_document());
+        write_images(output, images);
+    }
+
     pub(crate) fn replace(
         &mut self,
         collection: &CollectionEntry,
-        before: &RawDocument,
+        pre_image: Option<&RawDocument>,
         after: &RawDocument,
-        is_whole: bool,
     ) {
-        let keeps_images = collection.rules.keeps_images;
-        let difference = if is_whole {
-            None
-        } else if self.edition >= Edition::Third {
-            Difference::between(before, after)
-        } else {
-            let allowance = UNBUDGETED_RECORD_BYTES.saturating_sub(self.bytes());
-            Difference::with_allowance(before, after, allowance)
-        };
-        let Some(difference) = difference else {
-            let output = self.begin(collection, kind::REPLACE);
-            output.document(after);
-            output.optional(keeps_images.then_some(before), Output::document);
-            return;
-        };
-        let output = self.begin(collection, kind::UPDATE);
-        write_id(output, before);
-        write_difference(output, &difference);
-        let images = keeps_images.then_some((before, after));
-        output.optional(images, |output, (before, after)| {
-            output.document(before);
-            output.document(after);
-        });
+        let output = self.begin(collection, kind::REPLACE);
+        output.document(after);
+        output.optional(pre_image, Output::document);
     }
 
-    pub(crate) fn delete(&mut self, collection: &CollectionEntry, before: &RawDocument) {
-        let keeps_images = collection.rules.keeps_images;
+    pub(crate) fn delete(
+        &mut self,
+        collection: &CollectionEntry,
+        id: RawBsonRef<'_>,
+        pre_image: Option<&RawDocument>,
+    ) {
         let output = self.begin(collection, kind::DELETE);
-        write_id(output, before);
-        output.optional(keeps_images.then_some(before), Output::document);
+        output.value(id);
+        output.optional(pre_image, Output::document);
     }
 
     pub(crate) fn create(&mut self, collection: &CollectionEntry) {
+        if let Some(pending) = &mut self.pending {
+            return pending.create(collection);
+        }
         self.begin(collection, kind::CREATE)
             .document(&collection.options);
     }
@@ -334,9 +374,16 @@ impl ChangeRecord {
     }
 }
 
-fn write_id(output: &mut Output, document: &RawDocument) {
+fn id_of(document: &RawDocument) -> RawBsonRef<'_> {
     let id = document.get("_id").ok().flatten();
-    output.value(id.unwrap_or(bson::RawBsonRef::Null));
+    id.unwrap_or(RawBsonRef::Null)
+}
+
+fn write_images(output: &mut Output, images: Option<(&RawDocument, &RawDocument)>) {
+    output.optional(images, |output, (before, after)| {
+        output.document(before);
+        output.document(after);
+    });
 }
 
 fn write_difference(output: &mut Output, difference: &Difference) {
@@ -401,9 +448,13 @@ fn read_kind(input: &mut Input<'_>, kind: u8) -> Result<ChangeKind, DecodeError>
         kind::INSERT => ChangeKind::Insert {
             document: input.document("document")?.to_owned(),
         },
-        kind::UPDATE => ChangeKind::Update {
+        kind::UPDATE | kind::UPDATE_DIFF => ChangeKind::Update {
             id: id(input)?,
-            difference: read_difference(input)?,
+            difference: if kind == kind::UPDATE {
+                UpdateDescription::Paths(Box::new(read_difference(input)?))
+            } else {
+                UpdateDescription::Diff(Diff::from_document(input.document("diff")?.to_owned()))
+            },
             images: input.optional("images", |input| {
                 Ok(Box::new((
                     image(input)?,

@@ -38,11 +38,14 @@ pub use catalog::{
     Sequence, Timestamps, ValidationLevel, Validator, View, check_index_specs,
     parse_expire_after_seconds,
 };
-pub use changes::{Change, ChangeCounts, ChangeDecoder, ChangeKind, ChangedEntry};
+pub use changes::{
+    Change, ChangeCounts, ChangeDecoder, ChangeKind, ChangedEntry, UpdateDescription,
+};
 pub use command::{
     COMMAND_FEATURE_LEVEL, ClaimOrder, Claims, CollectionChanges, Command, DecodeError,
-    DocumentChange, FormatTooNew, Image, IndexChange, IndexSelection, KnownCollection, Operation,
-    SessionStamp, Statement, TransactionCommit, Upsert, WriteCommand, WriteTerms, claim_sort_key,
+    DocumentChange, DocumentVersion, EventOrder, FormatTooNew, Image, IndexChange, IndexSelection,
+    KnownCollection, Operation, SessionStamp, Statement, StatementEvent, TransactionCommit,
+    UpdateEvent, Upsert, WriteCommand, WriteTerms, claim_sort_key,
 };
 pub use document::Edition;
 pub use error::CommandError;

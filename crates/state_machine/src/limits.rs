@@ -30,8 +30,11 @@ pub const STEMMED_WORD_BYTES_MAX: usize = 64 * 1024;
 pub const TRANSACTION_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bytes of pre-images that one transaction records, at most: they go into one history record.
 pub const TRANSACTION_PRE_IMAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Documents that one transaction changes, at most: nothing else is applied meanwhile.
-pub const TRANSACTION_DOCUMENTS_MAX: usize = 20_000;
+/// Bytes of change events that one transaction holds besides the documents that it writes. This
+/// also bounds the number of its writes, which are applied while nothing else is.
+pub const TRANSACTION_EVENT_BYTES_MAX: usize = 28 * 1024 * 1024;
+/// The fixed charge for each such event; more than its framing in the log entry.
+pub const TRANSACTION_BYTES_PER_EVENT: usize = 48;
 /// Index entries one document may have in one index (elements of an indexed array).
 pub const INDEX_ENTRIES_PER_DOCUMENT_MAX: usize = 100_000;
 /// Documents that one `IndexBuildChunk` indexes at most.

@@ -3,6 +3,7 @@
 mod claims;
 mod ddl;
 mod editions;
+mod events;
 mod expiry;
 mod extended;
 mod host;

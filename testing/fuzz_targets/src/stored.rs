@@ -11,9 +11,9 @@ use consensus::{HardState, LogIndex, Member, Membership, NodeId, Payload, Term};
 use node::{Addresses, MemberContext, examine_directory};
 use platform::{Disk, DiskFile, OpenOptions, SimulatedDisk};
 use state_machine::{
-    CHUNK_HEADER_BYTES, CollectionChanges, Command, DocumentChange, Export, KnownCollection,
-    Namespace, Progress, Reply, SessionStamp, SnapshotImport, StateMachine, TransactionCommit,
-    WriteSet, chunk_bytes,
+    CHUNK_HEADER_BYTES, CollectionChanges, Command, DocumentChange, EventOrder, Export,
+    KnownCollection, Namespace, Progress, Reply, SessionStamp, SnapshotImport, StateMachine,
+    TransactionCommit, WriteSet, chunk_bytes,
 };
 use storage_engine::{BulkLoad, Engine, MemoryEngine, StorageFault, Version};
 
@@ -315,7 +315,7 @@ fn commit() -> TransactionCommit {
         term: TERM,
         now_ms: 1_700_000_000_000,
         collections: vec![changed, made],
-        order: vec![1, 0, 2],
+        order: EventOrder::Documents(vec![1, 0, 2]),
     }
 }
 

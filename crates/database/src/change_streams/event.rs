@@ -47,7 +47,7 @@ pub(super) fn of_change(
     if options.is_expanded && !matches!(change.kind, ChangeKind::DropDatabase) {
         event.uuid("collectionUUID", &change.uuid);
     }
-    write_transaction(&mut event, &entry.changed);
+    event.date("wallTime", entry.changed.time_ms);
     match &change.kind {
         ChangeKind::Insert { document } | ChangeKind::Replace { document, .. } => {
             event.document("fullDocument", document);
@@ -68,6 +68,7 @@ pub(super) fn of_change(
 pub(super) fn invalidate(token: &Token, entry: &FedEntry) -> Result<RawDocumentBuf, Error> {
     let mut event = DocumentWriter::new();
     begin(&mut event, token, "invalidate", entry.index, &entry.changed);
+    event.date("wallTime", entry.changed.time_ms);
     Ok(event.finish())
 }
 
@@ -78,10 +79,10 @@ fn begin(
     index: u64,
     changed: &ChangedEntry,
 ) {
+    write_transaction(event, changed);
     event.document("_id", &token.document());
     event.string("operationType", name);
     event.timestamp("clusterTime", timestamp_of(index));
-    event.date("wallTime", changed.time_ms);
 }
 
 fn write_transaction(event: &mut DocumentWriter, changed: &ChangedEntry) {
@@ -147,7 +148,7 @@ fn write_rest(
             images,
         } => {
             write_key(event, id.as_raw_bson_ref());
-            write_difference(event, difference, is_expanded);
+            write_difference(event, &difference.paths(), is_expanded);
             let before = images.as_ref().map(|images| &*images.0);
             write_before(event, options, change, before)?;
         }
@@ -167,14 +168,6 @@ fn write_rest(
             }
         }
         ChangeKind::Create { options } => {
-            event.string(
-                "nsType",
-                if options.get("viewOn")?.is_some() {
-                    "view"
-                } else {
-                    "collection"
-                },
-            );
             event.open_document("operationDescription");
             for option in options {
                 let (name, value) = option?;
@@ -182,6 +175,8 @@ fn write_rest(
             }
             write_id_index(event);
             event.close();
+            let is_view = options.get("viewOn")?.is_some();
+            event.string("nsType", if is_view { "view" } else { "collection" });
         }
         ChangeKind::Modify { options, before } => {
             event.document("operationDescription", options);

@@ -174,9 +174,11 @@ async fn write(
         lsid: transaction.session.clone(),
         txn_number: transaction.number,
     };
-    let written = work
-        .transaction
-        .commit(stamp, work.term, database.runtime.wall_ms())?;
+    // Building the entry reads every document that the transaction wrote.
+    let is_long = work.transaction.documents() > super::statement::SHORT_DOCUMENTS_MAX;
+    let now_ms = database.runtime.wall_ms();
+    let build = || work.transaction.commit(stamp, work.term, now_ms);
+    let written = database.runtime.blocking(is_long, build)?;
     let Some(written) = written else {
         database.node.end_transaction(transaction.id);
         return Ok(());

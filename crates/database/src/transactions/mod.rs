@@ -138,7 +138,7 @@ impl Transactions {
         let table = self.table.lock();
         let own = table.open_of(transaction.client);
         let others = own.filter(|it| it.id != transaction.id);
-        others.map(|it| it.progress.bytes() as usize).sum()
+        others.map(|it| it.progress.memory_bytes()).sum()
     }
 
     fn next_id(&self) -> TransactionId {

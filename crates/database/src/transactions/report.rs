@@ -2,7 +2,7 @@
 //! have it from here; the transactions themselves need none of it.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -36,6 +36,7 @@ pub struct Progress {
     read_index: AtomicU64,
     documents: AtomicU64,
     bytes: AtomicU64,
+    memory_bytes: AtomicUsize,
     /// What its statements took, those that have ended.
     active_micros: AtomicU64,
     client: Mutex<Option<Client>>,
@@ -49,6 +50,13 @@ impl Progress {
         self.read_index.store(read_index, Ordering::Relaxed);
         self.documents.store(documents as u64, Ordering::Relaxed);
         self.bytes.store(bytes as u64, Ordering::Relaxed);
+        let memory_bytes = transaction.memory_bytes();
+        self.memory_bytes.store(memory_bytes, Ordering::Relaxed);
+    }
+
+    /// The memory that it held after its last statement.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.memory_bytes.load(Ordering::Relaxed)
     }
 
     /// A statement on `connection` has ended after so long. `client` describes a new connection.

@@ -24,7 +24,7 @@ impl SessionTransaction {
                 return Ok(false);
             }
             work.transaction.rollback_to(savepoint);
-            let bytes = work.transaction.bytes();
+            let bytes = work.transaction.memory_bytes();
             // The transaction held at least this much before, so the pool grants it.
             work.memory
                 .hold(if bytes > UNCOUNTED_BYTES { bytes } else { 0 });

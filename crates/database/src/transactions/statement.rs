@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use node::{HoldOutcome, TransactionId};
 use state_machine::limits::{
-    TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX, TRANSACTION_PRE_IMAGE_BYTES_MAX,
+    TRANSACTION_BYTES_MAX, TRANSACTION_EVENT_BYTES_MAX, TRANSACTION_PRE_IMAGE_BYTES_MAX,
 };
 use state_machine::{
     CatalogReply, Command, CommandError, Operation, ReadableState, Reply, Transaction,
@@ -20,6 +20,7 @@ use state_machine::{
 
 use super::session_transaction::{Restart, SessionTransaction, Work};
 use super::{abort_quietly, no_such, write_conflict};
+use crate::limits::TRANSACTION_MEMORY_BYTES_MAX;
 use crate::read_point::wait_applied_as_leader;
 use crate::runtime::ask;
 use crate::{Database, Error, ErrorKind, OperationContext, Resource, write_path};
@@ -33,7 +34,7 @@ const FIRST_PATIENCE: Duration = Duration::from_millis(500);
 /// How often a first statement begins anew behind others.
 const FIRST_TRIES_MAX: u32 = 100;
 /// Documents up to which a write is evaluated at once.
-const SHORT_DOCUMENTS_MAX: usize = 16;
+pub(super) const SHORT_DOCUMENTS_MAX: usize = 16;
 /// Memory up to which transactions are not counted.
 pub(super) const UNCOUNTED_BYTES: usize = 4 << 10;
 
@@ -103,6 +104,7 @@ async fn write(
         let reply = executed.reply.clone();
         // The client hears of it all the same, and a collection must not get lost.
         work.transaction.keep(executed);
+        check_size(database, transaction, work)?;
         return Ok(Written::Kept(reply));
     }
     let outcome = hold(database, transaction.id, Some(read_index), &written).await;
@@ -248,21 +250,29 @@ fn check_size(
     work: &mut Work,
 ) -> Result<(), Error> {
     let too_large = |what: String| Err(ErrorKind::TransactionTooLarge(what).into());
-    let (bytes, documents) = (work.transaction.bytes(), work.transaction.documents());
-    if bytes > TRANSACTION_BYTES_MAX {
+    if work.transaction.bytes() > TRANSACTION_BYTES_MAX {
         return too_large(format!(
             "Total size of all transaction operations must be less than {TRANSACTION_BYTES_MAX} \
              bytes: split the transaction"
         ));
     }
-    if documents > TRANSACTION_DOCUMENTS_MAX {
+    if work.transaction.event_bytes() > TRANSACTION_EVENT_BYTES_MAX {
         return too_large(format!(
-            "a transaction can change at most {TRANSACTION_DOCUMENTS_MAX} documents: split the transaction"
+            "the change events of this transaction exceed {TRANSACTION_EVENT_BYTES_MAX} bytes: \
+             split the transaction"
         ));
     }
     if work.transaction.pre_image_bytes() > TRANSACTION_PRE_IMAGE_BYTES_MAX {
         return too_large(format!(
             "the pre-images of this transaction exceed {TRANSACTION_PRE_IMAGE_BYTES_MAX} bytes; change fewer documents per transaction"
+        ));
+    }
+    let bytes = work.transaction.memory_bytes();
+    let bytes_max = client_quota(database).min(TRANSACTION_MEMORY_BYTES_MAX);
+    // Unlike a full pool, this would fail again on every retry.
+    if bytes > bytes_max {
+        return too_large(format!(
+            "this transaction needs more than {bytes_max} bytes of memory: split the transaction"
         ));
     }
     if bytes > UNCOUNTED_BYTES
@@ -275,8 +285,12 @@ fn check_size(
 
 /// One client's transactions may fill three quarters of the query memory. The pool does not bound
 /// them by itself, because it always grants a small share.
+fn client_quota(database: &Database) -> usize {
+    (database.config.memory.query_bytes() / 4 * 3).max(TRANSACTION_BYTES_MAX)
+}
+
 fn fits_client_quota(database: &Database, transaction: &SessionTransaction, bytes: usize) -> bool {
-    let quota = (database.config.memory.query_bytes() / 4 * 3).max(TRANSACTION_BYTES_MAX);
+    let quota = client_quota(database);
     // The pool's total includes the client's, so the scan is rarely needed.
     database.query_memory.held_bytes() + bytes <= quota
         || database.transactions.bytes_beside(transaction) + bytes <= quota

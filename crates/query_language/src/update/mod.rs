@@ -11,6 +11,8 @@
 
 mod array_filters;
 mod conditions;
+mod describe;
+mod diff;
 mod operator;
 mod operators;
 mod pipeline;
@@ -34,6 +36,7 @@ use crate::filter::Filter;
 use array_filters::ArrayFilters;
 pub use conditions::check_upsert_filter;
 use conditions::comparing;
+pub use diff::Diff;
 use operator::PathChange;
 pub use operator::UpdateContext;
 pub(crate) use operators::modifier_names;

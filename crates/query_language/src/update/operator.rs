@@ -81,6 +81,17 @@ pub(super) enum NonViable {
     RefuseTraversal,
 }
 
+/// How the oplog and change events report a change of a field that existed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Report {
+    /// The whole value, unless its bytes are the same.
+    IfChanged,
+    /// The whole value, even if its bytes are the same.
+    Always,
+    /// Only the elements that were added at the end of the array.
+    Appended,
+}
+
 /// A modifier at one path.
 pub(super) trait Operator: Debug + Send + Sync {
     /// The change of a field that exists.
@@ -92,6 +103,16 @@ pub(super) trait Operator: Debug + Send + Sync {
 
     /// The change of a field that does not exist.
     fn create<'a>(&'a self, target: &Target<'a>) -> Result<Change<'a>, DocumentError>;
+
+    /// How the result of [`Operator::update`] is reported.
+    fn report(&self, _existing: RawBsonRef<'_>, _target: &Target<'_>) -> Report {
+        Report::IfChanged
+    }
+
+    /// The path that it moves its value from.
+    fn source(&self) -> Option<&str> {
+        None
+    }
 
     /// Adds the paths where it looks besides its own.
     fn requests(&self, _paths: &mut RequestedPaths) {}

@@ -82,7 +82,7 @@ fn check_length(bytes: usize) -> Result<(), DocumentError> {
 }
 
 impl<'a> Surroundings<'a> {
-    fn target<'t>(&self, field: &'t str, path: &'t [String]) -> Target<'t>
+    pub(super) fn target<'t>(&self, field: &'t str, path: &'t [String]) -> Target<'t>
     where
         'a: 't,
     {

@@ -138,7 +138,7 @@ fn compare_names(left: &str, right: &str) -> Ordering {
     }
 }
 
-fn is_numeric(name: &str) -> bool {
+pub(super) fn is_numeric(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit())
 }
 

@@ -6,17 +6,23 @@
 //! expired, collections that came or went. All of these are conflicts: run again, the transaction
 //! sees them.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bson::{RawDocument, RawDocumentBuf};
 use document::DocumentError;
 use storage_engine::Slice;
 
+use super::commit_events::EventRecorder;
 use super::overlay::Overlay;
 use super::sessions::{Session, SessionCache};
 use super::{OrFault, Stop, ddl, documents, rules};
 use crate::catalog::{CollectionEntry, Namespace};
-use crate::command::{CollectionChanges, DocumentChange, KnownCollection, TransactionCommit};
+use crate::changes::{DocumentWrite, UpdateForm};
+use crate::command::{
+    CollectionChanges, DocumentChange, DocumentVersion, EventOrder, KnownCollection,
+    StatementEvent, TransactionCommit,
+};
 use crate::error::CommandError;
 use crate::keyspace;
 use crate::reply::Reply;
@@ -70,20 +76,56 @@ impl Old {
     }
 }
 
+/// A collection, and where its changes are in [`Loader::documents`].
+type Loaded = (Arc<CollectionEntry>, Range<usize>);
+
+/// Finds or creates each collection when it is first needed, so that its `create` event has the
+/// position of the statement.
+struct Loader {
+    /// Those that are not loaded yet.
+    collections: Vec<Option<CollectionChanges>>,
+    loaded: Vec<Option<Loaded>>,
+    documents: Vec<Written>,
+    old_bytes: usize,
+}
+
+impl Loader {
+    /// `None` if the commit has no collection at `position`.
+    fn load(&mut self, overlay: &mut Overlay<'_>, position: usize) -> Result<Option<Loaded>, Stop> {
+        if let Some(changes) = self.collections.get_mut(position).and_then(Option::take) {
+            let collection = find(overlay, &changes.namespace, changes.collection)?;
+            let first = self.documents.len();
+            for change in changes.documents {
+                let written = look_up(overlay, &collection, change, &mut self.old_bytes)?;
+                self.documents.push(written);
+            }
+            self.loaded[position] = Some((collection, first..self.documents.len()));
+        }
+        Ok(self.loaded.get(position).cloned().flatten())
+    }
+}
+
 fn write(
     overlay: &mut Overlay<'_>,
     collections: Vec<CollectionChanges>,
-    order: &[u32],
+    order: &EventOrder,
 ) -> Result<(), Stop> {
-    let mut documents = Vec::new();
-    let mut old_bytes = 0;
-    for changes in collections {
-        let collection = find(overlay, &changes.namespace, changes.collection)?;
-        for change in changes.documents {
-            documents.push(look_up(overlay, &collection, change, &mut old_bytes)?);
-        }
+    let mut loader = Loader {
+        documents: Vec::with_capacity(collections.iter().map(|it| it.documents.len()).sum()),
+        loaded: vec![None; collections.len()],
+        collections: collections.into_iter().map(Some).collect(),
+        old_bytes: 0,
+    };
+    if let EventOrder::Statements(events) = order {
+        record_statements(overlay, &mut loader, events)?;
     }
-    tell(overlay, &documents, order)?;
+    for position in 0..loader.collections.len() {
+        loader.load(overlay, position)?;
+    }
+    let documents = loader.documents;
+    if let EventOrder::Documents(order) = order {
+        record_net_changes(overlay, &documents, order)?;
+    }
     // Two documents may have exchanged values that only one can have: those leave first.
     let mut put_in = Vec::new();
     for Written {
@@ -102,7 +144,8 @@ fn write(
         match (old, new) {
             (Some(old), Some(new)) if !is_any_unique() => {
                 let new = new.into_bytes();
-                let done = documents::replace(overlay, &collection, &key, old, new, false);
+                let form = UpdateForm::Replacement;
+                let done = documents::replace(overlay, &collection, &key, old, new, form);
                 not_hindered(&collection, done)?;
             }
             (old, new) => {
@@ -158,8 +201,31 @@ fn look_up(
     })
 }
 
-/// Tells those who watch, in the order in which the client has written.
-fn tell(overlay: &mut Overlay<'_>, documents: &[Written], order: &[u32]) -> Result<(), Stop> {
+fn record_statements(
+    overlay: &mut Overlay<'_>,
+    loader: &mut Loader,
+    events: &[(u32, StatementEvent<DocumentVersion>)],
+) -> Result<(), Stop> {
+    let mut recorder = EventRecorder::default();
+    for (position, event) in events {
+        // Whatever a command holds, its outcome is a reply.
+        let Some((collection, range)) = loader.load(overlay, *position as usize)? else {
+            continue;
+        };
+        let documents = &loader.documents[range];
+        let committed = |position: usize| documents.get(position)?.new.as_deref();
+        let recorded = recorder.record(overlay, &collection, event, committed);
+        not_hindered(&collection, recorded)?;
+    }
+    Ok(())
+}
+
+/// Records one event for each document, as commits did before format 6.
+fn record_net_changes(
+    overlay: &mut Overlay<'_>,
+    documents: &[Written],
+    order: &[u32],
+) -> Result<(), Stop> {
     for place in order {
         // Whatever a command holds, its outcome is a reply.
         let Some(written) = documents.get(*place as usize) else {
@@ -170,14 +236,13 @@ fn tell(overlay: &mut Overlay<'_>, documents: &[Written], order: &[u32]) -> Resu
             documents::check_output(overlay).map_err(Stop::from),
         )?;
         let old = written.old.read(overlay, &written.key)?;
-        let (changes, collection) = (&mut overlay.changes, &written.collection);
-        let old = old.as_deref().map(raw).transpose()?;
-        match (old, &written.new) {
-            (None, Some(new)) => changes.insert(collection, new),
-            (Some(old), Some(new)) => changes.replace(collection, old, new, false),
-            (Some(old), None) => changes.delete(collection, old),
-            (None, None) => {}
-        }
+        let write = match (old.as_deref().map(raw).transpose()?, &written.new) {
+            (None, Some(new)) => DocumentWrite::Insert(new),
+            (Some(old), Some(new)) => DocumentWrite::Update(old, new, UpdateForm::Compared),
+            (Some(old), None) => DocumentWrite::Delete(old),
+            (None, None) => continue,
+        };
+        overlay.changes.record(&written.collection, write);
     }
     Ok(())
 }

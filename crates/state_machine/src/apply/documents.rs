@@ -10,6 +10,7 @@ use super::index_keys::{self, NewKeys};
 use super::overlay::Overlay;
 use super::{OrFault, Stop};
 use crate::catalog::{CollectionEntry, IndexEntry, duplicate_key};
+use crate::changes::{DocumentWrite, UpdateForm};
 use crate::error::CommandError;
 use crate::keyspace;
 use crate::limits::{DOCUMENT_BYTES_MAX, ENTRY_OUTPUT_BYTES_MAX, KEY_BYTES_MAX};
@@ -54,22 +55,20 @@ pub(super) fn insert(
     change_entries(overlay, collection, &key, None, Some(raw))?;
     overlay.budget.charge_documents(document.len());
     overlay.count(collection.id, 1, document.len() as i64);
-    if overlay.changes.wants(&key) {
-        overlay.changes.insert(collection, raw);
-    }
+    let write = DocumentWrite::Insert(raw);
+    overlay.changes.written(collection, &key, write);
     overlay.put(key, document);
     Ok(())
 }
 
-/// Puts `new` in the place of `old`, which has the same `_id`. `is_whole`: the client gave the new
-/// document, not changes of the old one.
+/// Puts `new` in the place of `old`, which has the same `_id`.
 pub(super) fn replace(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
     key: &[u8],
     old: &RawDocument,
     new: Vec<u8>,
-    is_whole: bool,
+    form: UpdateForm,
 ) -> Result<(), Stop> {
     let raw = RawDocument::from_bytes(&new).map_err(DocumentError::from)?;
     if key_of(collection, id_of(raw)?)? != key {
@@ -86,9 +85,8 @@ pub(super) fn replace(
         .charge_documents(old.as_bytes().len() + new.len());
     let grown = new.len() as i64 - old.as_bytes().len() as i64;
     overlay.count(collection.id, 0, grown);
-    if overlay.changes.wants(key) {
-        overlay.changes.replace(collection, old, raw, is_whole);
-    }
+    let write = DocumentWrite::Update(old, raw, form);
+    overlay.changes.written(collection, key, write);
     overlay.put(key.to_vec(), new);
     Ok(())
 }
@@ -103,9 +101,8 @@ pub(super) fn remove(
     change_entries(overlay, collection, key, Some(old), None)?;
     overlay.budget.charge_documents(old.as_bytes().len());
     overlay.count(collection.id, -1, -(old.as_bytes().len() as i64));
-    if overlay.changes.wants(key) {
-        overlay.changes.delete(collection, old);
-    }
+    let write = DocumentWrite::Delete(old);
+    overlay.changes.written(collection, key, write);
     overlay.delete(key.to_vec());
     Ok(())
 }

@@ -7,6 +7,7 @@
 mod budget;
 mod claim;
 mod commit;
+mod commit_events;
 mod ddl;
 mod documents;
 mod expire;

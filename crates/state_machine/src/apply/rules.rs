@@ -85,6 +85,14 @@ pub(super) fn replaced(
     Ok(document)
 }
 
+/// The fields that [`replaced`] may set.
+pub(super) fn generated_fields(collection: &CollectionEntry) -> Vec<&str> {
+    let times = collection.rules.timestamps.iter();
+    let times = times.flat_map(|times| times.created.iter().chain(&times.updated));
+    let sequence = collection.rules.sequence.iter().map(|it| &it.field);
+    times.chain(sequence).map(String::as_str).collect()
+}
+
 fn field<'d>(document: &'d RawDocument, name: &str) -> Option<RawBsonRef<'d>> {
     document.get(name).ok().flatten()
 }

@@ -15,6 +15,7 @@ use super::rules::{self, RuleContext};
 use super::sessions::{Session, SessionCache};
 use super::{OrFault, Stop, ddl, documents};
 use crate::catalog::{CollectionEntry, Namespace};
+use crate::changes::UpdateForm;
 use crate::command::{Image, Operation, Upsert, WriteCommand};
 use crate::error::CommandError;
 use crate::reply::{StatementResult, WriteReply};
@@ -415,8 +416,8 @@ impl UpdateStatement<'_> {
                 };
                 matched += 1;
                 let before = raw(&stored)?;
-                let update = || self.update.apply(before, &self.context(Some(before)));
-                let after = match overlay.budget.evaluate(stored.len(), update)? {
+                let (after, context) = self.apply(overlay, before)?;
+                let after = match after {
                     Some(after) => Some(rules::replaced(
                         overlay,
                         &collection,
@@ -432,9 +433,9 @@ impl UpdateStatement<'_> {
                     image = Some(after.clone().unwrap_or_else(|| before.to_owned()));
                 }
                 if let Some(after) = after {
-                    let is_whole = self.update.is_replacement();
+                    let form = self.form(&collection, before, &after, &context);
                     let after = after.into_bytes();
-                    documents::replace(overlay, &collection, key, before, after, is_whole)?;
+                    documents::replace(overlay, &collection, key, before, after, form)?;
                     modified += 1;
                 }
                 if !self.multi {
@@ -456,6 +457,39 @@ impl UpdateStatement<'_> {
             upserted: None,
             image,
         })
+    }
+
+    /// The document after the update, if that counts as modifying it.
+    fn apply(
+        &self,
+        overlay: &Overlay<'_>,
+        before: &RawDocument,
+    ) -> Result<(Option<RawDocumentBuf>, UpdateContext), DocumentError> {
+        let (after, context) = overlay.budget.evaluate(before.as_bytes().len(), || {
+            let context = self.context(Some(before));
+            Ok((self.update.apply(before, &context)?, context))
+        })?;
+        let rewritten = || {
+            let rewrites = self.edition >= Edition::Third && self.update.rewrites(before, &context);
+            rewrites.then(|| before.to_owned())
+        };
+        Ok((after.or_else(rewritten), context))
+    }
+
+    /// How the update of one document is reported. Not metered: it repeats a part of `apply`.
+    fn form(
+        &self,
+        collection: &CollectionEntry,
+        before: &RawDocument,
+        after: &RawDocument,
+        context: &UpdateContext,
+    ) -> UpdateForm {
+        if self.edition < Edition::Third && !self.update.is_replacement() {
+            return UpdateForm::Compared;
+        }
+        let generated = rules::generated_fields(collection);
+        let diff = self.update.diff(before, after, context, &generated);
+        diff.map_or(UpdateForm::Replacement, UpdateForm::Diff)
     }
 
     fn insert(

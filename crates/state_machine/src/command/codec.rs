@@ -148,7 +148,7 @@ impl Command {
             }
             Command::CommitTransaction(commit) => {
                 output.u8(kind::COMMIT_TRANSACTION);
-                transaction::encode(&mut output, commit);
+                transaction::encode(&mut output, commit, version);
             }
             Command::DrawNumbers {
                 namespace,
@@ -293,7 +293,9 @@ fn decode_kind(input: &mut Input<'_>, kind: u8, version: u8) -> Result<Command, 
                     .collect::<Result<_, DecodeError>>()?
             },
         },
-        kind::COMMIT_TRANSACTION => Command::CommitTransaction(transaction::decode(input)?),
+        kind::COMMIT_TRANSACTION => {
+            Command::CommitTransaction(transaction::decode(input, version)?)
+        }
         kind::DRAW_NUMBERS => Command::DrawNumbers {
             namespace: input.namespace()?,
             least: input.i64("least number")?,

@@ -6,6 +6,7 @@ mod claims;
 mod codec;
 mod fields;
 mod format;
+mod statements;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -19,6 +20,7 @@ pub use claims::{ClaimOrder, Claims, claim_sort_key};
 pub use fields::DecodeError;
 pub(crate) use fields::{Input, Output};
 pub use format::{COMMAND_FEATURE_LEVEL, FormatTooNew};
+pub use statements::{DocumentVersion, EventOrder, StatementEvent, UpdateEvent};
 pub use transaction::{CollectionChanges, DocumentChange, KnownCollection, TransactionCommit};
 
 /// Which retryable write of which session this is.
@@ -392,6 +394,10 @@ impl Command {
     /// The oldest version that can hold this.
     fn oldest_version(&self) -> u8 {
         match self {
+            Command::CommitTransaction(TransactionCommit {
+                order: EventOrder::Statements(_),
+                ..
+            }) => statements::VERSION_OF_STATEMENTS,
             Command::CommitTransaction(_) | Command::DrawNumbers { .. } => 5,
             Command::ExpireDocuments { .. } | Command::ModifyCollection { .. } => 2,
             Command::CreateCollection { options, .. } if !options.is_empty() => 2,

@@ -7,9 +7,10 @@ use proptest::prelude::*;
 
 use super::format::{FORMATS, NEWEST};
 use super::{
-    COMMAND_FEATURE_LEVEL, CollectionChanges, Command, DecodeError, DocumentChange, FormatTooNew,
-    Image, IndexChange, IndexSelection, KnownCollection, Operation, SessionStamp, Statement,
-    TransactionCommit, Upsert, WriteCommand, WriteTerms,
+    COMMAND_FEATURE_LEVEL, CollectionChanges, Command, DecodeError, DocumentChange,
+    DocumentVersion, EventOrder, FormatTooNew, Image, IndexChange, IndexSelection, KnownCollection,
+    Operation, SessionStamp, Statement, StatementEvent, TransactionCommit, UpdateEvent, Upsert,
+    WriteCommand, WriteTerms,
 };
 use crate::catalog::Namespace;
 
@@ -154,9 +155,33 @@ fn collection_changes() -> impl Strategy<Value = CollectionChanges> {
     )
 }
 
+fn statement_event() -> impl Strategy<Value = StatementEvent<DocumentVersion>> {
+    let version = || {
+        prop_oneof![
+            any::<u32>().prop_map(DocumentVersion::Final),
+            document().prop_map(DocumentVersion::Superseded),
+        ]
+    };
+    let id = || any::<i32>().prop_map(RawBson::Int32);
+    prop_oneof![
+        Just(StatementEvent::Create),
+        version().prop_map(StatementEvent::Insert),
+        version().prop_map(StatementEvent::Replace),
+        id().prop_map(|id| StatementEvent::Delete(Box::new(id))),
+        (id(), document(), prop::option::of(version())).prop_map(|(id, diff, after)| {
+            let diff = query_language::update::Diff::from_document(diff);
+            StatementEvent::Update(Box::new(UpdateEvent { id, diff, after }))
+        }),
+    ]
+}
+
 fn commit() -> impl Strategy<Value = Command> {
     let collections = prop::collection::vec(collection_changes(), 0..3);
-    let order = prop::collection::vec(any::<u32>(), 0..4);
+    let order = prop_oneof![
+        prop::collection::vec(any::<u32>(), 0..4).prop_map(EventOrder::Documents),
+        prop::collection::vec((any::<u32>(), statement_event()), 0..4)
+            .prop_map(EventOrder::Statements),
+    ];
     (session(), any::<u64>(), any::<i64>(), collections, order).prop_map(
         |(session, term, now_ms, collections, order)| {
             Command::CommitTransaction(TransactionCommit {

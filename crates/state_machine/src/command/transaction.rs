@@ -4,6 +4,7 @@ use bson::RawDocumentBuf;
 
 use super::SessionStamp;
 use super::fields::{DecodeError, Input, Output};
+use super::statements::{self, EventOrder};
 use crate::catalog::Namespace;
 
 /// Everything that one transaction has written. It happens whole, or is refused whole.
@@ -18,9 +19,8 @@ pub struct TransactionCommit {
     pub now_ms: i64,
     /// Its changes, by collection.
     pub collections: Vec<CollectionChanges>,
-    /// In which order the client has made them, for those who watch: their places, counted through
-    /// all collections.
-    pub order: Vec<u32>,
+    /// Its change events, in the order in which the client wrote.
+    pub order: EventOrder,
 }
 
 /// What a transaction has written to one collection.
@@ -65,7 +65,7 @@ mod change {
     pub(super) const DELETE: u8 = 3;
 }
 
-pub(super) fn encode(output: &mut Output, commit: &TransactionCommit) {
+pub(super) fn encode(output: &mut Output, commit: &TransactionCommit, version: u8) {
     output.bytes(&commit.session.lsid);
     output.i64(commit.session.txn_number);
     output.u64(commit.term);
@@ -102,11 +102,10 @@ pub(super) fn encode(output: &mut Output, commit: &TransactionCommit) {
             }
         }
     }
-    output.count(commit.order.len());
-    commit.order.iter().for_each(|place| output.u32(*place));
+    statements::encode(output, &commit.order, version);
 }
 
-pub(super) fn decode(input: &mut Input<'_>) -> Result<TransactionCommit, DecodeError> {
+pub(super) fn decode(input: &mut Input<'_>, version: u8) -> Result<TransactionCommit, DecodeError> {
     Ok(TransactionCommit {
         session: SessionStamp {
             lsid: input.bytes("lsid")?.to_vec(),
@@ -120,12 +119,7 @@ pub(super) fn decode(input: &mut Input<'_>) -> Result<TransactionCommit, DecodeE
                 .map(|_| decode_changes(input))
                 .collect::<Result<_, DecodeError>>()?
         },
-        order: {
-            let count = input.count(4, "order")?;
-            (0..count)
-                .map(|_| input.u32("place"))
-                .collect::<Result<_, DecodeError>>()?
-        },
+        order: statements::decode(input, version)?,
     })
 }
 

@@ -88,7 +88,7 @@ proptest! {
         }
         let summary = |it: &Transaction| {
             let session = SessionStamp { lsid: vec![7; 16], txn_number: 1 };
-            let sizes = (it.bytes(), it.documents(), it.pre_image_bytes(), it.has_written());
+            let sizes = (it.memory_bytes(), it.documents(), it.pre_image_bytes(), it.has_written());
             let view = (entries(it), it.view().counts(&places()));
             (sizes, view, it.commit(session, 1, 0).expect("sound"))
         };

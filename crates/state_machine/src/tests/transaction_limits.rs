@@ -31,7 +31,7 @@ fn statements_run_under_the_given_edition() {
 }
 
 #[test]
-fn each_recorded_pre_image_is_counted_once() {
+fn the_pre_image_of_each_write_is_counted() {
     for enabled in [false, true] {
         let mut host = Host::new();
         host.apply(&Command::CreateCollection {
@@ -50,7 +50,8 @@ fn each_recorded_pre_image_is_counted_once() {
                 transaction.execute(Command::Write(write(vec![operation])), Edition::default());
             transaction.keep(executed.expect("the engine is sound"));
         }
-        let expected = usize::from(enabled) * raw(stored).as_bytes().len();
+        let added = b"\x10n\0".len() + size_of::<i32>();
+        let expected = usize::from(enabled) * (2 * raw(stored).as_bytes().len() + added);
         assert_eq!(transaction.pre_image_bytes(), expected);
     }
 }

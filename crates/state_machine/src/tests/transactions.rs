@@ -133,7 +133,7 @@ fn all_that_it_wrote_comes_under_one_index() {
 }
 
 #[test]
-fn writes_that_cancel_out_get_an_entry_without_documents() {
+fn writes_that_cancel_out_get_an_entry() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1, "n": 1 }));
     let mut transaction = begin(&host);
@@ -142,8 +142,9 @@ fn writes_that_cancel_out_get_an_entry_without_documents() {
     assert_eq!(unchanged, None);
     let there_and_back = vec![set(1, "n", 2), set(1, "n", 1)];
     change(&mut transaction, places(), there_and_back);
-    assert_eq!(written(&transaction, 1).collections[0].documents, []);
     assert_eq!(commit(&mut host, &transaction), Reply::Committed);
+    assert_eq!(host.machine.change_counts().updated, 2);
+    assert_eq!(host.documents(), [doc! { "_id": 1, "n": 1 }]);
 }
 
 /// What others did while a transaction ran that cannot stand beside it.
@@ -586,7 +587,9 @@ fn a_refused_commit_leaves_the_session_as_it_was() {
 fn members_of_older_formats_are_sent_neither_command() {
     let mut host = Host::new();
     let mut transaction = begin(&host);
-    change(&mut transaction, places(), vec![insert(doc! { "_id": 1 })]);
+    let statement = Command::Write(write(vec![insert(doc! { "_id": 1 })]));
+    let executed = transaction.execute(statement, Edition::Second);
+    transaction.keep(executed.expect("the engine is sound"));
     let draw = Command::DrawNumbers {
         namespace: places(),
         least: 0,

@@ -12,6 +12,7 @@
 //! documents that [`Executed::written`] names.
 
 mod contended;
+mod events;
 mod key_ranges;
 mod merged_scan;
 mod read_set;
@@ -19,7 +20,6 @@ mod savepoint;
 mod view;
 mod write_set;
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bson::{RawDocument, RawDocumentBuf};
@@ -27,8 +27,8 @@ use document::Edition;
 use storage_engine::{Slice, StorageFault};
 
 use crate::apply::{self, Effect, SessionCache, encode_next};
-use crate::catalog::{Catalog, CollectionEntry, Namespace};
-use crate::changes::ChangeRecord;
+use crate::catalog::{CollectionEntry, Namespace};
+use crate::changes::{ChangeRecord, PendingEvent};
 use crate::command::{
     CollectionChanges, Command, DocumentChange, KnownCollection, Operation, SessionStamp,
     TransactionCommit, WriteCommand,
@@ -42,6 +42,10 @@ pub use savepoint::Savepoint;
 pub use view::{TransactionReads, TransactionView};
 pub use write_set::WriteSet;
 
+/// Memory per write that is not in the byte counts: its entries in the view, the event list and the
+/// leader's lock table.
+const OVERHEAD_BYTES_PER_WRITE: usize = 192;
+
 /// One client's transaction.
 #[derive(Debug)]
 pub struct Transaction {
@@ -49,8 +53,10 @@ pub struct Transaction {
     bytes: usize,
     documents: usize,
     pre_image_bytes: usize,
-    /// When each document was first written, by key.
-    order: BTreeMap<Vec<u8>, usize>,
+    events: Vec<PendingEvent>,
+    event_bytes: usize,
+    /// False once a statement has run under an edition whose commits report net changes only.
+    reports_statements: bool,
     undo: savepoint::UndoLog,
 }
 
@@ -61,7 +67,7 @@ pub struct Executed {
     /// The documents that it changes.
     pub written: WriteSet,
     effect: Effect,
-    pre_image_bytes: usize,
+    edition: Edition,
 }
 
 impl Executed {
@@ -83,7 +89,9 @@ impl Transaction {
             bytes: 0,
             documents: 0,
             pre_image_bytes: 0,
-            order: BTreeMap::new(),
+            events: Vec::new(),
+            event_bytes: 0,
+            reports_statements: true,
             undo: savepoint::UndoLog::default(),
         }
     }
@@ -108,9 +116,20 @@ impl Transaction {
         &self.view
     }
 
-    /// Bytes of what it has written and holds in memory.
+    /// Bytes of the documents and index entries that it has written, each time counted.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Bytes of its change events. Its commit entry is no larger than these and
+    /// [`Transaction::bytes`] together.
+    pub fn event_bytes(&self) -> usize {
+        self.event_bytes
+    }
+
+    /// An estimate of the memory that it holds.
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes + self.event_bytes + OVERHEAD_BYTES_PER_WRITE * self.events.len()
     }
 
     /// How many documents it has changed, each time counted.
@@ -140,18 +159,12 @@ impl Transaction {
             position,
             edition,
             command,
-            ChangeRecord::of_keys(),
+            ChangeRecord::pending(),
         )?;
         let catalog = effect.catalog.as_ref().unwrap_or(view.catalog());
         let keys = effect.batch.iter().map(|(key, _)| key.as_slice());
-        let mut pre_image_bytes = 0;
-        for key in keys.clone() {
-            if keeps_pre_image(catalog, key) && !view.writes().contains_key(key) {
-                pre_image_bytes += view.before(key)?.map_or(0, |old| old.len());
-            }
-        }
         Ok(Executed {
-            pre_image_bytes,
+            edition,
             reply: effect.reply.clone(),
             written: WriteSet::of_keys(keys, catalog),
             effect,
@@ -160,19 +173,16 @@ impl Transaction {
 
     /// Makes what was executed last a part of the transaction.
     pub fn keep(&mut self, mut executed: Executed) {
-        let keys = std::mem::take(&mut executed.effect.changes).into_keys();
-        self.record_undo(executed.effect.batch.iter().map(|(key, _)| key), &keys);
-        for key in keys {
-            let next = self.order.len();
-            self.order.entry(key).or_insert(next);
-        }
+        let events = std::mem::take(&mut executed.effect.changes).into_pending();
+        self.record_undo(executed.effect.batch.iter().map(|(key, _)| key));
+        self.reports_statements &= executed.edition >= Edition::Third;
         let changes = executed.effect.batch.iter();
         self.bytes += changes
             .map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len))
             .sum::<usize>();
         self.documents += executed.written.documents.len();
-        self.pre_image_bytes += executed.pre_image_bytes;
         self.view.absorb(executed.effect);
+        self.keep_events(events);
     }
 
     /// What takes the numbers that a write may need from a sequence that others draw from as well;
@@ -220,13 +230,14 @@ impl Transaction {
         now_ms: i64,
     ) -> Result<Option<TransactionCommit>, StorageFault> {
         let mut collections = Vec::new();
-        let mut written = Vec::new();
+        let mut committed = Vec::new();
         for collection in self.view.catalog().collections() {
-            let documents = self.changes_of(collection, &mut written)?;
+            let (keys, documents) = self.changes_of(collection)?;
             let is_present = self.view.is_of_snapshot(collection);
             if is_present && self.writes_to(collection).next().is_none() {
                 continue;
             }
+            committed.push((collection.id, keys));
             collections.push(CollectionChanges {
                 namespace: collection.namespace.clone(),
                 collection: match is_present {
@@ -241,7 +252,7 @@ impl Transaction {
             term,
             now_ms,
             collections,
-            order: places_in_order(&written),
+            order: self.event_order(&committed),
         }))
     }
 
@@ -257,19 +268,18 @@ impl Transaction {
             .range((Bound::Included(prefix.to_vec()), end))
     }
 
-    /// The documents of a collection that are others than in the snapshot; adds when each was
-    /// written.
+    /// The keys and changes that the commit lists for a collection.
     fn changes_of(
         &self,
         collection: &CollectionEntry,
-        written: &mut Vec<usize>,
-    ) -> Result<Vec<DocumentChange>, StorageFault> {
-        let mut changes = Vec::new();
+    ) -> Result<(Vec<&[u8]>, Vec<DocumentChange>), StorageFault> {
+        let (mut keys, mut changes) = (Vec::new(), Vec::new());
         for (key, new) in self.writes_to(collection) {
             let old = self.view.before(key)?;
             let change = match (old, new) {
                 (None, Some(new)) => document(new).map(DocumentChange::Insert),
-                (Some(old), Some(new)) if *old != **new => {
+                // Even an unchanged document must still exist if events are to name it.
+                (Some(old), Some(new)) if self.reports_statements || *old != **new => {
                     document(new).map(DocumentChange::Replace)
                 }
                 (Some(_), None) => Some(DocumentChange::Delete(keyspace::id_part(key).to_vec())),
@@ -277,27 +287,11 @@ impl Transaction {
             };
             if let Some(change) = change {
                 changes.push(change);
-                written.push(self.order.get(key).copied().unwrap_or(usize::MAX));
+                keys.push(key.as_slice());
             }
         }
-        Ok(changes)
+        Ok((keys, changes))
     }
-}
-
-/// Whether this is the key of a document in a collection that records pre-images.
-fn keeps_pre_image(catalog: &Catalog, key: &[u8]) -> bool {
-    key.first() == Some(&keyspace::DOCUMENTS)
-        && keyspace::catalog_id(key)
-            .and_then(|id| catalog.collection_by_id(id))
-            .is_some_and(|collection| collection.rules.keeps_images)
-}
-
-/// The places of what was written, in the order in which it was.
-fn places_in_order(written: &[usize]) -> Vec<u32> {
-    let count = u32::try_from(written.len()).expect("a transaction has a bounded number of them");
-    let mut places: Vec<u32> = (0..count).collect();
-    places.sort_by_key(|place| written[*place as usize]);
-    places
 }
 
 fn document(bytes: &Slice) -> Option<RawDocumentBuf> {

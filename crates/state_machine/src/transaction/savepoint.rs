@@ -1,6 +1,6 @@
 //! Savepoints: partial rollback of a transaction.
 //!
-//! A rollback restores the view, the order of change events and the size accounting. It keeps the
+//! A rollback restores the view, the change events and the size accounting. It keeps the
 //! read set, because the client has seen those reads, and reserved sequence numbers. Locks belong
 //! to `node`, which holds them until the transaction ends.
 //!
@@ -40,8 +40,9 @@ struct UndoRecord {
     bytes: usize,
     documents: usize,
     pre_image_bytes: usize,
-    /// Documents that the change wrote for the first time.
-    first_written: Vec<Vec<u8>>,
+    event_bytes: usize,
+    /// How many events there were.
+    events: usize,
 }
 
 impl Transaction {
@@ -77,9 +78,8 @@ impl Transaction {
             self.bytes = record.bytes;
             self.documents = record.documents;
             self.pre_image_bytes = record.pre_image_bytes;
-            for key in &record.first_written {
-                self.order.remove(key);
-            }
+            self.event_bytes = record.event_bytes;
+            self.events.truncate(record.events);
             self.undo.version = record.version;
         }
     }
@@ -91,23 +91,19 @@ impl Transaction {
         self.view = self.view.restarted(snapshot);
     }
 
-    /// Must precede a change that writes `keys`, of which `documents` get change events.
-    pub(super) fn record_undo<'k>(
-        &mut self,
-        keys: impl Iterator<Item = &'k Vec<u8>>,
-        documents: &[Vec<u8>],
-    ) {
+    /// Must precede a change that writes `keys`.
+    pub(super) fn record_undo<'k>(&mut self, keys: impl Iterator<Item = &'k Vec<u8>>) {
         if Arc::strong_count(&self.undo.owner) == 1 {
             self.undo.records.clear();
         } else {
-            let is_new = |key: &&Vec<u8>| !self.order.contains_key(*key);
             self.undo.records.push(UndoRecord {
                 version: self.undo.version,
                 view: self.view.undo_of(keys),
                 bytes: self.bytes,
                 documents: self.documents,
                 pre_image_bytes: self.pre_image_bytes,
-                first_written: documents.iter().filter(is_new).cloned().collect(),
+                event_bytes: self.event_bytes,
+                events: self.events.len(),
             });
         }
         self.undo.versions_used += 1;

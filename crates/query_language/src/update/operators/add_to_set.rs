@@ -5,7 +5,7 @@ use document::{DocumentError, display, raw};
 
 use crate::context::Comparison;
 use crate::update::operator::{
-    Change, Operator, ParseResult, PathChange, Target, require_array, type_of,
+    Change, Operator, ParseResult, PathChange, Report, Target, require_array, type_of,
 };
 use crate::update::values::DistinctValues;
 
@@ -54,6 +54,10 @@ fn parse_each(value: RawBsonRef<'_>) -> Result<Vec<RawBson>, DocumentError> {
 }
 
 impl Operator for AddToSet {
+    fn report(&self, _existing: RawBsonRef<'_>, _target: &Target<'_>) -> Report {
+        Report::Appended
+    }
+
     fn update<'a>(
         &'a self,
         existing: RawBsonRef<'a>,

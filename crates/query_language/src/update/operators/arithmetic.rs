@@ -2,12 +2,13 @@
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::number::{IntegerOverflow, Numeric};
+use document::order::Number;
 use document::{DocumentError, display};
 
 use crate::context::Comparison;
 use crate::math::Math;
 use crate::update::operator::{
-    Change, Operator, ParseResult, PathChange, Target, shown_id, type_of,
+    Change, Operator, ParseResult, PathChange, Report, Target, shown_id, type_of,
 };
 
 #[derive(Debug)]
@@ -74,6 +75,15 @@ fn push(
 }
 
 impl Operator for Arithmetic {
+    fn report(&self, existing: RawBsonRef<'_>, _target: &Target<'_>) -> Report {
+        // MongoDB compares the result by value, and a NaN never equals itself.
+        if Number::of(existing).is_some_and(|number| number.is_nan()) {
+            Report::Always
+        } else {
+            Report::IfChanged
+        }
+    }
+
     fn update<'a>(
         &'a self,
         existing: RawBsonRef<'a>,

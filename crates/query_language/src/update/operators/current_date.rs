@@ -5,7 +5,7 @@ use bson::{DateTime, Timestamp};
 use document::{DocumentError, raw};
 
 use crate::context::Comparison;
-use crate::update::operator::{Change, Operator, ParseResult, PathChange, Target, type_of};
+use crate::update::operator::{Change, Operator, ParseResult, PathChange, Report, Target, type_of};
 
 #[derive(Debug)]
 enum CurrentDate {
@@ -58,6 +58,10 @@ fn parse_type(specification: &RawDocument) -> Result<CurrentDate, DocumentError>
 }
 
 impl Operator for CurrentDate {
+    fn report(&self, _existing: RawBsonRef<'_>, _target: &Target<'_>) -> Report {
+        Report::Always
+    }
+
     fn update<'a>(
         &'a self,
         _existing: RawBsonRef<'a>,

@@ -10,7 +10,7 @@ use document::{DocumentError, Edition, raw, work};
 use crate::context::Comparison;
 use crate::sort::SortSpec;
 use crate::update::operator::{
-    Change, Operator, ParseResult, PathChange, Target, require_array, shown_id, type_of,
+    Change, Operator, ParseResult, PathChange, Report, Target, require_array, shown_id, type_of,
 };
 
 #[derive(Debug)]
@@ -234,6 +234,20 @@ impl Push {
 }
 
 impl Operator for Push {
+    fn report(&self, existing: RawBsonRef<'_>, _target: &Target<'_>) -> Report {
+        let length = existing.as_array().map_or(0, |it| raw::members(it).count());
+        let total = (length + self.values.len()) as u64;
+        let is_sliced = self.slice.is_some_and(|kept| kept.unsigned_abs() < total);
+        let is_at_end = self.position.is_none_or(|at| at > length as i64);
+        if self.sort.is_some() && total > 0 || is_sliced {
+            Report::Always
+        } else if length > 0 && is_at_end {
+            Report::Appended
+        } else {
+            Report::IfChanged
+        }
+    }
+
     fn update<'a>(
         &'a self,
         existing: RawBsonRef<'a>,

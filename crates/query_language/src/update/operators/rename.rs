@@ -5,7 +5,9 @@ use document::{DocumentError, Edition, display, validate};
 
 use super::unset::Unset;
 use crate::context::Comparison;
-use crate::update::operator::{Change, NonViable, Operator, ParseResult, PathChange, Target};
+use crate::update::operator::{
+    Change, NonViable, Operator, ParseResult, PathChange, Report, Target,
+};
 use crate::update::places::{Place, RequestedPaths};
 use crate::update::tree::is_placeholder;
 
@@ -91,6 +93,17 @@ impl RenameTo {
 }
 
 impl Operator for RenameTo {
+    fn report(&self, _existing: RawBsonRef<'_>, target: &Target<'_>) -> Report {
+        match target.places.at(&self.source) {
+            Place::Value(_) => Report::Always,
+            _ => Report::IfChanged,
+        }
+    }
+
+    fn source(&self) -> Option<&str> {
+        Some(&self.source)
+    }
+
     fn update<'a>(
         &'a self,
         _existing: RawBsonRef<'a>,

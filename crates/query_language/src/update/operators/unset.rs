@@ -4,7 +4,9 @@ use bson::raw::RawBsonRef;
 use document::DocumentError;
 
 use crate::context::Comparison;
-use crate::update::operator::{Change, NonViable, Operator, ParseResult, PathChange, Target};
+use crate::update::operator::{
+    Change, NonViable, Operator, ParseResult, PathChange, Report, Target,
+};
 
 #[derive(Debug)]
 pub(super) struct Unset;
@@ -20,6 +22,10 @@ pub(super) fn parse(
 }
 
 impl Operator for Unset {
+    fn report(&self, _existing: RawBsonRef<'_>, _target: &Target<'_>) -> Report {
+        Report::Always
+    }
+
     fn update<'a>(
         &'a self,
         _existing: RawBsonRef<'a>,

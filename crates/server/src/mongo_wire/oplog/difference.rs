@@ -1,12 +1,13 @@
-//! A document's difference in the form of update entries of version 2: nested as the document is, with
-//! one letter for what becomes of a field (`u` set, `d` deleted, `s` changed inside), and for arrays
-//! `a`, `l` (new length) and places.
+//! The `diff` of an update entry. Current history records hold it; for older ones it is rebuilt
+//! from their dotted paths.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bson::raw::{CString, RawBsonRef};
 use bson::{RawBson, RawDocument, RawDocumentBuf};
 use document::difference::Difference;
+use state_machine::UpdateDescription;
 
 #[derive(Default)]
 struct Node {
@@ -36,8 +37,24 @@ impl Node {
             if let Some(length) = self.length {
                 append(&mut document, "l", length);
             }
-            for (place, value) in &self.updated {
-                append(&mut document, &format!("u{place}"), value.as_raw_bson_ref());
+            let nested = self.inside.iter();
+            let nested: Vec<_> = nested
+                .map(|(index, it)| (index, it.document().into()))
+                .collect();
+            let updated = self
+                .updated
+                .iter()
+                .map(|(index, value)| (index, 'u', value));
+            let nested = nested.iter().map(|(index, diff)| (*index, 's', diff));
+            let mut elements: Vec<_> = updated.chain(nested).collect();
+            // MongoDB rejects indexes that do not ascend numerically.
+            elements.sort_by_key(|(index, _, _)| (index.len(), *index));
+            for (index, letter, value) in elements {
+                append(
+                    &mut document,
+                    &format!("{letter}{index}"),
+                    value.as_raw_bson_ref(),
+                );
             }
         } else {
             let mut part = RawDocumentBuf::new();
@@ -54,9 +71,9 @@ impl Node {
             if !part.is_empty() {
                 append(&mut document, "u", &*part);
             }
-        }
-        for (name, inside) in &self.inside {
-            append(&mut document, &format!("s{name}"), &*inside.document());
+            for (name, inside) in &self.inside {
+                append(&mut document, &format!("s{name}"), &*inside.document());
+            }
         }
         document
     }
@@ -98,7 +115,14 @@ fn parts(path: &str, ambiguous: &RawDocument) -> Vec<Part> {
 }
 
 /// The `diff` of an update.
-pub(super) fn document(difference: &Difference) -> RawDocumentBuf {
+pub(super) fn document(description: &UpdateDescription) -> Cow<'_, RawDocument> {
+    match description {
+        UpdateDescription::Diff(diff) => Cow::Borrowed(diff.as_document()),
+        UpdateDescription::Paths(paths) => Cow::Owned(from_paths(paths)),
+    }
+}
+
+fn from_paths(difference: &Difference) -> RawDocumentBuf {
     let mut root = Node::default();
     for (path, value) in difference.updated.iter().flatten() {
         let parts = parts(path.as_str(), &difference.ambiguous);
@@ -138,7 +162,7 @@ mod tests {
         let before = doc! {"_id": 1, "a": {"b": 1, "c": 2}, "l": [1, 2, 3, 4], "m": [1, 2], "z": 1};
         let after = doc! {"_id": 1, "a": {"b": 5}, "l": [1, 9, 3, 4, 5], "m": [1], "n": {"x": 1}};
         let difference = Difference::between(&raw(before), &raw(after)).expect("they differ");
-        let told = Document::try_from(&document(&difference)).expect("sound");
+        let told = Document::try_from(&from_paths(&difference)).expect("sound");
         let expected = doc! {
             "d": {"z": false},
             "u": {"n": {"x": 1}},
@@ -147,5 +171,19 @@ mod tests {
             "sm": {"a": true, "l": 1},
         };
         assert_eq!(told, expected);
+    }
+
+    #[test]
+    fn array_indexes_ascend_numerically() {
+        let array = |value: i32| {
+            let mut elements = vec![bson::Bson::from(doc! {"a": 0}); 12];
+            (elements[2], elements[10]) = (doc! {"a": value}.into(), doc! {"a": value}.into());
+            elements[11] = value.into();
+            raw(doc! {"l": elements})
+        };
+        let diff = from_paths(&Difference::between(&array(0), &array(1)).expect("they differ"));
+        let keys = document::raw::elements(diff.get_document("sl").expect("a nested diff"));
+        let keys: Vec<_> = keys.map(|key| key.name).collect();
+        assert_eq!(keys, ["a", "s2", "s10", "u11"]);
     }
 }

@@ -236,12 +236,11 @@ fn unexpected(section: &str, kind: &str) -> Failure {
 #[cfg(test)]
 mod tests {
     use bson::{Document, doc};
-    use document::difference::Difference;
     use proptest::prelude::*;
     use query_language::Context;
     use query_language::aggregation::Pipeline;
+    use query_language::update::Diff;
 
-    use super::super::difference;
     use super::*;
 
     fn raw(document: &Document) -> RawDocumentBuf {
@@ -306,9 +305,9 @@ mod tests {
         /// What the oplog tells of an update makes the same document of the one before.
         #[test]
         fn what_is_told_can_be_done_again(before in value(), after in value()) {
-            let (before, after) = (doc! { "_id": 1, "v": before }, doc! { "_id": 1, "v": after });
-            if let Some(told) = Difference::between(&raw(&before), &raw(&after)) {
-                let told = Document::try_from(&*difference::document(&told)).expect("sound");
+            let (before, after) = (doc! { "_id": "x".repeat(64), "v": before }, doc! { "_id": "x".repeat(64), "v": after });
+            if let Some(told) = Diff::between(&raw(&before), &raw(&after)) {
+                let told = Document::try_from(told.as_document()).expect("sound");
                 // The order of fields is the document's before, where it has them.
                 prop_assert!(same(&applied(&before, &told).into(), &after.into()));
             }

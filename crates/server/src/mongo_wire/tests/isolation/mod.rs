@@ -243,3 +243,21 @@ async fn one_ttl_pass_deletes_more_than_fits_in_a_log_entry() {
     assert_eq!(client.run(doc! {"count": "c"}).await, "ok n=0");
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn versions_that_one_command_supersedes_count_towards_the_limit() {
+    let server = TestServer::start().await;
+    let mut transaction = Actor::new(&server, "A", "test").await;
+    let replace = |n: i32| {
+        let document = doc! {"n": n, "text": "x".repeat(1 << 20)};
+        doc! {"q": {"_id": 1}, "u": document, "upsert": true}
+    };
+    let updates: Vec<_> = (0..11).map(replace).collect();
+    let command = doc! {"update": "c", "updates": updates};
+    // The planner splits each command into three, which keep only their last versions.
+    for _ in 0..3 {
+        transaction.succeed(command.clone()).await;
+    }
+    assert_eq!(transaction.run(command).await, "error 257");
+    server.stop().await;
+}

@@ -1,0 +1,54 @@
+//! Describes an applied update for the oplog and change events.
+
+use std::borrow::Cow;
+
+use bson::raw::RawDocument;
+
+use super::diff::Diff;
+use super::operator::UpdateContext;
+use super::rewrite::Surroundings;
+use super::{Body, Update, tree};
+
+impl Update {
+    /// Describes how [`Update::apply`] turned `before` into `after`, given the same `context`.
+    /// Costs no more than that call. `None` if the write is to be reported as a replacement, or if
+    /// the operators wrote nothing.
+    ///
+    /// `generated` names top-level fields that the collection may have set afterwards.
+    pub fn diff(
+        &self,
+        before: &RawDocument,
+        after: &RawDocument,
+        context: &UpdateContext,
+        generated: &[&str],
+    ) -> Option<Diff> {
+        let modifiers = match &self.body {
+            Body::Replacement(_) => return None,
+            Body::Pipeline(_) => return Diff::between(before, after),
+            Body::Modifiers(modifiers) => modifiers,
+        };
+        let fields = match context.matched_element.filter(|_| modifiers.positional) {
+            Some(index) => {
+                let fields =
+                    tree::build(&modifiers.changes, Some(&index.to_string()), self.edition);
+                Cow::Owned(fields.ok()?)
+            }
+            None => Cow::Borrowed(&modifiers.fields[..]),
+        };
+        let surroundings = Surroundings {
+            document: before,
+            filters: &modifiers.filters,
+            places: &modifiers.requested.find(before),
+            context,
+            edition: self.edition,
+        };
+        Diff::of_operators(&fields, surroundings, after, generated)
+    }
+
+    /// Whether the operators count as modifying a document although [`Update::apply`] changed no
+    /// byte of it, as `$push` with `$sort` does on a sorted array.
+    pub fn rewrites(&self, document: &RawDocument, context: &UpdateContext) -> bool {
+        matches!(self.body, Body::Modifiers(_))
+            && self.diff(document, document, context, &[]).is_some()
+    }
+}

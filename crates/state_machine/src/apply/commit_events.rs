@@ -1,0 +1,91 @@
+//! Records the change events of a commit that lists its statements. Runs before the commit writes,
+//! so the stored documents are the first pre-images.
+
+use std::collections::BTreeMap;
+
+use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
+use document::DocumentError;
+use storage_engine::Slice;
+
+use super::overlay::Overlay;
+use super::{OrFault, Stop, documents};
+use crate::catalog::CollectionEntry;
+use crate::command::{DocumentVersion, StatementEvent};
+
+/// The state between the events of one commit.
+#[derive(Default)]
+pub(super) struct EventRecorder {
+    /// For collections that record images: each document after its latest event.
+    latest: BTreeMap<Vec<u8>, Option<RawDocumentBuf>>,
+}
+
+impl EventRecorder {
+    /// `committed` returns the collection's new document at a position.
+    pub(super) fn record<'d>(
+        &mut self,
+        overlay: &mut Overlay<'_>,
+        collection: &CollectionEntry,
+        event: &'d StatementEvent<DocumentVersion>,
+        committed: impl Fn(usize) -> Option<&'d RawDocument>,
+    ) -> Result<(), Stop> {
+        documents::check_output(overlay)?;
+        let resolve = |version: &'d DocumentVersion| match version {
+            DocumentVersion::Superseded(document) => Ok(&**document),
+            DocumentVersion::Final(position) => committed(*position as usize)
+                .ok_or_else(|| DocumentError::bad_value("an event names no committed document")),
+        };
+        match event {
+            // Recorded when the commit creates the collection, which it does at this position.
+            StatementEvent::Create => {}
+            StatementEvent::Insert(version) => {
+                let after = resolve(version)?;
+                self.advance(overlay, collection, documents::id_of(after)?, Some(after))?;
+                overlay.changes.insert(collection, after);
+            }
+            StatementEvent::Replace(version) => {
+                let after = resolve(version)?;
+                let id = documents::id_of(after)?;
+                let before = self.advance(overlay, collection, id, Some(after))?;
+                overlay
+                    .changes
+                    .replace(collection, before.as_deref(), after);
+            }
+            StatementEvent::Update(update) => {
+                let after = update.after.as_ref().map(resolve).transpose()?;
+                let id = update.id.as_raw_bson_ref();
+                let before = self.advance(overlay, collection, id, after)?;
+                let images = before.as_deref().zip(after);
+                overlay.changes.update(collection, id, &update.diff, images);
+            }
+            StatementEvent::Delete(id) => {
+                let id = id.as_raw_bson_ref();
+                let before = self.advance(overlay, collection, id, None)?;
+                overlay.changes.delete(collection, id, before.as_deref());
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes a document's new version and returns its pre-image, if the collection records images.
+    fn advance(
+        &mut self,
+        overlay: &Overlay<'_>,
+        collection: &CollectionEntry,
+        id: RawBsonRef<'_>,
+        after: Option<&RawDocument>,
+    ) -> Result<Option<RawDocumentBuf>, Stop> {
+        if !collection.rules.keeps_images {
+            return Ok(None);
+        }
+        let key = documents::key_of(collection, id)?;
+        if let Some(before) = self
+            .latest
+            .insert(key.clone(), after.map(ToOwned::to_owned))
+        {
+            return Ok(before);
+        }
+        let parse = |stored: Slice| RawDocumentBuf::from_bytes(stored.to_vec());
+        let stored = overlay.get(&key).or_fault()?.map(parse).transpose();
+        Ok(stored.map_err(DocumentError::from)?)
+    }
+}

@@ -1,0 +1,70 @@
+//! Keeps the change events of a transaction's statements, and turns them into part of its commit.
+//!
+//! An event shares its document with the view and, in the commit, refers to the committed document.
+//! Only versions that a later statement superseded take extra space.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use storage_engine::Slice;
+
+use super::{Transaction, document};
+use crate::changes::{PendingEvent, PendingEvents};
+use crate::command::{DocumentVersion, EventOrder};
+
+/// The id of each collection in a commit, and the keys of its changes, which ascend.
+pub(super) type CommittedKeys<'t> = Vec<(u32, Vec<&'t [u8]>)>;
+
+impl Transaction {
+    /// Appends the events of a command whose writes the view has absorbed.
+    pub(super) fn keep_events(&mut self, mut pending: PendingEvents) {
+        let mut written_later = BTreeSet::new();
+        for PendingEvent { key, event, .. } in pending.events.iter_mut().rev() {
+            let is_last = written_later.insert(&**key);
+            let Some(document) = event.document_mut() else {
+                continue;
+            };
+            match self.view.writes().get(&**key) {
+                Some(Some(stored)) if is_last => *document = stored.clone(),
+                // The view never saw this version, so `bytes` does not include it.
+                _ => pending.bytes += document.len(),
+            }
+        }
+        self.event_bytes += pending.bytes;
+        self.pre_image_bytes += pending.pre_image_bytes;
+        self.events.append(&mut pending.events);
+    }
+
+    pub(super) fn event_order(&self, committed: &CommittedKeys<'_>) -> EventOrder {
+        if !self.reports_statements {
+            return EventOrder::Documents(self.by_first_write(committed));
+        }
+        let ids = committed.iter().map(|(id, _)| *id);
+        let positions: BTreeMap<u32, u32> = ids.zip(0..).collect();
+        let events = self.events.iter().filter_map(|pending| {
+            let collection = *positions.get(&pending.collection)?;
+            let (_, keys) = &committed[collection as usize];
+            let version = |bytes: &Slice| self.version(keys, &pending.key, bytes);
+            Some((collection, pending.event.map(version)))
+        });
+        EventOrder::Statements(events.collect())
+    }
+
+    fn version(&self, keys: &[&[u8]], key: &[u8], bytes: &Slice) -> DocumentVersion {
+        let stored = self.view.writes().get(key).and_then(Option::as_ref);
+        let position = keys.binary_search(&key).ok();
+        match position.and_then(|position| u32::try_from(position).ok()) {
+            Some(position) if stored.is_some_and(|it| it[..] == bytes[..]) => {
+                DocumentVersion::Final(position)
+            }
+            _ => DocumentVersion::Superseded(document(bytes).unwrap_or_default()),
+        }
+    }
+
+    /// The positions of the committed documents, in the order of their first writes.
+    fn by_first_write(&self, committed: &CommittedKeys<'_>) -> Vec<u32> {
+        let keys = committed.iter().flat_map(|(_, keys)| keys).copied();
+        let mut positions: BTreeMap<&[u8], u32> = keys.zip(0..).collect();
+        let events = self.events.iter();
+        events.filter_map(|it| positions.remove(&*it.key)).collect()
+    }
+}

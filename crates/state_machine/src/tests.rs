@@ -4,6 +4,7 @@ mod claims;
 mod cluster_time;
 mod ddl;
 mod editions;
+mod events;
 mod expiry;
 mod extended;
 mod host;

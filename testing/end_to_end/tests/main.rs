@@ -7,7 +7,6 @@ mod claims;
 mod compatibility;
 mod damage;
 mod deploy;
-mod differential;
 mod driver;
 mod dumps;
 mod embedded;

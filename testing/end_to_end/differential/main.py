@@ -1,0 +1,94 @@
+"""Compares cstore with mongod on generated cases. Fails on a wrong result or on agreement below the floor."""
+
+import argparse
+import signal
+import sys
+import tempfile
+import time
+from collections import Counter
+from pathlib import Path
+from random import Random
+
+import intended
+import report
+import servers
+from case import Case, Family
+from comparison import Comparison, Kind
+from families import FAMILIES
+from shrinking import shrink
+
+
+def seed_range(text: str) -> range:
+    first, end = text.split("..")
+    return range(int(first), int(end))
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--mongod", required=True, help="path of mongod")
+    parser.add_argument("--cstore", required=True, help="path of cstore")
+    parser.add_argument("--seeds", type=seed_range, metavar="A..B", help="seeds from A to B - 1 (default: 0..20)")
+    parser.add_argument("--seconds", type=float, help="start no seed after this time; without --seeds, use fresh seeds")
+    parser.add_argument("--family", action="append", choices=[it.name for it in FAMILIES], help="repeatable (default: all)")
+    parser.add_argument("--floor", type=float, default=99.5, help="lowest passing agreement in percent (default: 99.5)")
+    parser.add_argument("--shrink", type=int, default=50, metavar="N", help="shrink and print N differences per family and kind")
+    arguments = parser.parse_args()
+    if arguments.seeds is None:
+        arguments.seeds = range(20) if arguments.seconds is None else range(int(time.time()) * 1000, sys.maxsize)
+    return arguments
+
+
+class Run:
+    def __init__(self, comparison: Comparison, shrink_max: int) -> None:
+        self.report = report.Report()
+        self._comparison = comparison
+        self._shrink_max = shrink_max
+        self._printed: Counter[tuple[str, Kind]] = Counter()
+
+    def check(self, seed: int, family: Family, case: Case) -> None:
+        difference = self._comparison.difference(family, case)
+        if difference is None:
+            return self.report.count(family.name, report.EQUAL)
+        if self._comparison.depends_on_plan(difference):
+            return self.report.count(family.name, report.PLAN_DEPENDENT)
+        is_shown = self._printed[family.name, difference.kind] < self._shrink_max
+        if is_shown:
+            difference = shrink(self._comparison, difference)
+        if reason := intended.reason_for(difference):
+            return self.report.count_intended(family.name, reason)
+        self.report.count(family.name, difference.kind.value)
+        if is_shown:
+            self._printed[family.name, difference.kind] += 1
+            report.print_difference(seed, difference)
+
+
+def main() -> int:
+    arguments = parse_arguments()
+    families = [it for it in FAMILIES if not arguments.family or it.name in arguments.family]
+    # Unwinding stops the servers and removes their data.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    # Both servers sync their logs, which costs nothing on a RAM disk.
+    with (
+        tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").is_dir() else None) as directory,
+        servers.mongod(arguments.mongod, Path(directory)) as mongod,
+        servers.cstore(arguments.cstore, Path(directory)) as cstore,
+    ):
+        print(f"MongoDB {mongod.require({'buildInfo': 1})['version']}, first seed {arguments.seeds.start}\n", flush=True)
+        run = Run(Comparison(mongod, cstore), arguments.shrink)
+        began = time.monotonic()
+        for seed in arguments.seeds:
+            for family in families:
+                for case in family.generate(Random(f"{family.name} {seed}")):
+                    run.check(seed, family, case)
+            if arguments.seconds is not None and time.monotonic() - began > arguments.seconds:
+                print(f"stopped after seed {seed}")
+                break
+    run.report.print_summary()
+    total = run.report.total()
+    passed = total[Kind.WRONG_RESULT.value] == 0 and report.agreement(total) >= arguments.floor
+    print("passed" if passed else f"FAILED: requires no wrong result and {arguments.floor}% agreement")
+    return 0 if passed else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -9,7 +9,7 @@ from typing import Any
 import indexes
 from case import Case, Family
 from servers import Failure, Server
-from values import Document, render
+from values import Document, are_equal, render
 
 
 class Kind(Enum):
@@ -59,7 +59,7 @@ class Comparison:
     def difference(self, family: Family, case: Case) -> Difference | None:
         results = zip(family.observe(self.mongod, case), family.observe(self.cstore, case), strict=True)
         for step, (expected, actual) in enumerate(results):
-            if render(expected) != render(actual):
+            if not are_equal(expected, actual):
                 return Difference(family, case, step, expected, actual)
         return None
 

@@ -13,7 +13,7 @@ import intended
 import report
 import servers
 from case import Case, Family
-from comparison import Comparison, Kind
+from comparison import Comparison, Difference, Kind
 from families import FAMILIES
 from shrinking import shrink
 
@@ -44,16 +44,21 @@ class Run:
         self._comparison = comparison
         self._shrink_max = shrink_max
         self._printed: Counter[tuple[str, Kind]] = Counter()
+        self._last: tuple[Difference, Difference] | None = None
 
     def check(self, seed: int, family: Family, case: Case) -> None:
-        difference = self._comparison.difference(family, case)
-        if difference is None:
+        found = self._comparison.difference(family, case)
+        if found is None:
             return self.report.count(family.name, report.EQUAL)
-        if self._comparison.depends_on_plan(difference):
+        if self._comparison.depends_on_plan(found):
             return self.report.count(family.name, report.PLAN_DEPENDENT)
-        is_shown = self._printed[family.name, difference.kind] < self._shrink_max
-        if is_shown:
-            difference = shrink(self._comparison, difference)
+        difference, is_shown = found, False
+        if self._last and self._last[0].case.request == case.request and self._last[0].codes == found.codes:
+            # The same request has just been shrunk without indexes.
+            difference = self._last[1]
+        elif self._printed[family.name, found.kind] < self._shrink_max:
+            difference, is_shown = shrink(self._comparison, found), True
+        self._last = found, difference
         if reason := intended.reason_for(difference):
             return self.report.count_intended(family.name, reason)
         self.report.count(family.name, difference.kind.value)

@@ -4,23 +4,19 @@ import socket
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import bson
-from bson.raw_bson import RawBSONDocument
-from pymongo import MongoClient
-from pymongo.client_session import ClientSession
-from pymongo.errors import ConnectionFailure
 
 import indexes
-from values import Document, decode
+from connection import Connection
+from values import Document
 
 DATABASE = "differential"
 _START_SECONDS_MAX = 120
-_RAW = bson.CodecOptions(document_class=RawBSONDocument)
 
 
 @dataclass(frozen=True)
@@ -39,16 +35,14 @@ def failure_of(reply: Document) -> Failure | None:
 
 
 class Server:
-    def __init__(self, client: MongoClient[Document]) -> None:
-        self._client = client
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
         self._created: set[str] = set()
         self._contents: dict[str, bytes] = {}
         self._transaction_number = 0
-        self.sessions = [client.start_session(causal_consistency=False) for _ in range(3)]
 
-    def run(self, command: Document, database: str = DATABASE, session: ClientSession | None = None) -> Document:
-        reply = self._client[database].command(command, check=False, codec_options=_RAW, session=session or self.sessions[-1])
-        return decode(bytes(reply.raw))
+    def run(self, command: Document, database: str = DATABASE) -> Document:
+        return self._connection.exchange({**command, "$db": database})
 
     def require(self, command: Document, database: str = DATABASE) -> Document:
         """Runs a command of the harness itself, whose failure ends the run."""
@@ -102,25 +96,32 @@ def _free_ports(count: int) -> list[int]:
 @contextmanager
 def _started(arguments: list[str], port: int, log: Path, setup: list[Document]) -> Iterator[Server]:
     with log.open("w") as output, subprocess.Popen(arguments, stdout=output, stderr=output) as process:
+        deadline = time.monotonic() + _START_SECONDS_MAX
+
+        def pause() -> None:
+            if process.poll() is not None or time.monotonic() > deadline:
+                raise RuntimeError(f"{arguments[0]} did not start:\n{log.read_text()[-2000:]}")
+            time.sleep(0.1)
+
         try:
-            with MongoClient[Document]("127.0.0.1", port, directConnection=True, serverSelectionTimeoutMS=1000) as client:
-                deadline = time.monotonic() + _START_SECONDS_MAX
-                while process.poll() is None and time.monotonic() < deadline:
-                    try:
-                        if client.admin.command("hello")["isWritablePrimary"]:
-                            break
-                        if setup:
-                            client.admin.command(setup.pop())
-                    except ConnectionFailure:
-                        pass
-                    time.sleep(0.1)
-                else:
-                    raise RuntimeError(f"{arguments[0]} did not start:\n{log.read_text()[-2000:]}")
-            # A second client, because a short selection timeout would fail on a busy machine.
-            with MongoClient[Document]("127.0.0.1", port, directConnection=True, socketTimeoutMS=120_000) as client:
-                yield Server(client)
+            while not (connection := _connect(port)):
+                pause()
+            with closing(connection):
+                server = Server(connection)
+                for command in setup:
+                    server.require(command, "admin")
+                while not server.run({"hello": 1}, "admin").get("isWritablePrimary"):
+                    pause()
+                yield server
         finally:
             process.kill()
+
+
+def _connect(port: int) -> Connection | None:
+    try:
+        return Connection(port)
+    except ConnectionRefusedError:
+        return None
 
 
 @contextmanager

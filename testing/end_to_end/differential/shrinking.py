@@ -1,5 +1,6 @@
 """Reduces a difference to a small case with the same classification and error codes."""
 
+import re
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import islice
@@ -8,7 +9,7 @@ from typing import Any
 import indexes
 from case import Case
 from comparison import Comparison, Difference
-from values import Document
+from values import Document, render
 
 _ATTEMPTS_MAX = 400
 
@@ -16,6 +17,7 @@ _ATTEMPTS_MAX = 400
 def shrink(comparison: Comparison, difference: Difference) -> Difference:
     """Greedy. After a success it continues at the same position, since earlier candidates have just failed."""
     family = difference.family
+    tried = {repr(difference.case)}
     position, progressed = 0, False
     for _ in range(_ATTEMPTS_MAX):
         candidate = next(islice(_smaller_cases(difference.case), position, None), None)
@@ -24,7 +26,9 @@ def shrink(comparison: Comparison, difference: Difference) -> Difference:
                 break
             position, progressed = 0, False
             continue
-        smaller = comparison.difference(family, candidate) if family.is_specified(candidate) else None
+        is_new = (text := repr(candidate)) not in tried
+        tried.add(text)
+        smaller = comparison.difference(family, candidate) if is_new and family.is_specified(candidate) else None
         if smaller and smaller.codes == difference.codes and not comparison.depends_on_plan(smaller):
             difference, progressed = smaller, True
         else:
@@ -33,6 +37,9 @@ def shrink(comparison: Comparison, difference: Difference) -> Difference:
 
 
 def _smaller_cases(case: Case) -> Iterator[Case]:
+    mentioned = {"_id", *re.findall(r"\w+", render(case.request))}
+    documents, foreign = ([_only(mentioned, it) for it in side] for side in (case.documents, case.foreign))
+    yield replace(case, documents=documents, foreign=foreign)
     if case.indexes != indexes.NONE and "hint" not in case.request:
         yield replace(case, indexes=indexes.NONE)
     yield from (replace(case, documents=it) for it in _shorter(case.documents))
@@ -40,6 +47,10 @@ def _smaller_cases(case: Case) -> Iterator[Case]:
     yield from (replace(case, request=it) for it in _smaller_members(case.request))
     yield from (replace(case, documents=it) for it in _smaller_documents(case.documents))
     yield from (replace(case, foreign=it) for it in _smaller_documents(case.foreign))
+
+
+def _only(names: set[str], document: Document) -> Document:
+    return {name: value for name, value in document.items() if name in names}
 
 
 def _shorter(values: list[Any]) -> Iterator[list[Any]]:

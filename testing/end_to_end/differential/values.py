@@ -21,11 +21,26 @@ class _Fields(Document):
         super().__setitem__(f"{name} (repeated)" if name in self else name, value)
 
 
-_OPTIONS = CodecOptions(document_class=_Fields, datetime_conversion=DatetimeConversion.DATETIME_MS)
+# mongod can cut a character in two when it quotes a string in an error message.
+_PLAIN: CodecOptions[Document] = CodecOptions(
+    datetime_conversion=DatetimeConversion.DATETIME_MS, unicode_decode_error_handler="replace"
+)
 
 
 def decode(raw: bytes) -> Document:
-    return bson.decode(raw, _OPTIONS)
+    document = bson.decode(raw, _PLAIN)
+    is_complete = len(bson.encode(document)) == len(raw)
+    return document if is_complete else bson.decode(raw, _PLAIN.with_options(document_class=_Fields))
+
+
+def _encode(value: Any) -> bytes:
+    return bson.encode({"": value})
+
+
+def are_equal(left: Any, right: Any) -> bool:
+    """Compares the bytes of lists first, which is much faster than rendering them."""
+    are_lists = isinstance(left, list) and isinstance(right, list)
+    return (are_lists and _encode(left) == _encode(right)) or render(left) == render(right)
 
 
 def render(value: Any) -> str:
@@ -49,7 +64,7 @@ def render(value: Any) -> str:
 
 def unordered(values: list[Any]) -> list[Any]:
     """A canonical order for values whose order is unspecified."""
-    return sorted(values, key=render)
+    return sorted(values, key=_encode)
 
 
 def walk(value: Any) -> Iterator[Any]:

@@ -59,6 +59,9 @@ def _after_stage(name: str, argument: Document, rows: Rows) -> Rows | None:
             return replace(rows, is_ordered=name.startswith("$bucket"), has_unique_id=key is None or isinstance(key, dict))
         case "$lookup" | "$graphLookup":
             return rows if argument.get("as") == SET_FIELD or (name == "$lookup" and not rows.is_indexed) else None
+        case "$densify" if not rows.has_unique_id:
+            # A group key can be any number, so the range could be enormous.
+            return None
         case "$unionWith" | "$densify":
             return replace(rows, is_ordered=False, has_unique_id=False)
         case "$setWindowFields" | "$fill":

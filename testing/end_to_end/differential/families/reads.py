@@ -8,8 +8,8 @@ import indexes
 from case import Case, Family
 from generators import data, filters, projections
 from generators.data import chance, optional
-from servers import Failure, Server
-from values import Document, unordered
+from servers import Failure, Server, failure_of
+from values import Document, render, unordered
 
 
 def _cases(count: int, request: Callable[[Random], Document]) -> Callable[[Random], Iterator[Case]]:
@@ -27,6 +27,8 @@ def _cases(count: int, request: Callable[[Random], Document]) -> Callable[[Rando
 
 
 def _filter(rng: Random) -> Document:
+    if chance(rng, 0.1):
+        return {"filter": filters.broad_query(rng), "key": data.path(rng)}
     return {"filter": filters.query(rng)}
 
 
@@ -45,7 +47,8 @@ def _sort(rng: Random) -> Document:
 
 
 def _find(server: Server, case: Case, **overrides: Any) -> list[Any] | Failure:
-    return server.rows({"find": case.load(server), **case.request, **overrides})
+    options = {name: value for name, value in case.request.items() if name != "key"}
+    return server.rows({"find": case.load(server), **options, **overrides})
 
 
 def _observe_unordered(server: Server, case: Case, **overrides: Any) -> list[Any]:
@@ -63,10 +66,24 @@ def _observe_sorted(server: Server, case: Case) -> list[Any]:
         return [found]
     ascending, descending = identifiers(_id=1), identifiers(_id=-1)
     if isinstance(ascending, Failure) or isinstance(descending, Failure):
-        return [[found, ascending, descending]]
+        return [render([found, ascending, descending])]
     # A run of ties ends where both tiebreakers have returned the same documents.
     ends = [end for end in range(len(found) + 1) if set(ascending[:end]) == set(descending[:end])]
     return [[sorted(found[start:end]) for start, end in zip(ends, ends[1:])]]
+
+
+def _observe_filter(server: Server, case: Case) -> list[Any]:
+    """Runs the filter in `find`, and in `count` and `distinct`, which have plans of their own."""
+    found = _observe_unordered(server, case, projection={"_id": 1})
+    if "key" not in case.request:
+        return found
+    options = {"query" if name == "filter" else name: value for name, value in case.request.items() if name != "key"}
+    count = server.run({"count": case.load(server), **options})
+    distinct = server.run({"distinct": case.load(server), "key": case.request["key"], **options})
+    # Which of several equal values, such as 1 and 1.0, is returned depends on the plan.
+    values = distinct.get("values", [])
+    comparable = unordered(values) if case.indexes == indexes.NONE else len(values)
+    return [*found, failure_of(count) or count["n"], failure_of(distinct) or comparable]
 
 
 def _has_specified_order(case: Case) -> bool:
@@ -74,6 +91,6 @@ def _has_specified_order(case: Case) -> bool:
     return bool(sort) and ("_id" in sort or not case.request.keys() & {"skip", "limit"})
 
 
-FILTERS = Family("filters", _cases(60, _filter), lambda server, case: _observe_unordered(server, case, projection={"_id": 1}))
+FILTERS = Family("filters", _cases(60, _filter), _observe_filter)
 PROJECTIONS = Family("projections", _cases(25, _projection), _observe_unordered)
 SORTS = Family("sorts", _cases(15, _sort), _observe_sorted, _has_specified_order)

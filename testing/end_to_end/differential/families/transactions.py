@@ -4,6 +4,8 @@ from collections.abc import Iterator
 from random import Random
 from typing import Any
 
+from bson.binary import UUID_SUBTYPE, Binary
+
 import indexes
 from case import Case, Family
 from families.writes import summary
@@ -18,16 +20,16 @@ _IDENTIFIERS = range(5)
 class Transaction:
     def __init__(self, server: Server, session: int) -> None:
         self._server = server
-        self._session = server.sessions[session]
-        self._fields = {"txnNumber": server.next_transaction_number(), "autocommit": False}
+        identifier = {"id": Binary(bytes([session + 1]) * 16, UUID_SUBTYPE)}
+        self._fields = {"lsid": identifier, "txnNumber": server.next_transaction_number(), "autocommit": False}
         self._start: Document = {"startTransaction": True}
 
     def run(self, command: Document) -> Document:
         start, self._start = self._start, {}
-        return self._server.run(command | self._fields | start, session=self._session)
+        return self._server.run(command | self._fields | start)
 
     def finish(self, verb: str) -> Document:
-        return self._server.run({f"{verb}Transaction": 1} | self._fields, "admin", self._session)
+        return self._server.run({f"{verb}Transaction": 1} | self._fields, "admin")
 
 
 def is_statement(statement: Any) -> bool:

@@ -6,7 +6,7 @@ from typing import Any
 
 import indexes
 from case import Case, Family
-from generators import data, updates
+from generators import data, projections, updates
 from generators.data import chance, optional
 from servers import Server, failure_of
 from values import Document
@@ -26,6 +26,8 @@ def _generate(rng: Random) -> Iterator[Case]:
     for _ in range(40):
         request = updates.statement(rng) | optional(rng, 0.05, collation=indexes.CASE_INSENSITIVE)
         request |= {"new": chance(rng, 0.7)} if chance(rng, 0.2) else optional(rng, 0.4, multi=True)
+        if "new" in request and chance(rng, 0.5):
+            request["fields"] = projections.find_projection(rng)
         if chance(rng, 0.6):
             yield Case(data.documents(rng, 2), indexes.NONE, request)
         else:

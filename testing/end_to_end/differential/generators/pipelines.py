@@ -95,7 +95,7 @@ def window(rng: Random) -> list[Document]:
     outputs = {name: _window_function(rng) for name in rng.sample(["z", "b", "o.z"], rng.choice([1, 1, 1, 2]))}
     ranks: Document = {"z": {rng.choice(["$rank", "$denseRank"]): {}}}
     fill: Any = rng.choice([{"method": "locf"}, {"method": "linear"}, {"value": data.scalar(rng)}])
-    densify = {"field": "g", "range": {"step": rng.choice([1, 2, 0.5]), "bounds": rng.choice(["full", [0, 4], [1, 2]])}}
+    densify = {"field": "_id", "range": {"step": rng.choice([1, 2, 1.5]), "bounds": rng.choice(["full", [0, 4], [3, 20]])}}
     return rng.choices(
         [
             [{"$setWindowFields": {**partition, "sortBy": {"_id": rng.choice([1, 1, 1, 1, -1])}, "output": outputs}}],

@@ -51,4 +51,7 @@ def find_projection(rng: Random) -> Document:
 
 
 def sort_order(rng: Random) -> Document:
-    return {data.path(rng): rng.choice([1, -1]) for _ in range(rng.choice([1, 1, 2]))}
+    # Two arbitrary paths usually lead through parallel arrays, which is an error.
+    second = data.path(rng) if chance(rng, 0.2) else rng.choice(["n", "s", "g"])
+    paths = rng.choice([[data.path(rng)]] * 6 + [[data.path(rng), second], [second, data.path(rng)], ["d.x", "d.y"]])
+    return {path: rng.choice([1, -1]) for path in paths}

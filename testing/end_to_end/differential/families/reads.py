@@ -4,6 +4,8 @@ from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any
 
+from bson import Decimal128
+
 import indexes
 from case import Case, Family
 from generators import data, filters, projections
@@ -80,10 +82,19 @@ def _observe_filter(server: Server, case: Case) -> list[Any]:
     options = {"query" if name == "filter" else name: value for name, value in case.request.items() if name != "key"}
     count = server.run({"count": case.load(server), **options})
     distinct = server.run({"distinct": case.load(server), "key": case.request["key"], **options})
-    # Which of several equal values, such as 1 and 1.0, is returned depends on the plan.
-    values = distinct.get("values", [])
-    comparable = unordered(values) if case.indexes == indexes.NONE else len(values)
-    return [*found, failure_of(count) or count["n"], failure_of(distinct) or comparable]
+    values = [_representative(it, "collation" in options) for it in distinct.get("values", [])]
+    return [*found, failure_of(count) or count["n"], failure_of(distinct) or unordered(values)]
+
+
+def _representative(value: Any, ignores_case: bool) -> Any:
+    """The plan decides which of several equal values, such as 1 and 1.0, `distinct` returns."""
+    if isinstance(value, dict):
+        return {name: _representative(member, ignores_case) for name, member in value.items()}
+    if isinstance(value, list):
+        return [_representative(member, ignores_case) for member in value]
+    if isinstance(value, int | float | Decimal128) and not isinstance(value, bool):
+        return float(str(value)) + 0.0
+    return value.lower() if isinstance(value, str) and ignores_case else value
 
 
 def _has_specified_order(case: Case) -> bool:

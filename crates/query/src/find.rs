@@ -245,16 +245,6 @@ pub(crate) fn in_text_of(
     context.with_text(collection.and_then(|found| found.text_rules()))
 }
 
-/// What the documents of a find match.
-pub(crate) fn filter_of(
-    state: &dyn ReadableState,
-    request: &FindRequest,
-) -> Result<Filter, QueryError> {
-    let context = in_collation_of(state, &request.namespace, request.context.clone());
-    let context = in_text_of(state, &request.namespace, context);
-    Ok(Filter::parse_in(&request.filter, &context)?)
-}
-
 /// Parses a find on a collection.
 pub(crate) fn parse_find(
     state: &dyn ReadableState,

@@ -46,6 +46,32 @@ impl<L> Assignments<L> {
         self.fields.position(name).is_none()
     }
 
+    /// The assignments below the field `name`.
+    pub fn below(&self, name: &str) -> Option<&Assignments<L>> {
+        match self.fields.get(name)? {
+            Assignment::Value(_) => None,
+            Assignment::Below(nested) => Some(nested),
+        }
+    }
+
+    /// Orders the fields like those of `tree`, whose nested levels `children` returns.
+    pub fn order_like<N>(
+        &mut self,
+        tree: &FieldList<N>,
+        children: fn(&N) -> Option<&FieldList<N>>,
+    ) {
+        let mut fields: Vec<_> = std::mem::take(&mut self.fields).into_iter().collect();
+        fields.sort_by_key(|(name, _)| tree.position(name));
+        for (name, assignment) in &mut fields {
+            if let (Assignment::Below(nested), Some(subtree)) =
+                (assignment, tree.get(name).and_then(children))
+            {
+                nested.order_like(subtree, children);
+            }
+        }
+        self.fields = fields.into_iter().collect();
+    }
+
     /// What is assigned, wherever it goes.
     pub fn leaves(&self) -> Vec<&L> {
         let fields = self.fields.iter();

@@ -18,7 +18,7 @@ use super::pending::{Id, PendingChanges, Question, id_of};
 use super::planner::{Environment, InFlight, Search, WritePlanner};
 use super::request::WriteOptions;
 use super::statement::{Change, Work, checking, prepare_insert};
-use crate::find::{filter_of, find};
+use crate::find::find;
 use crate::{QueryError, Row};
 
 /// Candidates named for a statement that changes one document: enough that a few competing changes
@@ -87,12 +87,8 @@ impl WritePlanner {
             environment.now_ms = previous.now_ms;
         }
         let mut draft = self.new_draft(environment)?;
-        if self.is_positional()
-            && let (Some(snapshot), Work::Change(change)) =
-                (&draft.snapshot, &self.work[self.first_open])
-        {
-            let search = change.search(None, &self.options, environment.now_ms);
-            self.matched_by = filter_of(&**snapshot, &search).ok();
+        if let Some(snapshot) = &draft.snapshot {
+            self.bind_projection(&**snapshot, environment.now_ms);
         }
         let mut place = self.first_open;
         while place < self.work.len() && !self.stopped && !self.is_full(&draft) {

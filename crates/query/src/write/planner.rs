@@ -16,7 +16,8 @@ use super::request::{
     BulkStatement, DeleteStatement, FindAndModifyRequest, InsertRequest, UpdateStatement,
     WriteOptions,
 };
-use super::statement::{Change, Work};
+use super::statement::{Change, Work, checking};
+use crate::find::parse_find;
 use crate::{FindCursor, QueryError};
 
 /// Statements in one command.
@@ -83,8 +84,10 @@ pub struct WritePlanner {
     /// Kept while the first open statement is a claim whose search was expensive.
     pub(super) previous_search: Option<PreviousSearch>,
     projection: Option<Projection>,
+    /// Its specification, if the projection depends on the time, the collation or the filter.
+    unbound_projection: Option<RawDocumentBuf>,
     /// What the document given back matched, where its projection asks for that.
-    pub(super) matched_by: Option<Filter>,
+    matched_by: Option<Filter>,
     value: Option<RawDocumentBuf>,
 }
 
@@ -174,10 +177,12 @@ impl WritePlanner {
 
     /// Plans a `findAndModify`. Its document comes out as [`WriteOutcome::value`].
     pub fn find_and_modify(options: WriteOptions, request: FindAndModifyRequest) -> WritePlanner {
+        let context = checking(&options.terms).without_random();
+        let specification = request.projection.clone();
         let projection = request
             .projection
             .as_deref()
-            .map(Projection::parse)
+            .map(|fields| Projection::parse_in(fields, &context))
             .transpose();
         let change = match &projection {
             Ok(_) => within_limits(|| Change::from_find_and_modify(request, &options.terms)),
@@ -185,6 +190,8 @@ impl WritePlanner {
         };
         let mut planner = Self::of_changes(options, std::iter::once(change));
         planner.projection = projection.ok().flatten();
+        let is_plain = planner.projection.as_ref().is_none_or(Projection::is_plain);
+        planner.unbound_projection = specification.filter(|_| !is_plain);
         planner
     }
 
@@ -216,6 +223,7 @@ impl WritePlanner {
             competing_claims: 0,
             previous_search: None,
             projection: None,
+            unbound_projection: None,
             matched_by: None,
             value: None,
         }
@@ -356,7 +364,11 @@ impl WritePlanner {
         let open = (self.first_open..self.work.len()).filter(|at| self.outcomes[*at].is_none());
         for index in open.take(DIRECT_STATEMENTS_MIN) {
             match &self.work[index] {
-                Work::Change(change) if !change.is_direct() || self.is_positional() => return true,
+                Work::Change(change)
+                    if !change.is_direct() || self.unbound_projection.is_some() =>
+                {
+                    return true;
+                }
                 Work::Refused(_) if self.options.ordered => return false,
                 Work::Refused(_) | Work::Insert(_) | Work::Change(_) => {}
             }
@@ -440,10 +452,20 @@ impl WritePlanner {
         is_lost
     }
 
-    pub(super) fn is_positional(&self) -> bool {
-        self.projection
-            .as_ref()
-            .is_some_and(Projection::is_positional)
+    /// Parses the projection again, now that the time and the collection's collation are known.
+    pub(super) fn bind_projection(&mut self, state: &dyn ReadableState, now_ms: i64) {
+        let (Some(fields), Work::Change(change)) =
+            (&self.unbound_projection, &self.work[self.first_open])
+        else {
+            return;
+        };
+        let mut search = change.search(None, &self.options, now_ms);
+        search.projection = Some(fields.clone());
+        // If this fails, so does the statement.
+        if let Ok(parsed) = parse_find(state, search) {
+            self.projection = parsed.projection;
+            self.matched_by = Some(parsed.filter);
+        }
     }
 
     /// Keeps the document of a `findAndModify`; the error of a projection that fails over it.

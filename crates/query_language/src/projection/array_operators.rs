@@ -16,7 +16,7 @@ const MEMBER: &str = "member";
 pub(super) enum ArrayOperator {
     /// Members from `skip` (from the end when negative) on, `limit` of them.
     Slice { skip: i64, limit: usize },
-    /// The member that the query matched.
+    /// Includes the field; the element is selected from the projected document.
     Positional,
     /// The first member that matches; the field goes away when there is none.
     ElementMatch(Filter),
@@ -85,7 +85,7 @@ fn parse_slice(argument: RawBsonRef<'_>) -> Result<ArrayOperator, DocumentError>
 }
 
 impl ArrayOperator {
-    pub fn apply(&self, element: &Element<'_>, matched: Option<usize>, out: &mut DocumentWriter) {
+    pub fn apply(&self, element: &Element<'_>, out: &mut DocumentWriter) {
         let RawBsonRef::Array(array) = element.value() else {
             if !matches!(self, ArrayOperator::ElementMatch(_)) {
                 out.copy(element);
@@ -106,14 +106,7 @@ impl ArrayOperator {
                 }
                 out.end(begun);
             }
-            ArrayOperator::Positional => {
-                let member = matched.and_then(|index| raw::members(array).nth(index));
-                let begun = out.begin_array(element.name);
-                if let Some(member) = member {
-                    out.append("0", member);
-                }
-                out.end(begun);
-            }
+            ArrayOperator::Positional => out.copy(element),
             ArrayOperator::ElementMatch(filter) => {
                 let found = raw::members(array).find(|member| filter.matches(&alone(*member)));
                 if let Some(member) = found {

@@ -7,15 +7,16 @@
 
 mod array_operators;
 mod parse;
+mod positional;
 #[cfg(test)]
 mod tests;
 mod top_level;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
-use bson::spec::ElementType;
 use document::DocumentError;
 use document::path::array_position;
 use document::raw::{self, DocumentWriter, Element, elements};
@@ -38,6 +39,8 @@ pub struct Projection {
     computed: Arc<Assignments<Expression>>,
     /// Whether a path ends with `.$`.
     positional: bool,
+    /// Whether an inclusion has `$elemMatch`, whose result is placed like a computed field.
+    appends_element_matches: bool,
 }
 
 /// Which fields pass when the projection does not name them.
@@ -60,6 +63,34 @@ enum Node {
     Operator(ArrayOperator),
 }
 
+impl Node {
+    fn children(&self) -> Option<&Fields> {
+        match self {
+            Node::Below(fields) => Some(fields),
+            _ => None,
+        }
+    }
+}
+
+/// What applies to the fields of one embedded document.
+#[derive(Clone, Copy)]
+struct Level<'p> {
+    fields: &'p Fields,
+    /// What will be computed here. A scalar in its way stays, to be replaced by a document.
+    computed: Option<&'p Assignments<Expression>>,
+    /// `$slice` does not reach into an array that is directly inside another.
+    is_in_nested_array: bool,
+}
+
+/// The path of the positional operator.
+fn positional_path(fields: &Fields) -> Option<String> {
+    fields.iter().find_map(|(name, node)| match node {
+        Node::Operator(ArrayOperator::Positional) => Some(name.to_owned()),
+        Node::Below(below) => Some(format!("{name}.{}", positional_path(below)?)),
+        _ => None,
+    })
+}
+
 impl Projection {
     /// As [`Projection::parse_in`], where expressions know nothing besides the document.
     pub fn parse(specification: &RawDocument) -> Result<Projection, DocumentError> {
@@ -72,6 +103,11 @@ impl Projection {
         context: &Context,
     ) -> Result<Projection, DocumentError> {
         parse::projection(specification, context)
+    }
+
+    /// Orders computed fields by the first mention of each parent, which may be in an inclusion.
+    pub(crate) fn order(&self, computed: &mut Assignments<Expression>) {
+        computed.order_like(&self.root, Node::children);
     }
 
     /// Whether [`Projection::apply_to_match`] needs the query.
@@ -136,119 +172,133 @@ impl Projection {
         self.plain(document, None)
     }
 
+    /// The same, with the scalars that `computed` will replace by documents.
+    pub(crate) fn apply_before(
+        &self,
+        document: &RawDocument,
+        computed: &Assignments<Expression>,
+    ) -> RawDocumentBuf {
+        self.plain(document, Some(computed))
+    }
+
     /// The projected document; `query` is what it matched, for the positional operator alone.
     pub fn apply_to_match(
         &self,
         document: &RawDocument,
         query: Option<&Filter>,
     ) -> Result<RawDocumentBuf, DocumentError> {
-        let mut matched = None;
-        if self.positional {
-            matched = query.and_then(|query| query.matched_element(document));
-            if matched.is_none() {
-                return Err(DocumentError::location(
-                    51246,
-                    "Executor error during find command :: caused by :: positional operator '.$' couldn't find a matching \
-                     element in the array",
-                ));
+        let mut projected = self.apply_before(document, &self.computed);
+        if !self.computed.is_empty() {
+            let mut out = DocumentWriter::with_capacity(projected.as_bytes().len() + 64);
+            self.computed.write(
+                &projected,
+                &mut |expression| expression.evaluate(document),
+                &mut out,
+            )?;
+            projected = out.finish();
+        }
+        if self.appends_element_matches {
+            projected = self.with_element_matches_last(document, &projected);
+        }
+        match self
+            .positional
+            .then(|| positional_path(&self.root))
+            .flatten()
+        {
+            Some(path) => {
+                let matched = query.and_then(|query| query.matched_element(document));
+                positional::apply(&projected, &path, matched)
             }
+            None => Ok(projected),
         }
-        let projected = self.plain(document, matched);
-        if self.computed.is_empty() {
-            return Ok(projected);
-        }
-        let mut out = DocumentWriter::with_capacity(projected.as_bytes().len() + 64);
-        self.computed.write(
-            &projected,
-            &mut |expression| expression.evaluate(document),
-            &mut out,
-        )?;
-        Ok(out.finish())
     }
 
-    fn plain(&self, document: &RawDocument, matched: Option<usize>) -> RawDocumentBuf {
+    /// Moves the results of `$elemMatch` among the computed fields, in specification order.
+    fn with_element_matches_last(
+        &self,
+        document: &RawDocument,
+        projected: &RawDocument,
+    ) -> RawDocumentBuf {
+        let stored: BTreeSet<&str> = elements(document).map(|field| field.name).collect();
+        let is_appended = |name: &str| match self.root.get(name) {
+            Some(Node::Exclude | Node::Operator(ArrayOperator::ElementMatch(_))) => true,
+            _ => !stored.contains(name),
+        };
+        let mut fields: Vec<_> = elements(projected).collect();
+        fields.sort_by_key(|field| is_appended(field.name).then(|| self.root.position(field.name)));
+        let mut out = DocumentWriter::with_capacity(projected.as_bytes().len());
+        fields.iter().for_each(|field| out.copy(field));
+        out.finish()
+    }
+
+    fn plain(
+        &self,
+        document: &RawDocument,
+        computed: Option<&Assignments<Expression>>,
+    ) -> RawDocumentBuf {
         if self.mode == Mode::Exclusion && self.root.is_empty() {
             return document.to_owned();
         }
         let mut out = DocumentWriter::with_capacity(document.as_bytes().len());
-        self.fields(&self.root, document, matched, &mut out);
+        let level = Level {
+            fields: &self.root,
+            computed,
+            is_in_nested_array: false,
+        };
+        self.fields(level, document, &mut out);
         out.finish()
     }
 
-    fn fields(
-        &self,
-        fields: &Fields,
-        document: &RawDocument,
-        matched: Option<usize>,
-        out: &mut DocumentWriter,
-    ) {
+    fn fields(&self, level: Level<'_>, document: &RawDocument, out: &mut DocumentWriter) {
         for element in elements(document) {
-            match fields.get(element.name) {
+            match level.fields.get(element.name) {
                 None if self.mode == Mode::Exclusion => out.copy(&element),
                 None | Some(Node::Exclude) => {}
                 Some(Node::Include) => out.copy(&element),
-                Some(Node::Operator(operator)) => operator.apply(&element, matched, out),
-                Some(Node::Below(below)) => self.below(below, &element, matched, out),
+                Some(Node::Operator(_)) if level.is_in_nested_array => out.copy(&element),
+                Some(Node::Operator(operator)) => operator.apply(&element, out),
+                Some(Node::Below(fields)) => {
+                    let below = Level {
+                        fields,
+                        computed: level.computed.and_then(|it| it.below(element.name)),
+                        ..level
+                    };
+                    if self.passes(below, &element) {
+                        self.below(below, element.name, &element, out);
+                    }
+                }
             }
         }
     }
 
-    fn below(
-        &self,
-        fields: &Fields,
-        element: &Element<'_>,
-        matched: Option<usize>,
-        out: &mut DocumentWriter,
-    ) {
+    /// Whether anything remains of a value that a path continues into.
+    fn passes(&self, level: Level<'_>, element: &Element<'_>) -> bool {
+        let is_container = raw::as_container(element.value()).is_some();
+        is_container || self.mode == Mode::Exclusion || level.computed.is_some()
+    }
+
+    fn below(&self, level: Level<'_>, name: &str, element: &Element<'_>, out: &mut DocumentWriter) {
         match element.value() {
             RawBsonRef::Document(embedded) => {
-                let begun = out.begin_document(element.name);
-                self.fields(fields, embedded, matched, out);
+                let begun = out.begin_document(name);
+                self.fields(level, embedded, out);
                 out.end(begun);
             }
             RawBsonRef::Array(array) => {
-                let begun = out.begin_array(element.name);
-                self.members(fields, array, matched, out);
+                let begun = out.begin_array(name);
+                self.members(level, array, out);
                 out.end(begun);
             }
-            _ if self.mode == Mode::Exclusion => out.copy(element),
-            _ => {}
+            _ => out.copy_as(name, element),
         }
     }
 
-    /// Documents and arrays among the members are projected; other members stay only under an
-    /// exclusion.
-    fn members(
-        &self,
-        fields: &Fields,
-        array: &RawArray,
-        matched: Option<usize>,
-        out: &mut DocumentWriter,
-    ) {
-        let mut index = 0usize;
-        for element in elements(raw::array_as_document(array)) {
-            let container = matches!(
-                element.kind(),
-                ElementType::EmbeddedDocument | ElementType::Array
-            );
-            if !container && self.mode == Mode::Inclusion {
-                continue;
-            }
-            let name = index.to_string();
-            match element.value() {
-                RawBsonRef::Document(embedded) => {
-                    let begun = out.begin_document(&name);
-                    self.fields(fields, embedded, matched, out);
-                    out.end(begun);
-                }
-                RawBsonRef::Array(nested) => {
-                    let begun = out.begin_array(&name);
-                    self.members(fields, nested, matched, out);
-                    out.end(begun);
-                }
-                _ => out.copy_as(&name, &element),
-            }
-            index += 1;
+    fn members(&self, level: Level<'_>, array: &RawArray, out: &mut DocumentWriter) {
+        let members = elements(raw::array_as_document(array));
+        for (index, element) in members.filter(|it| self.passes(level, it)).enumerate() {
+            let mut level = level;
+            level.is_in_nested_array |= element.value().as_array().is_some();
+            self.below(level, &index.to_string(), &element, out);
         }
     }
 }

@@ -158,6 +158,7 @@ pub(super) fn projection(
             computed.insert(path, expression)?;
         }
     }
+    projection.order(&mut computed);
     projection.computed = Arc::new(computed);
     Ok(projection)
 }
@@ -190,7 +191,11 @@ impl Projection {
                 .filter(|(_, node)| !matches!(node, Node::Include))
                 .collect();
         }
+        let is_element_match =
+            |node: &Node| matches!(node, Node::Operator(ArrayOperator::ElementMatch(_)));
         Ok(Projection {
+            appends_element_matches: mode == Mode::Inclusion
+                && root.iter().any(|(_, node)| is_element_match(node)),
             mode,
             root,
             computed: Arc::new(Assignments::new()),

@@ -4,6 +4,7 @@
 //! field as null, an empty array below null: the first key the document would have in an index over
 //! the same fields.
 
+mod positions;
 mod sorter;
 #[cfg(test)]
 mod tests;
@@ -18,7 +19,7 @@ use document::key_encoding::{self, Direction};
 use document::number::Numeric;
 use document::path::{self, Path};
 use document::text::TextSearch;
-use document::{DocumentError, ErrorKind, display, raw, work};
+use document::{DocumentError, Edition, ErrorKind, display, raw, work};
 
 use crate::context::{Context, TextScores};
 use crate::field_path::check_path;
@@ -46,6 +47,7 @@ pub struct SortSpec {
     natural: Option<Direction>,
     collation: Option<Collation>,
     search: Option<Arc<TextSearch>>,
+    edition: Edition,
 }
 
 impl SortSpec {
@@ -112,12 +114,19 @@ impl SortSpec {
             natural,
             collation: None,
             search,
+            edition: context.edition(),
         })
     }
 
     /// The same with strings in the order of a collation.
     pub fn with_collation(mut self, collation: Option<&Collation>) -> SortSpec {
         self.collation = collation.cloned();
+        self
+    }
+
+    /// The same under the rules of `edition`, for a sort in apply.
+    pub fn in_edition(mut self, edition: Edition) -> SortSpec {
+        self.edition = edition;
         self
     }
 
@@ -206,7 +215,7 @@ impl SortSpec {
         let paths: Vec<_> = self.paths.iter().map(|(path, _)| path).collect();
         let mut least: Option<Vec<u8>> = None;
         // Each tuple repeats the values beside the array, so only the least key is kept.
-        path::each_index_tuple(document, &paths, |tuple| {
+        let mut visit = |tuple: Vec<RawBsonRef<'_>>| {
             let mut candidate = Vec::new();
             for (value, (_, direction)) in tuple.into_iter().zip(&self.paths) {
                 if work::charge_value(value).is_err() {
@@ -221,8 +230,13 @@ impl SortSpec {
             if least.as_ref().is_none_or(|least| candidate < *least) {
                 least = Some(candidate);
             }
-        })
-        .map_err(|_| DocumentError::bad_value("cannot sort with keys that are parallel arrays"))?;
+        };
+        if self.edition >= Edition::Third && paths.iter().any(|path| path.has_positions()) {
+            positions::each_tuple(document, paths.iter().map(|path| path.as_str()), &mut visit)?;
+        } else {
+            path::each_index_tuple(document, &paths, visit)
+                .map_err(|_| positions::parallel_arrays())?;
+        }
         key.extend(least.unwrap_or_default());
         Ok(())
     }

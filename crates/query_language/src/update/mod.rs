@@ -142,7 +142,10 @@ impl Update {
                 replace(document, replacement)?
             }
             Body::Replacement(replacement) => {
-                if replacement.as_bytes() == document.as_bytes() {
+                let is_already_empty = self.edition >= Edition::Third
+                    && replacement.is_empty()
+                    && elements(document).all(|field| field.name == "_id");
+                if is_already_empty || replacement.as_bytes() == document.as_bytes() {
                     return Ok(None);
                 }
                 check_top_level(replacement)?;

@@ -75,6 +75,8 @@ pub(super) enum Change<'a> {
 pub(super) enum NonViable {
     /// Nothing.
     Ignore,
+    /// An error of the operator's own.
+    Fail(DocumentError),
     /// An error about the field that cannot be created.
     RefuseCreation,
     /// An error about the value that cannot be entered.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bson::raw::{RawBsonRef, RawDocument};
+use document::path::array_position;
 use document::raw;
 
 /// Paths that an update asks for, as a tree of their names.
@@ -28,10 +29,20 @@ pub(super) enum Place<'a> {
     InArray(&'a str),
 }
 
+/// Why a path that meets a scalar or an array has no value.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Gap<'a> {
+    /// A field or position below an array does not exist.
+    Absent,
+    /// The field with this name and value cannot contain the next component.
+    NotViable(&'a str, RawBsonRef<'a>),
+}
+
 /// What stands at each path that was asked for.
 #[derive(Debug, Default)]
 pub(super) struct Places<'a> {
     found: BTreeMap<&'a str, Place<'a>>,
+    gaps: BTreeMap<&'a str, Gap<'a>>,
 }
 
 impl RequestedPaths {
@@ -76,9 +87,37 @@ impl RequestedPaths {
             }
             match value {
                 RawBsonRef::Document(embedded) => requested.below.collect(embedded, places),
-                RawBsonRef::Array(_) => requested.below.note_array(element.name, places),
-                _ => {}
+                RawBsonRef::Array(_) => {
+                    requested.below.note_array(element.name, places);
+                    requested.below.find_gaps(element.name, value, places);
+                }
+                _ => requested.below.find_gaps(element.name, value, places),
             }
+        }
+    }
+
+    /// Follows the paths below the field `name`, by position in arrays.
+    fn find_gaps<'a>(&'a self, name: &'a str, value: RawBsonRef<'a>, places: &mut Places<'a>) {
+        let mut open: BTreeMap<&str, _> = (self.names.iter())
+            .map(|(name, requested)| (name.as_str(), requested))
+            .collect();
+        let mut elements = raw::as_container(value).into_iter().flat_map(raw::elements);
+        while !open.is_empty()
+            && let Some(element) = elements.next()
+        {
+            if let Some(requested) = open.remove(element.name) {
+                requested
+                    .below
+                    .find_gaps(element.name, element.value(), places);
+            }
+        }
+        for (component, requested) in open {
+            let gap = match value {
+                RawBsonRef::Document(_) => Gap::Absent,
+                RawBsonRef::Array(_) if array_position(component).is_some() => Gap::Absent,
+                _ => Gap::NotViable(name, value),
+            };
+            requested.note_gap(gap, places);
         }
     }
 
@@ -92,7 +131,22 @@ impl RequestedPaths {
     }
 }
 
+impl RequestedPath {
+    fn note_gap<'a>(&'a self, gap: Gap<'a>, places: &mut Places<'a>) {
+        if let Some(path) = &self.path {
+            places.gaps.insert(path, gap);
+        }
+        for requested in self.below.names.values() {
+            requested.note_gap(gap, places);
+        }
+    }
+}
+
 impl<'a> Places<'a> {
+    pub fn gap(&self, path: &str) -> Option<Gap<'a>> {
+        self.gaps.get(path).copied()
+    }
+
     pub fn at(&self, path: &str) -> Place<'a> {
         self.found.get(path).copied().unwrap_or(Place::Missing)
     }

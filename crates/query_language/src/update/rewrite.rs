@@ -104,23 +104,36 @@ impl<'a> Rewrite<'a> {
         document: &'a RawDocument,
     ) -> Result<(), DocumentError> {
         let mut found = vec![false; fields.len()];
+        // Of several errors, MongoDB reports that of the first field by name. So after an error,
+        // the fields that precede its field by name are still tried.
+        let (mut outcome, mut end) = (Ok(()), fields.len());
+        let depth = self.path.len();
         for element in elements(document) {
             match tree::find(fields, element.name) {
-                Some(index) if !found[index] => {
+                Some(index) if index < end && !found[index] => {
                     found[index] = true;
                     let place = Place {
                         name: element.name,
                         in_array: false,
                     };
-                    self.existing(&fields[index].1, &element, &place)?;
+                    let start = self.out.len();
+                    if let Err(error) = self.existing(&fields[index].1, &element, &place) {
+                        if self.of.edition < Edition::Third {
+                            return Err(error);
+                        }
+                        (outcome, end) = (Err(error), index);
+                        self.path.truncate(depth);
+                        self.out.truncate(start);
+                    }
                 }
                 _ => self.out.copy(&element),
             }
         }
-        for ((name, node), _) in fields.iter().zip(&found).filter(|(_, found)| !**found) {
+        let tried = fields[..end].iter().zip(&found);
+        for ((name, node), _) in tried.filter(|(_, found)| !**found) {
             self.missing(node, name)?;
         }
-        Ok(())
+        outcome
     }
 
     fn existing(
@@ -244,12 +257,7 @@ impl<'a> Rewrite<'a> {
                     self.out.end(begun);
                 }
             }
-            Node::Members(_) => {
-                return Err(DocumentError::bad_value(format!(
-                    "The path '{}' must exist in the document in order to apply array updates.",
-                    self.path.join(".")
-                )));
-            }
+            Node::Members(_) => return Err(array_must_exist(&self.path)),
         }
         if self.path.len() == 1 && self.out.len() > start {
             self.check_top_level(name)?;
@@ -382,6 +390,7 @@ impl<'a> Rewrite<'a> {
             Node::Change(operator) => match operator.non_viable(&self.of.target(first, &self.path))
             {
                 NonViable::Ignore => Ok(()),
+                NonViable::Fail(error) => Err(error),
                 NonViable::RefuseCreation => Err(DocumentError::new(
                     ErrorKind::PathNotViable,
                     format!(
@@ -407,6 +416,9 @@ impl<'a> Rewrite<'a> {
                 }
                 Ok(())
             }
+            Node::Members(_) if self.of.edition >= Edition::Third => {
+                Err(array_must_exist(&[&self.path[..], &rest[..]].concat()))
+            }
             Node::Members(selections) => {
                 for (identifier, node) in selections {
                     rest.push(format!("$[{}]", identifier.as_deref().unwrap_or_default()));
@@ -417,6 +429,13 @@ impl<'a> Rewrite<'a> {
             }
         }
     }
+}
+
+fn array_must_exist(path: &[String]) -> DocumentError {
+    DocumentError::bad_value(format!(
+        "The path '{}' must exist in the document in order to apply array updates.",
+        DottedPath(path)
+    ))
 }
 
 /// Charges for merging `node`, which copies it and formats the paths in it.

@@ -75,7 +75,9 @@ impl<'c> Claim<'c> {
             .collect::<Result<Vec<_>, Stop>>()?;
         let mut ranking = Ranking {
             filter,
-            sort: SortSpec::parse(&self.order.sort)?.with_collation(context.collation()),
+            sort: SortSpec::parse(&self.order.sort)?
+                .in_edition(context.edition())
+                .with_collation(context.collation()),
             first: None,
             examined_bytes: 0,
         };

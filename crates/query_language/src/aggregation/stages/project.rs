@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBson, RawBsonRef};
-use document::DocumentError;
 use document::raw::DocumentWriter;
+use document::{DocumentError, Edition};
 
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
@@ -18,6 +18,7 @@ use crate::projection::{Dialect, PathSpecification, Projection, specified};
 struct Project {
     projection: Projection,
     computed: Arc<Assignments<Expression>>,
+    edition: Edition,
 }
 
 pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
@@ -47,9 +48,13 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
             computed.insert(path, expression)?;
         }
     }
+    if context.edition() >= Edition::Third {
+        projection.order(&mut computed);
+    }
     Ok(Stage::Other(Box::new(Project {
         projection,
         computed: Arc::new(computed),
+        edition: context.edition(),
     })))
 }
 
@@ -57,8 +62,13 @@ impl RunStage for Project {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         let projection = self.projection.clone();
         let computed = Arc::clone(&self.computed);
+        let edition = self.edition;
         map(input, move |document| {
-            let projected = projection.apply(&document);
+            let projected = if edition >= Edition::Third {
+                projection.apply_before(&document, &computed)
+            } else {
+                projection.apply(&document)
+            };
             if computed.is_empty() {
                 return Ok(projected);
             }

@@ -2,7 +2,7 @@
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::number::{IntegerOverflow, Numeric};
-use document::{DocumentError, display};
+use document::{DocumentError, Edition, display};
 
 use crate::context::Comparison;
 use crate::math::Math;
@@ -93,7 +93,8 @@ impl Operator for Arithmetic {
             Operation::Multiply => current.multiply(self.operand),
         };
         result
-            .map(|number| Change::Owned(Math::of(target.edition).canonical(number.into())))
+            .map(|number| Math::of(target.edition).canonical(number.into()))
+            .map(|value| change_to(value, existing, target.edition))
             .map_err(|IntegerOverflow| {
                 DocumentError::bad_value(format!(
                     "Failed to apply {} operations to current value ({}) for document {}",
@@ -116,6 +117,18 @@ impl Operator for Arithmetic {
             },
         };
         Ok(Change::Owned(RawBson::from(value)))
+    }
+}
+
+/// An equal result of the same type keeps the stored sign of a zero and precision of a decimal.
+fn change_to(value: RawBson, existing: RawBsonRef<'_>, edition: Edition) -> Change<'static> {
+    let is_same = value.element_type() == existing.element_type()
+        && document::order::compare(value.as_raw_bson_ref(), existing).is_eq()
+        && document::order::Number::of(existing).is_some_and(|number| !number.is_nan());
+    if is_same && edition >= Edition::Third {
+        Change::Keep
+    } else {
+        Change::Owned(value)
     }
 }
 

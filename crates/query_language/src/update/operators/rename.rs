@@ -1,12 +1,12 @@
 //! `$rename`: the value moves to another path; both paths lead through embedded documents only.
 
 use bson::raw::RawBsonRef;
-use document::{DocumentError, Edition, display, validate};
+use document::{DocumentError, Edition, ErrorKind, display, validate};
 
 use super::unset::Unset;
 use crate::context::Comparison;
 use crate::update::operator::{Change, NonViable, Operator, ParseResult, PathChange, Target};
-use crate::update::places::{Place, RequestedPaths};
+use crate::update::places::{Gap, Place, RequestedPaths};
 use crate::update::tree::is_placeholder;
 
 #[derive(Debug)]
@@ -79,6 +79,19 @@ impl RenameTo {
                  '{array}'"
             )))
         };
+        match target.places.gap(&self.source) {
+            Some(Gap::Absent) if target.edition >= Edition::Third => return Ok(Change::Keep),
+            Some(Gap::NotViable(name, value)) if target.edition >= Edition::Third => {
+                let (source, element) = (&self.source, display::element(name, value));
+                return Err(DocumentError::new(
+                    ErrorKind::PathNotViable,
+                    format!(
+                        "cannot use the part ({name} of {source}) to traverse the element ({{{element}}})"
+                    ),
+                ));
+            }
+            _ => {}
+        }
         match target.places.at(&self.source) {
             Place::Missing => Ok(Change::Keep),
             Place::InArray(array) => refused("source", &self.source, array),
@@ -109,6 +122,13 @@ impl Operator for RenameTo {
     }
 
     fn non_viable(&self, target: &Target<'_>) -> NonViable {
+        if target.edition >= Edition::Third {
+            return match self.moved(target) {
+                Ok(Change::Keep) => NonViable::Ignore,
+                Ok(_) => NonViable::RefuseCreation,
+                Err(error) => NonViable::Fail(error),
+            };
+        }
         match target.places.at(&self.source) {
             Place::Missing => NonViable::Ignore,
             _ => NonViable::RefuseCreation,

@@ -2,7 +2,11 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from decimal import Context
 from typing import Any
+
+from bson import Decimal128
+from bson.datetime_ms import DatetimeMS
 
 from comparison import Difference
 from servers import Failure
@@ -43,16 +47,90 @@ def _sorted_fields(value: Any) -> Any:
 
 
 def _sets_removed_field(difference: Difference) -> bool:
-    pipelines = (it for it in walk(difference.case.request) if isinstance(it, list) and len(it) > 1)
+    values = walk(difference.case.request)
+    pipelines = (it[key] for it in values if isinstance(it, dict) for key in ("pipeline", "u") if isinstance(it.get(key), list))
     removing = {"$unwind", "$unset", "$project", "$addFields", "$set", "$setWindowFields", "$fill"}
     return any(names(it[:-1]) & removing for it in pipelines) and _equal_after(difference, _sorted_fields)
 
 
+def _is_one_second_later(difference: Difference) -> bool:
+    inputs = walk([difference.case.documents, difference.case.request])
+    has_early_date = any(isinstance(it, DatetimeMS) and int(it) < 0 and int(it) % 1000 for it in inputs)
+    match difference.expected, difference.actual:
+        case [{"r": DatetimeMS() as expected}], [{"r": DatetimeMS() as actual}]:
+            return has_early_date and int(actual) - int(expected) == 1000
+    # In a larger expression, the shrinker could not remove the addition without removing the difference.
+    return has_early_date and not difference.case.request["expression"].keys() & {"$dateAdd", "$dateSubtract"}
+
+
+def _without_empty_matches(value: Any) -> Any:
+    last = value[-1] if isinstance(value, list) and value else None
+    return [it for it in value if it["match"]] if isinstance(last, dict) and "match" in last else value
+
+
+def _rounded_decimal(value: Any) -> Any:
+    return f"decimal {Context(prec=30).normalize(value.to_decimal())}" if isinstance(value, Decimal128) else value
+
+
+def _as_rounded_double(value: Any) -> Any:
+    return f"{float(str(value)):.12g}" if isinstance(value, float | Decimal128) else value
+
+
+def _moves_id(difference: Difference) -> bool:
+    if difference.family.name not in ("events", "oplog") or not _uses(difference, "$replaceWith", "$project"):
+        return False
+    documents = [it for it in walk(difference.expected) if isinstance(it, dict)]
+    changes = [it.get(name) for it in documents for name in ("diff", "updatedFields", "removedFields")]
+    return '"_id"' in render(changes) or _equal_after(difference, _with_id_first)
+
+
+def _with_id_first(value: Any) -> Any:
+    return {"_id": None, **value} if isinstance(value, dict) and "_id" in value else value
+
+
+def _uses(difference: Difference, *operators: str) -> bool:
+    return not names(difference.case.request).isdisjoint(operators)
+
+
 RULES = [
+    Rule(
+        "$dateAdd and $dateSubtract are exact. MongoDB loses a second on dates before 1970 that have milliseconds.",
+        lambda it: _uses(it, "$dateAdd", "$dateSubtract") and _is_one_second_later(it),
+    ),
+    Rule(
+        "$regexFindAll also finds an empty match at the end of the input, as in earlier releases. MongoDB stops before it.",
+        lambda it: _uses(it, "$regexFindAll") and _contains(it, "regex", "") and _equal_after(it, _without_empty_matches),
+    ),
+    Rule(
+        "$setField and $mergeObjects append a field that their input lacks. MongoDB remembers where a missing field was.",
+        lambda it: it.family.name == "expressions"
+        and _uses(it, "$setField", "$mergeObjects")
+        and _equal_after(it, _sorted_fields),
+    ),
+    Rule(
+        "A decimal $pow is an approximation on both servers, so its last digits and trailing zeros can differ.",
+        lambda it: _uses(it, "$pow") and _equal_after(it, _rounded_decimal),
+    ),
+    Rule(
+        "A constant subexpression fails only if it is evaluated. MongoDB evaluates it while optimizing.",
+        lambda it: it.codes[1] is None and _mongod_says(it, "Failed to optimize"),
+    ),
     Rule(
         "A field that one stage removes and a later stage sets is appended. MongoDB restores its old position unless the "
         "document was serialized in between, for example by a spill.",
         _sets_removed_field,
+    ),
+    Rule(
+        "A pipeline update that moves or drops _id is reported as stored, with _id first. MongoDB reports the pipeline's output.",
+        _moves_id,
+    ),
+    Rule(
+        "$expMovingAvg starts each partition afresh. MongoDB keeps returning decimals after a partition that had one.",
+        lambda it: _uses(it, "$expMovingAvg") and _uses(it, "partitionBy") and _equal_after(it, _as_rounded_double),
+    ),
+    Rule(
+        "$densify accepts a step and bounds of different numeric types, as earlier releases did.",
+        lambda it: it.codes == (5876900, None),
     ),
     Rule(
         "An upsert copies the equalities of its filter as written. MongoDB first simplifies the filter, so an empty $in or $all "

@@ -35,6 +35,8 @@ class Report:
         for family, verdicts in [*self._verdicts.items(), ("total", self.total())]:
             cells = (f"{verdicts[column]:{len(column)}}" for column in _COLUMNS)
             print(f"{family:14}{verdicts.total():8}{agreement(verdicts):10.2f}%", *cells, sep="    ")
+        unlisted = sum(self.total()[kind.value] for kind in Kind)
+        print(f"{unlisted} unlisted differences ({100 * unlisted / max(self.total().total(), 1):.2f}% of the cases)")
 
 
 def agreement(verdicts: Counter[str]) -> float:

@@ -1,7 +1,7 @@
 """Values, documents and paths. The domains are small, so that predicates match and keys collide.
 
-Fields: `a` and `b` hold anything, `n` a number, `s` a string, `t` a date, `g` a group key, `l` an array of scalars, `o` a document
-and `d` an array of documents. Any of them can be null or missing.
+Fields: `a` and `b` hold anything, `n` a number, `s` a string, `t` a date, `g` a group key, `l` an array of scalars, `o` a
+document and `d` an array of documents. Any of them can be null or missing.
 """
 
 import math

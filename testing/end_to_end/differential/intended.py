@@ -49,7 +49,7 @@ def _sorted_fields(value: Any) -> Any:
 def _sets_removed_field(difference: Difference) -> bool:
     values = walk(difference.case.request)
     pipelines = (it[key] for it in values if isinstance(it, dict) for key in ("pipeline", "u") if isinstance(it.get(key), list))
-    removing = {"$unwind", "$unset", "$project", "$addFields", "$set", "$setWindowFields", "$fill"}
+    removing = {"$unwind", "$unset", "$project", "$addFields", "$set", "$replaceWith", "$setWindowFields", "$fill"}
     return any(names(it[:-1]) & removing for it in pipelines) and _equal_after(difference, _sorted_fields)
 
 
@@ -116,8 +116,7 @@ RULES = [
         lambda it: it.codes[1] is None and _mongod_says(it, "Failed to optimize"),
     ),
     Rule(
-        "A field that one stage removes and a later stage sets is appended. MongoDB restores its old position unless the "
-        "document was serialized in between, for example by a spill.",
+        "A field that one stage leaves missing and a later stage sets is appended. MongoDB remembers its position.",
         _sets_removed_field,
     ),
     Rule(

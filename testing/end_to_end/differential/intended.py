@@ -39,7 +39,12 @@ def _equal_after(difference: Difference, normalize: Callable[[Any], Any]) -> boo
             value = {name: normalized(member) for name, member in value.items()}
         return normalize([normalized(member) for member in value] if isinstance(value, list) else value)
 
-    return render(normalized(difference.expected)) == render(normalized(difference.actual))
+    def rows(result: Any) -> list[str]:
+        return sorted(map(render, result)) if isinstance(result, list) else [render(result)]
+
+    # Unordered rows were sorted by their bytes, so the difference can also have moved them.
+    expected, actual = difference.expected, difference.actual
+    return rows(expected) != rows(actual) and rows(normalized(expected)) == rows(normalized(actual))
 
 
 def _sorted_fields(value: Any) -> Any:

@@ -8,7 +8,6 @@ mod cluster_time;
 mod compatibility;
 mod damage;
 mod deploy;
-mod differential;
 mod driver;
 mod dumps;
 mod embedded;

@@ -1,0 +1,160 @@
+"""The only list of intended differences from MongoDB. Each rule is matched against the shrunk case."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from decimal import Context
+from typing import Any
+
+from bson import Decimal128
+from bson.datetime_ms import DatetimeMS
+
+from comparison import Difference
+from servers import Failure
+from values import names, render, walk
+
+
+@dataclass(frozen=True)
+class Rule:
+    reason: str
+    matches: Callable[[Difference], bool]
+
+
+def _contains(difference: Difference, name: str, argument: Any) -> bool:
+    return any(isinstance(it, dict) and name in it and it[name] == argument for it in walk(difference.case.request))
+
+
+def _has_unsatisfiable_predicate(difference: Difference) -> bool:
+    return _contains(difference, "$in", []) or _contains(difference, "$all", [])
+
+
+def _mongod_says(difference: Difference, text: str) -> bool:
+    return isinstance(difference.expected, Failure) and text in difference.expected.message
+
+
+def _equal_after(difference: Difference, normalize: Callable[[Any], Any]) -> bool:
+    """Whether the results are equal once `normalize` has been applied to every value in them."""
+
+    def normalized(value: Any) -> Any:
+        if isinstance(value, dict):
+            value = {name: normalized(member) for name, member in value.items()}
+        return normalize([normalized(member) for member in value] if isinstance(value, list) else value)
+
+    def rows(result: Any) -> list[str]:
+        return sorted(map(render, result)) if isinstance(result, list) else [render(result)]
+
+    # Unordered rows were sorted by their bytes, so the difference can also have moved them.
+    expected, actual = difference.expected, difference.actual
+    return rows(expected) != rows(actual) and rows(normalized(expected)) == rows(normalized(actual))
+
+
+def _sorted_fields(value: Any) -> Any:
+    return dict(sorted(value.items())) if isinstance(value, dict) else value
+
+
+def _sets_removed_field(difference: Difference) -> bool:
+    values = walk(difference.case.request)
+    pipelines = (it[key] for it in values if isinstance(it, dict) for key in ("pipeline", "u") if isinstance(it.get(key), list))
+    removing = {"$unwind", "$unset", "$project", "$addFields", "$set", "$replaceWith", "$setWindowFields", "$fill"}
+    return any(names(it[:-1]) & removing for it in pipelines) and _equal_after(difference, _sorted_fields)
+
+
+def _is_one_second_later(difference: Difference) -> bool:
+    inputs = walk([difference.case.documents, difference.case.request])
+    has_early_date = any(isinstance(it, DatetimeMS) and int(it) < 0 and int(it) % 1000 for it in inputs)
+    match difference.expected, difference.actual:
+        case [{"r": DatetimeMS() as expected}], [{"r": DatetimeMS() as actual}]:
+            return has_early_date and int(actual) - int(expected) == 1000
+    # In a larger expression, the shrinker could not remove the addition without removing the difference.
+    return has_early_date and not difference.case.request["expression"].keys() & {"$dateAdd", "$dateSubtract"}
+
+
+def _without_empty_matches(value: Any) -> Any:
+    last = value[-1] if isinstance(value, list) and value else None
+    return [it for it in value if it["match"]] if isinstance(last, dict) and "match" in last else value
+
+
+def _rounded_decimal(value: Any) -> Any:
+    return f"decimal {Context(prec=30).normalize(value.to_decimal())}" if isinstance(value, Decimal128) else value
+
+
+def _as_rounded_double(value: Any) -> Any:
+    return f"{float(str(value)):.12g}" if isinstance(value, float | Decimal128) else value
+
+
+def _moves_id(difference: Difference) -> bool:
+    if difference.family.name not in ("events", "oplog") or not _uses(difference, "$replaceWith", "$project"):
+        return False
+    documents = [it for it in walk(difference.expected) if isinstance(it, dict)]
+    changes = [it.get(name) for it in documents for name in ("diff", "updatedFields", "removedFields")]
+    return '"_id"' in render(changes) or _equal_after(difference, _with_id_first)
+
+
+def _with_id_first(value: Any) -> Any:
+    return {"_id": None, **value} if isinstance(value, dict) and "_id" in value else value
+
+
+def _uses(difference: Difference, *operators: str) -> bool:
+    return not names(difference.case.request).isdisjoint(operators)
+
+
+RULES = [
+    Rule(
+        "$dateAdd and $dateSubtract are exact. MongoDB loses a second on dates before 1970 that have milliseconds.",
+        lambda it: _uses(it, "$dateAdd", "$dateSubtract") and _is_one_second_later(it),
+    ),
+    Rule(
+        "$regexFindAll also finds an empty match at the end of the input, as in earlier releases. MongoDB stops before it.",
+        lambda it: _uses(it, "$regexFindAll") and _contains(it, "regex", "") and _equal_after(it, _without_empty_matches),
+    ),
+    Rule(
+        "$setField and $mergeObjects append a field that their input lacks. MongoDB remembers where a missing field was.",
+        lambda it: it.family.name == "expressions"
+        and _uses(it, "$setField", "$mergeObjects")
+        and _equal_after(it, _sorted_fields),
+    ),
+    Rule(
+        "A decimal $pow is an approximation on both servers, so its last digits and trailing zeros can differ.",
+        lambda it: _uses(it, "$pow") and _equal_after(it, _rounded_decimal),
+    ),
+    Rule(
+        "A constant subexpression fails only if it is evaluated. MongoDB evaluates it while optimizing.",
+        lambda it: it.codes[1] is None and _mongod_says(it, "Failed to optimize"),
+    ),
+    Rule(
+        "A field that one stage leaves missing and a later stage sets is appended. MongoDB remembers its position.",
+        _sets_removed_field,
+    ),
+    Rule(
+        "A pipeline update that moves or drops _id is reported as stored, with _id first. MongoDB reports the pipeline's output.",
+        _moves_id,
+    ),
+    Rule(
+        "$expMovingAvg starts each partition afresh. MongoDB keeps returning decimals after a partition that had one.",
+        lambda it: _uses(it, "$expMovingAvg") and _uses(it, "partitionBy") and _equal_after(it, _as_rounded_double),
+    ),
+    Rule(
+        "$densify accepts a step and bounds of different numeric types, as earlier releases did.",
+        lambda it: it.codes == (5876900, None),
+    ),
+    Rule(
+        "An upsert copies the equalities of its filter as written. MongoDB first simplifies the filter, so an empty $in or $all "
+        "discards the other equalities, including _id.",
+        lambda it: _contains(it, "upsert", True) and _has_unsatisfiable_predicate(it),
+    ),
+    Rule(
+        "An array filter with an empty $in or $all selects nothing. MongoDB simplifies it away and then misses its identifier.",
+        lambda it: _has_unsatisfiable_predicate(it) and _mongod_says(it, "without a top-level field name in arrayFilters"),
+    ),
+    Rule(
+        "$pull accepts $not as its condition, as earlier releases did.",
+        lambda it: "$pull" in names(it.case.request) and _mongod_says(it, "unknown top level operator: $not"),
+    ),
+    Rule(
+        "A path collision with $slice is reported as such. MongoDB reports why $slice is not a valid expression either.",
+        lambda it: it.codes[1] in (31249, 31250) and _mongod_says(it, "Invalid $slice syntax"),
+    ),
+]
+
+
+def reason_for(difference: Difference) -> str | None:
+    return next((rule.reason for rule in RULES if rule.matches(difference)), None)

@@ -21,6 +21,7 @@ mod accumulators;
 pub mod aggregation;
 mod assignments;
 pub mod context;
+mod decimal_math;
 pub mod expression;
 mod field_list;
 mod field_path;

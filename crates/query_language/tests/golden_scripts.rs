@@ -151,7 +151,10 @@ impl Script {
             "evaluate" => {
                 let expression = {
                     let written = parse_raw(argument);
-                    Expression::parse(written.as_raw_bson_ref(), &context())?
+                    Expression::parse(
+                        written.as_raw_bson_ref(),
+                        &context().in_edition(self.edition),
+                    )?
                 };
                 match expression.evaluate(first)? {
                     Some(value) => show(&Bson::try_from(value.into_owned()).expect("well-formed")),

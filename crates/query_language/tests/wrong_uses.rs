@@ -132,7 +132,7 @@ const EXPRESSIONS: &[(&str, i32)] = &[
     (r#"{"$setDifference": [[], 5]}"#, 17049),
     (r#"{"$setIsSubset": [5, []]}"#, 17046),
     (r#"{"$setIsSubset": [[], 5]}"#, 17042),
-    (r#"{"$setEquals": [5, []]}"#, 17044),
+    (r#"{"$setEquals": [5, []]}"#, 5887502),
     (r#"{"$setEquals": [[]]}"#, 17045),
     (r#"{"$anyElementTrue": 5}"#, 17041),
     (r#"{"$allElementsTrue": 5}"#, 17040),
@@ -224,7 +224,7 @@ const EXPRESSIONS: &[(&str, i32)] = &[
     (r#"{"$switch": {"branches": [{"case": 1}]}}"#, 40065),
     (
         r#"{"$switch": {"branches": [{"case": false, "then": 1}]}}"#,
-        40066,
+        40069,
     ),
     (r#"{"$switch": {"branches": [], "x": 1}}"#, 40067),
     (r#"{"$switch": {"branches": []}}"#, 40068),
@@ -264,7 +264,7 @@ const EXPRESSIONS: &[(&str, i32)] = &[
     (r#"{"$getField": {"field": "a"}}"#, 3041703),
     (
         r#"{"$getField": {"field": true, "input": {"a": 1}}}"#,
-        5654602,
+        3041704,
     ),
     (
         r#"{"$getField": {"field": "a", "input": {"a": 1}, "x": 1}}"#,
@@ -362,7 +362,7 @@ const EXPRESSIONS: &[(&str, i32)] = &[
     ),
     (
         r#"{"$dateAdd": {"startDate": {"$date": 0}, "unit": 1, "amount": 1}}"#,
-        5166404,
+        5439013,
     ),
     (
         r#"{"$dateAdd": {"startDate": {"$date": 0}, "unit": "epoch", "amount": 1}}"#,
@@ -390,7 +390,7 @@ const EXPRESSIONS: &[(&str, i32)] = &[
     ),
     (
         r#"{"$dateTrunc": {"date": {"$date": 0}, "unit": "century"}}"#,
-        5439014,
+        9,
     ),
     (
         r#"{"$dateTrunc": {"date": {"$date": 0}, "unit": "week", "startOfWeek": 1}}"#,
@@ -426,7 +426,7 @@ const EXPRESSIONS: &[(&str, i32)] = &[
     ),
     (
         r#"{"$dateDiff": {"startDate": {"$date": 0}, "endDate": {"$date": 0}, "unit": "decade"}}"#,
-        5439014,
+        9,
     ),
     (
         r#"{"$dateDiff": {"startDate": {"$date": 0}, "endDate": {"$date": 0}, "unit": "week", "startOfWeek": "FRIDIE"}}"#,
@@ -549,7 +549,7 @@ const ACCUMULATORS: &[(&str, i32)] = &[
         r#"{"$bottomN": {"output": 1, "n": 2, "sortBy": {"a": 2}}}"#,
         15975,
     ),
-    (r#"{"$mergeObjects": 5}"#, 40400),
+    (r#"{"$mergeObjects": 5}"#, 5911200),
     (r#"{"$median": {"input": "$a"}}"#, 40414),
     (r#"{"$median": {"input": "$a", "method": "exact"}}"#, 2),
     (

@@ -182,7 +182,10 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "thiserror",
         ],
     ),
-    ("query_language", &["bson", "jiff", "libm", "regex"]),
+    (
+        "query_language",
+        &["base64", "bson", "jiff", "libm", "num-bigint", "regex"],
+    ),
     (
         "write_ahead_log",
         &["crc32c", "lz4_flex", "thiserror", "parking_lot"],

@@ -1,8 +1,8 @@
 //! `$avg`: over the numbers among the values; null when there are none.
 
 use bson::raw::{RawBson, RawBsonRef};
-use document::DocumentError;
 use document::number::Numeric;
+use document::{DocumentError, Edition};
 
 use super::accumulator::Accumulator;
 use super::total::Total;
@@ -12,9 +12,9 @@ struct Average {
     count: u64,
 }
 
-pub(super) fn start() -> Box<dyn Accumulator> {
+pub(super) fn start(edition: Edition) -> Box<dyn Accumulator> {
     Box::new(Average {
-        total: Total::new(),
+        total: Total::in_edition(edition),
         count: 0,
     })
 }

@@ -14,7 +14,9 @@ pub(super) fn start() -> Box<dyn Accumulator> {
 
 impl Accumulator for MergeObjects {
     fn add(&mut self, value: Option<RawBsonRef<'_>>) -> Result<(), DocumentError> {
-        self.0.add(value.unwrap_or(RawBsonRef::Null))
+        let added = self.0.add(value.unwrap_or(RawBsonRef::Null));
+        // The accumulator has another code than the expression.
+        added.map_err(|error| DocumentError::location(5_911_200, error.message))
     }
 
     fn finish(self: Box<Self>) -> RawBson {

@@ -15,6 +15,7 @@ mod stretch;
 mod sum;
 mod total;
 
+use document::Edition;
 use document::value_order::ValueOrder;
 
 pub(crate) use accumulator::Accumulator;
@@ -50,7 +51,7 @@ impl Kind {
     pub fn start(self, order: &ValueOrder, n: usize, percentiles: &[f64]) -> Box<dyn Accumulator> {
         match self {
             Kind::Unary(start) => start(order),
-            Kind::Count => sum(),
+            Kind::Count => sum(Edition::default()),
             Kind::Some(which) => some_of::start(order, which, n),
             Kind::TopN(which) => some_of::start_sorted(which, n, false),
             Kind::Top(which) => some_of::start_sorted(which, 1, true),
@@ -68,7 +69,7 @@ pub(crate) const REGISTRY: &[(&str, Kind)] = &[
         Kind::Refused("server-side JavaScript is not available"),
     ),
     ("$addToSet", Kind::Unary(add_to_set::start)),
-    ("$avg", Kind::Unary(|_| average::start())),
+    ("$avg", Kind::Unary(|_| average::start(Edition::default()))),
     ("$bottom", Kind::Top(Which::Greatest)),
     ("$bottomN", Kind::TopN(Which::Greatest)),
     ("$count", Kind::Count),
@@ -86,7 +87,7 @@ pub(crate) const REGISTRY: &[(&str, Kind)] = &[
     ("$push", Kind::Unary(|_| push::start())),
     ("$stdDevPop", Kind::Unary(|_| deviation::start_population())),
     ("$stdDevSamp", Kind::Unary(|_| deviation::start_sample())),
-    ("$sum", Kind::Unary(|_| sum::start())),
+    ("$sum", Kind::Unary(|_| sum::start(Edition::default()))),
     ("$top", Kind::Top(Which::Least)),
     ("$topN", Kind::TopN(Which::Least)),
 ];
@@ -96,12 +97,12 @@ pub(crate) fn accumulator_names() -> Vec<&'static str> {
     REGISTRY.iter().map(|(name, _)| *name).collect()
 }
 
-pub(crate) fn sum() -> Box<dyn Accumulator> {
-    sum::start()
+pub(crate) fn sum(edition: Edition) -> Box<dyn Accumulator> {
+    sum::start(edition)
 }
 
-pub(crate) fn average() -> Box<dyn Accumulator> {
-    average::start()
+pub(crate) fn average(edition: Edition) -> Box<dyn Accumulator> {
+    average::start(edition)
 }
 
 pub(crate) fn min(order: &ValueOrder) -> Box<dyn Accumulator> {

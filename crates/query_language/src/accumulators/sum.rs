@@ -1,16 +1,16 @@
 //! `$sum` and `$count`: other values than numbers count as nothing.
 
 use bson::raw::{RawBson, RawBsonRef};
-use document::DocumentError;
 use document::number::Numeric;
+use document::{DocumentError, Edition};
 
 use super::accumulator::Accumulator;
 use super::total::Total;
 
 struct Sum(Total);
 
-pub(super) fn start() -> Box<dyn Accumulator> {
-    Box::new(Sum(Total::new()))
+pub(super) fn start(edition: Edition) -> Box<dyn Accumulator> {
+    Box::new(Sum(Total::in_edition(edition)))
 }
 
 impl Accumulator for Sum {

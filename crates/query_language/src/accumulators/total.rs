@@ -2,11 +2,16 @@
 //!
 //! Integers add up exactly; doubles with a compensation term, so that rounding errors do not pile
 //! up; decimals as decimals. The widest type seen decides the type of the result; integers that
-//! leave int64 become a double.
+//! leave int64 become a double. Integers join the compensated sum in their order of arrival, which
+//! reproduces MongoDB's last bits. Before the third edition they joined it at the end.
 
 use bson::raw::RawBson;
+use document::Edition;
 use document::number::{Numeric, decimal};
 use document::order::Decimal;
+
+/// Digits that a sum of doubles keeps when it joins decimals.
+const SUM_DIGITS: usize = 34;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Widest {
@@ -22,11 +27,17 @@ pub(crate) struct Total {
     integers: i128,
     doubles: CompensatedSum,
     decimals: Decimal,
+    is_legacy: bool,
 }
 
 impl Total {
     pub fn new() -> Total {
+        Total::in_edition(Edition::default())
+    }
+
+    pub fn in_edition(edition: Edition) -> Total {
         Total {
+            is_legacy: edition < Edition::Third,
             widest: Widest::Int32,
             integers: 0,
             doubles: CompensatedSum::default(),
@@ -45,7 +56,11 @@ impl Total {
                 Widest::Int64
             }
             Numeric::Double(double) => {
-                self.doubles.add(double);
+                if self.is_legacy {
+                    self.doubles.add(double);
+                } else {
+                    self.doubles.add_with_carry(double);
+                }
                 Widest::Double
             }
             Numeric::Decimal(decimal) => {
@@ -53,6 +68,14 @@ impl Total {
                 Widest::Decimal
             }
         };
+        if let (false, Some(integer)) = (self.is_legacy, number.as_integer()) {
+            // In two halves, each of which a double holds exactly.
+            let low = integer % (1 << 32);
+            self.doubles.add_with_carry(low as f64);
+            if width == Widest::Int64 {
+                self.doubles.add_with_carry((integer - low) as f64);
+            }
+        }
         self.widest = self.widest.max(width);
     }
 
@@ -60,14 +83,15 @@ impl Total {
     pub fn joined(&self, other: &Total) -> Total {
         let mut doubles = self.doubles;
         if other.doubles.used {
-            doubles.add(other.doubles.sum);
-            doubles.carry += other.doubles.carry;
+            doubles.add_with_carry(other.doubles.sum);
+            doubles.add_with_carry(other.doubles.carry);
         }
         Total {
             widest: self.widest.max(other.widest),
             integers: self.integers + other.integers,
             doubles,
             decimals: decimal::add(self.decimals, other.decimals),
+            is_legacy: self.is_legacy,
         }
     }
 
@@ -79,7 +103,8 @@ impl Total {
                     Ok(sum) if self.widest == Widest::Int32 => Numeric::Int32(sum),
                     _ => Numeric::Int64(sum),
                 },
-                Err(_) => Numeric::Double(self.integers as f64),
+                Err(_) if self.is_legacy => Numeric::Double(self.integers as f64),
+                Err(_) => Numeric::Double(self.as_double()),
             },
             Widest::Double => Numeric::Double(self.as_double()),
             Widest::Decimal => Numeric::Decimal(self.as_decimal()),
@@ -99,6 +124,9 @@ impl Total {
     }
 
     fn as_double(&self) -> f64 {
+        if !self.is_legacy {
+            return self.doubles.sum;
+        }
         let mut sum = self.doubles;
         // In two halves that a double holds exactly, as far as 106 bits go.
         let high = self.integers as f64;
@@ -108,8 +136,10 @@ impl Total {
     }
 
     fn as_decimal(&self) -> Decimal {
-        /// Digits that a sum of doubles keeps when it joins decimals.
-        const SUM_DIGITS: usize = 34;
+        if !self.is_legacy {
+            let [sum, carry] = [self.doubles.sum, self.doubles.carry].map(double_to_decimal);
+            return decimal::add(self.decimals, decimal::add(sum, carry));
+        }
         let integers = integer_to_decimal(self.integers);
         let doubles = self.doubles;
         let mut total = decimal::add(self.decimals, integers);
@@ -121,6 +151,15 @@ impl Total {
         }
         total
     }
+}
+
+/// The nearest decimal, without trailing zeros if it is exact.
+fn double_to_decimal(double: f64) -> Decimal {
+    // A double with n binary places has exactly n decimal places.
+    let places =
+        (0..).find(|places| libm::scalbn(double, *places).fract() == 0.0 || !double.is_finite());
+    let nearest = decimal::from_double(double, SUM_DIGITS);
+    decimal::round_to(nearest, places.unwrap_or(0), decimal::Rounding::HalfEven)
 }
 
 /// Exact up to 34 digits, which 2^64 additions of int64 do not exceed by much; beyond, through
@@ -150,6 +189,16 @@ impl CompensatedSum {
         self.sum = sum;
         self.carry += lost;
         self.used = true;
+    }
+
+    /// Adds the carry to `double` first, so that `sum` alone is the result.
+    fn add_with_carry(&mut self, double: f64) {
+        let carried = double + self.carry;
+        self.carry -= carried - double;
+        self.add(carried);
+        if !self.sum.is_finite() {
+            self.carry = 0.0;
+        }
     }
 
     fn value(&self) -> f64 {

@@ -223,7 +223,7 @@ fn parse_accumulator(
     Ok(specification)
 }
 
-/// A list of one operand is that operand.
+/// MongoDB rejects any list, but stored views may contain a list of one operand.
 fn unary(
     name: &str,
     argument: RawBsonRef<'_>,
@@ -234,7 +234,7 @@ fn unary(
     };
     let mut operands = raw::members(array);
     match (operands.next(), operands.next()) {
-        (Some(single), None) => Expression::parse_in(single, scope),
+        (Some(single), None) if !scope.context().is_strict() => Expression::parse_in(single, scope),
         _ => Err(DocumentError::location(
             40237,
             format!("The {name} accumulator is a unary operator"),

@@ -5,6 +5,9 @@
 //! the parser holds; there is no clock. A missing value is `None`, as distinct from null. Values
 //! are borrowed from the document where nothing is computed. How deep expressions and computed
 //! values nest is bounded.
+//!
+//! Expressions also run in apply, so log entries before the third edition keep their old results:
+//! operators ask `Operands::is_legacy`. Error codes need no edition, because they are not stored.
 
 pub(crate) mod budget;
 mod comparer;

@@ -6,10 +6,12 @@ use std::ops::Deref;
 use bson::DateTime;
 use bson::raw::{RawArray, RawBson, RawBsonRef};
 use document::number::Numeric;
+use document::number::decimal::{self, Rounding};
 use document::value_order::{ValueOrder, ValueSet};
-use document::{DocumentError, display};
+use document::{DocumentError, Edition, display};
 
 use super::comparer::Comparer;
+use super::environment::Environment;
 use super::tree::Expression;
 use super::value::{Computation, Value, is_nullish};
 use crate::math::Math;
@@ -21,7 +23,8 @@ pub(crate) struct Operands<'a> {
     values: &'a [Option<Value<'a>>],
     expressions: &'a [Expression],
     comparer: &'a Comparer,
-    math: Math,
+    edition: Edition,
+    environment: Environment<'a>,
 }
 
 impl<'a> Deref for Operands<'a> {
@@ -38,20 +41,45 @@ impl<'a> Operands<'a> {
         values: &'a [Option<Value<'a>>],
         expressions: &'a [Expression],
         comparer: &'a Comparer,
-        math: Math,
+        edition: Edition,
+        environment: Environment<'a>,
     ) -> Operands<'a> {
         Operands {
             name,
             values,
             expressions,
             comparer,
-            math,
+            edition,
+            environment,
         }
     }
 
     /// The floating-point functions to use.
     pub fn math(&self) -> Math {
-        self.math
+        Math::of(self.edition)
+    }
+
+    pub fn edition(&self) -> Edition {
+        self.edition
+    }
+
+    /// Whether this evaluates a log entry before the third edition, whose results must not change.
+    pub fn is_legacy(&self) -> bool {
+        self.edition < Edition::Third
+    }
+
+    /// The value of a fallback, which is evaluated only now.
+    pub fn deferred(&self, index: usize) -> Computation {
+        let value = match self.values.get(index) {
+            Some(value) => value.clone(),
+            None => self.expressions[index].evaluate_in(self.environment)?,
+        };
+        Ok(value.map(Value::into_owned))
+    }
+
+    /// Whether an operand is the same for every document.
+    pub fn is_constant(&self, index: usize) -> bool {
+        self.expressions[index].is_literal()
     }
 
     /// How the operator compares values.
@@ -130,6 +158,26 @@ impl<'a> Operands<'a> {
     pub fn int32(&self, index: usize) -> Option<i32> {
         let whole = self.number(index)?.as_whole()?;
         i32::try_from(whole).ok()
+    }
+}
+
+/// MongoDB's coercion to a long: a double is truncated and a decimal is rounded. A decimal that is
+/// out of range gives the least long.
+pub(super) fn coerce_to_long(number: Numeric) -> Result<i64, DocumentError> {
+    match number {
+        Numeric::Int32(integer) => Ok(integer.into()),
+        Numeric::Int64(integer) => Ok(integer),
+        Numeric::Double(double) => match Numeric::Double(double.trunc()).as_whole() {
+            Some(whole) => Ok(whole),
+            None => fail(
+                31109,
+                format!("Can't coerce out of range value {double:?} to long"),
+            ),
+        },
+        Numeric::Decimal(exact) => {
+            let rounded = decimal::round_to(exact, 0, Rounding::HalfEven);
+            Ok(rounded.truncate_to_i64().unwrap_or(i64::MIN))
+        }
     }
 }
 

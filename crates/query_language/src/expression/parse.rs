@@ -61,6 +61,15 @@ fn parse_object(document: &RawDocument, scope: &Scope<'_>) -> Result<Node, Docum
     let mut fields = Vec::new();
     for field in elements(document) {
         if field.name.starts_with('$') {
+            if !fields.is_empty() {
+                return Err(DocumentError::location(
+                    16410,
+                    format!(
+                        "FieldPath field names may not start with '$', given '{}'.",
+                        field.name
+                    ),
+                ));
+            }
             if elements(document).count() != 1 {
                 return Err(DocumentError::location(
                     15983,
@@ -71,6 +80,12 @@ fn parse_object(document: &RawDocument, scope: &Scope<'_>) -> Result<Node, Docum
                 ));
             }
             return Ok(scope.parse_operator(field.name, field.value())?.node);
+        }
+        if field.name.is_empty() && scope.context().is_strict() {
+            return Err(DocumentError::location(
+                15998,
+                "FieldPath field names may not be empty strings.",
+            ));
         }
         if field.name.contains('.') {
             return Err(DocumentError::location(
@@ -104,6 +119,13 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
         });
     };
     let (name, names) = match variable.split_once('.') {
+        Some(("", _)) => ("", Vec::new()),
+        Some((_, "")) => {
+            return Err(DocumentError::location(
+                40353,
+                "FieldPath must not end with a '.'.",
+            ));
+        }
         Some((name, rest)) => {
             check_path_in(rest, scope.context().edition())?;
             (name, names_of(rest))
@@ -146,6 +168,11 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
                         .map_or(0, |value| work::value_bytes(value.as_ref())),
                 )?;
                 Ok(constant(value))
+            }
+            None if name.starts_with(|c: char| c.is_ascii() && !c.is_ascii_alphabetic()) => {
+                Err(DocumentError::failed_to_parse(format!(
+                    "'{name}' starts with an invalid character for a variable name"
+                )))
             }
             None => Err(DocumentError::location(
                 17276,

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use bson::raw::{RawArray, RawBson, RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter};
-use document::{DocumentError, work};
+use document::{DocumentError, Edition, work};
 
 use super::budget;
 use super::comparer::Comparer;
 use super::environment::Environment;
 use super::operands::Operands;
-use super::value::{Computation, Evaluation, Value};
+use super::value::{Computation, Evaluation, Value, is_nullish};
 use crate::interruption;
 use crate::math::Math;
 
@@ -60,6 +60,8 @@ pub(super) enum Node {
         operands: Vec<Expression>,
         evaluate: Evaluate,
         comparer: Comparer,
+        edition: Edition,
+        /// Decides whether a NaN in the result is made canonical.
         math: Math,
     },
     /// An operator with something prepared.
@@ -95,6 +97,15 @@ impl Expression {
         match &self.node {
             Node::Constant(value) | Node::Folded(value) => Some(value.as_raw_bson_ref()),
             _ => None,
+        }
+    }
+
+    /// Whether the expression consists of constants, arrays and objects only.
+    pub(super) fn is_literal(&self) -> bool {
+        match &self.node {
+            Node::Object(fields) => fields.iter().all(|(_, value)| value.is_literal()),
+            Node::Array(items) => items.iter().all(Expression::is_literal),
+            _ => self.as_fixed_value().is_some(),
         }
     }
 
@@ -191,9 +202,12 @@ impl Expression {
                 operands,
                 evaluate,
                 comparer,
+                edition,
                 math,
             } => match evaluate {
-                Evaluate::Values(function) => {
+                Evaluate::Values(function)
+                | Evaluate::UntilNull(function)
+                | Evaluate::Deferring(_, function) => {
                     let mut values = Vec::with_capacity(operands.len());
                     let mut bytes = 0;
                     for (position, operand) in operands.iter().enumerate() {
@@ -215,10 +229,15 @@ impl Expression {
                             .as_ref()
                             .map_or(0, |value| budget::bytes_of(value.as_ref()));
                         budget::check_bytes(bytes)?;
+                        let is_null = is_nullish(&value) && !operand.is_absent();
                         values.push(value);
+                        if evaluate.stops(values.len(), is_null, *edition) {
+                            break;
+                        }
                     }
                     interruption::count(1 + bytes / BYTES_PER_STEP)?;
-                    let operands = Operands::new(name, &values, operands, comparer, *math);
+                    let operands =
+                        Operands::new(name, &values, operands, comparer, *edition, environment);
                     Ok(function(&operands)?.map(|value| Value::Owned(math.canonical(value))))
                 }
                 Evaluate::Lazily(function) => function(operands, environment),
@@ -230,12 +249,18 @@ impl Expression {
 
 impl Node {
     /// An operator that compares nothing and does no floating-point arithmetic.
-    pub fn operator(name: &'static str, operands: Vec<Expression>, evaluate: Evaluate) -> Node {
+    pub fn operator(
+        name: &'static str,
+        operands: Vec<Expression>,
+        evaluate: Evaluate,
+        edition: Edition,
+    ) -> Node {
         Node::Operator {
             name,
             operands,
             evaluate,
             comparer: Comparer::default(),
+            edition,
             // Leaves the bits of a NaN that is passed through unchanged.
             math: Math::System,
         }
@@ -316,8 +341,24 @@ fn follow_members(array: &RawArray, names: &[String]) -> bson::RawArrayBuf {
 pub(super) enum Evaluate {
     /// From the values of all operands.
     Values(fn(&Operands<'_>) -> Computation),
+    /// From the values up to the first null, which decides the result.
+    UntilNull(fn(&Operands<'_>) -> Computation),
+    /// From this many values; the others are fallbacks for [`Operands::deferred`].
+    Deferring(usize, fn(&Operands<'_>) -> Computation),
     /// Evaluates the operands it needs itself.
     Lazily(for<'a> fn(&'a [Expression], Environment<'a>) -> Evaluation<'a>),
+}
+
+impl Evaluate {
+    /// Whether to skip the operands after the first `count`. Earlier editions evaluate them all.
+    pub fn stops(self, count: usize, is_last_null: bool, edition: Edition) -> bool {
+        edition >= Edition::Third
+            && match self {
+                Evaluate::UntilNull(_) => is_last_null,
+                Evaluate::Deferring(eager, _) => count == eager,
+                Evaluate::Values(_) | Evaluate::Lazily(_) => false,
+            }
+    }
 }
 
 /// An operator that keeps something prepared.

@@ -28,11 +28,11 @@ fn run(operands: &Operands<'_>, mut accumulator: Box<dyn Accumulator>) -> Comput
 }
 
 pub(super) fn sum(operands: &Operands<'_>) -> Computation {
-    run(operands, accumulators::sum())
+    run(operands, accumulators::sum(operands.edition()))
 }
 
 pub(super) fn average(operands: &Operands<'_>) -> Computation {
-    run(operands, accumulators::average())
+    run(operands, accumulators::average(operands.edition()))
 }
 
 pub(super) fn min(operands: &Operands<'_>) -> Computation {

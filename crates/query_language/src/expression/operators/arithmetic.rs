@@ -61,12 +61,33 @@ pub(super) fn add(operands: &Operands<'_>) -> Computation {
                 )));
             }
         };
-        sum = or_double(sum.add(addend), sum, addend, |l, r| l + r);
+        sum = if with_date && !operands.is_legacy() {
+            let millis = whole_millis(sum)?.checked_add(whole_millis(addend)?);
+            Numeric::Int64(millis.ok_or_else(date_overflow)?)
+        } else {
+            or_double(sum.add(addend), sum, addend, |l, r| l + r)
+        };
     }
     if with_date {
         return to_date(sum);
     }
     number(sum)
+}
+
+fn date_overflow() -> DocumentError {
+    DocumentError::new(document::ErrorKind::Overflow, "date overflow")
+}
+
+/// Each number is rounded before it meets a date: a double's halves away from zero, a decimal's to even.
+fn whole_millis(number: Numeric) -> Result<i64, DocumentError> {
+    let rounded = match number {
+        Numeric::Double(double) => Numeric::Double(double.round()),
+        Numeric::Decimal(exact) => {
+            Numeric::Decimal(decimal::round_to(exact, 0, decimal::Rounding::HalfEven))
+        }
+        integer => integer,
+    };
+    rounded.as_whole().ok_or_else(date_overflow)
 }
 
 fn to_date(millis: Numeric) -> Computation {
@@ -76,8 +97,7 @@ fn to_date(millis: Numeric) -> Computation {
             Numeric::Double(millis.as_double().round()).as_whole()
         }
     };
-    let whole =
-        whole.ok_or_else(|| DocumentError::new(document::ErrorKind::Overflow, "date overflow"))?;
+    let whole = whole.ok_or_else(date_overflow)?;
     Ok(Some(RawBson::DateTime(DateTime::from_millis(whole))))
 }
 
@@ -93,7 +113,11 @@ pub(super) fn subtract(operands: &Operands<'_>) -> Computation {
         (_, _, Some(l), Some(r)) => l
             .checked_sub(r)
             .map(|apart| Some(RawBson::Int64(apart)))
-            .ok_or_else(|| DocumentError::new(document::ErrorKind::Overflow, "date overflow")),
+            .ok_or_else(date_overflow),
+        (_, Some(r), Some(millis), _) if !operands.is_legacy() => {
+            let earlier = millis.checked_sub(whole_millis(r)?);
+            to_date(Numeric::Int64(earlier.ok_or_else(date_overflow)?))
+        }
         (_, Some(r), Some(millis), _) => {
             let left = Numeric::Int64(millis);
             to_date(or_double(left.subtract(r), left, r, |l, r| l - r))
@@ -155,7 +179,12 @@ pub(super) fn modulo(operands: &Operands<'_>) -> Computation {
         ));
     };
     if divisor.is_zero() {
-        return Err(DocumentError::location(16610, "can't $mod by zero"));
+        let is_decimal = matches!(
+            (dividend, divisor),
+            (Numeric::Decimal(_), _) | (_, Numeric::Decimal(_))
+        );
+        let code = if is_decimal { 5_733_415 } else { 16610 };
+        return Err(DocumentError::location(code, "can't $mod by zero"));
     }
     number(match (dividend, divisor) {
         (Numeric::Decimal(_), _) | (_, Numeric::Decimal(_)) => Numeric::Decimal(

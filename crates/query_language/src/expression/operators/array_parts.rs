@@ -1,4 +1,4 @@
-//! Arrays from objects and back, arrays side by side, the first or greatest members, sorting.
+//! Arrays from objects and back, arrays side by side, the first or greatest members.
 
 use std::collections::BTreeMap;
 
@@ -7,18 +7,14 @@ use bson::raw::{RawArray, RawBson, RawBsonRef};
 use document::key_encoding::Direction;
 use document::number::Numeric;
 use document::raw::{self, DocumentWriter};
-use document::value_order::ValueOrder;
 use document::{DocumentError, display};
 
 use super::named::{NamedParameters, Wording};
 use crate::expression::budget;
-use crate::expression::comparer::order_of_operator;
-use crate::expression::environment::Environment;
 use crate::expression::operands::{Operands, fail, null};
 use crate::expression::scope::Scope;
-use crate::expression::tree::{Compute, Evaluate, Expression, Node};
+use crate::expression::tree::{Evaluate, Expression, Node};
 use crate::expression::value::{Computation, Value, is_nullish};
-use crate::sort::SortSpec;
 
 fn array_of(members: RawArrayBuf) -> Computation {
     Ok(Some(RawBson::Array(members)))
@@ -70,6 +66,7 @@ fn pair<'a>(
 ) -> Result<(&'a str, RawBsonRef<'a>), DocumentError> {
     let is_array = matches!(member, RawBsonRef::Array(_));
     let kind = display::type_name(member.element_type());
+    let is_first = shape.is_none();
     match (*shape.get_or_insert(is_array), member) {
         (true, RawBsonRef::Array(pair)) => {
             let parts: Vec<_> = raw::members(pair).collect();
@@ -127,7 +124,7 @@ fn pair<'a>(
                 "$arrayToObject requires a consistent input format. Elements must all be arrays or all be objects. Array was detected, now found: {kind}"
             ),
         ),
-        (false, RawBsonRef::Array(_)) => fail(
+        (false, _) if !is_first => fail(
             40391,
             format!(
                 "$arrayToObject requires a consistent input format. Elements must all be arrays or all be objects. Object was detected, now found: {kind}"
@@ -231,7 +228,13 @@ pub(super) fn parse_zip(
     };
     operands.extend(inputs);
     let evaluate = if longest { zip_longest } else { zip_shortest };
-    Ok(Node::operator("$zip", operands, Evaluate::Values(evaluate)).into())
+    Ok(Node::operator(
+        "$zip",
+        operands,
+        Evaluate::Values(evaluate),
+        scope.context().edition(),
+    )
+    .into())
 }
 
 fn zip_longest(operands: &Operands<'_>) -> Computation {
@@ -357,88 +360,4 @@ fn first_sorted(operands: &Operands<'_>, direction: Direction) -> Computation {
     operands.order().sort(&mut members, direction);
     members.truncate(n);
     array_of(raw::array_of(members))
-}
-
-const SORT_ARRAY: NamedParameters = NamedParameters {
-    not_object: 2_942_500,
-    unknown: 2_942_501,
-    wording: Wording::Requires,
-    parameters: &[("input", Some(2_942_502)), ("sortBy", Some(2_942_503))],
-};
-
-/// How `$sortArray` compares members.
-#[derive(Debug)]
-struct SortArray {
-    input: Expression,
-    by: By,
-    order: ValueOrder,
-}
-
-#[derive(Debug)]
-enum By {
-    /// The members themselves.
-    Values(Direction),
-    /// Fields of the members.
-    Fields(SortSpec),
-}
-
-pub(super) fn parse_sort_array(
-    name: &str,
-    argument: RawBsonRef<'_>,
-    scope: &Scope<'_>,
-) -> Result<Expression, DocumentError> {
-    let arguments = SORT_ARRAY.arguments(name, argument)?;
-    let order = order_of_operator(name, scope.context().comparison());
-    let by = match arguments[1].expect("required") {
-        RawBsonRef::Document(fields) => {
-            By::Fields(SortSpec::parse(fields)?.with_collation(order.collation()))
-        }
-        other => match Numeric::of(other).and_then(Numeric::as_whole) {
-            Some(1) => By::Values(Direction::Ascending),
-            Some(-1) => By::Values(Direction::Descending),
-            _ => return fail(2_942_504, "The $sort element value must be either 1 or -1"),
-        },
-    };
-    Ok(Node::Prepared(std::sync::Arc::new(SortArray {
-        input: Expression::parse_in(arguments[0].expect("required"), scope)?,
-        by,
-        order,
-    }))
-    .into())
-}
-
-impl Compute for SortArray {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
-        let input = self.input.evaluate_in(environment)?;
-        if is_nullish(&input) {
-            return null();
-        }
-        let value = input.as_ref().map_or(RawBsonRef::Null, Value::as_ref);
-        let RawBsonRef::Array(array) = value else {
-            return fail(
-                2_942_504,
-                format!(
-                    "The input argument to $sortArray must be an array, but was of type: {}",
-                    display::type_name(value.element_type())
-                ),
-            );
-        };
-        let mut members: Vec<RawBsonRef<'_>> = raw::members(array).collect();
-        match &self.by {
-            By::Values(direction) => self.order.sort(&mut members, *direction),
-            By::Fields(fields) => {
-                // Members that are no documents have no fields.
-                let empty = bson::RawDocumentBuf::new();
-                let documents = members.iter().map(|member| match member {
-                    RawBsonRef::Document(document) => *document,
-                    _ => &empty,
-                });
-                let keys = fields.keys_to_compare(documents);
-                let mut keyed: Vec<_> = keys.into_iter().zip(members).collect();
-                keyed.sort_by(|(left, _), (right, _)| left.cmp(right));
-                members = keyed.into_iter().map(|(_, member)| member).collect();
-            }
-        }
-        array_of(raw::array_of(members))
-    }
 }

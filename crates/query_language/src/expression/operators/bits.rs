@@ -49,7 +49,11 @@ pub(super) fn not(operands: &Operands<'_>) -> Computation {
         RawBsonRef::Int64(integer) => Ok(Some(RawBson::Int64(!integer))),
         _ if operands.nullish(0) => null(),
         _ => Err(DocumentError::location(
-            28765,
+            if operands.number(0).is_some() {
+                14
+            } else {
+                28765
+            },
             format!(
                 "$bitNot only supports int and long, not {}.",
                 operands.type_name(0)

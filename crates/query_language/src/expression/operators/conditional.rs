@@ -41,7 +41,13 @@ pub(super) fn parse_cond(
             ),
         );
     }
-    Ok(Node::operator("$cond", operands, Evaluate::Lazily(cond)).into())
+    Ok(Node::operator(
+        "$cond",
+        operands,
+        Evaluate::Lazily(cond),
+        scope.context().edition(),
+    )
+    .into())
 }
 
 fn cond<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
@@ -110,7 +116,13 @@ pub(super) fn parse_switch(
     if let Some(default) = arguments[1] {
         operands.push(Expression::parse_in(default, scope)?);
     }
-    Ok(Node::operator("$switch", operands, Evaluate::Lazily(switch)).into())
+    Ok(Node::operator(
+        "$switch",
+        operands,
+        Evaluate::Lazily(switch),
+        scope.context().edition(),
+    )
+    .into())
 }
 
 fn parse_branch(
@@ -163,6 +175,16 @@ fn switch<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evalu
     }
     match branches.remainder() {
         [default] => default.evaluate_in(environment),
+        _ if operands
+            .iter()
+            .step_by(2)
+            .all(|case| case.as_constant().is_some()) =>
+        {
+            fail(
+                40069,
+                "Cannot execute a switch statement where all the cases evaluate to false without a default",
+            )
+        }
         _ => fail(
             40066,
             "$switch could not find a matching branch for an input, and no default was specified.",

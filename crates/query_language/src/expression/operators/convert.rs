@@ -2,17 +2,21 @@
 
 use bson::oid::ObjectId;
 use bson::raw::{RawBson, RawBsonRef};
-use bson::spec::ElementType;
+use bson::spec::{BinarySubtype, ElementType};
 use document::number::{Numeric, decimal};
 use document::order::Decimal;
 use document::types::element_type;
-use document::{DocumentError, ErrorKind, display, raw};
+use document::{DocumentError, Edition, ErrorKind, display, raw};
 
+use super::binary_text::Format;
+use super::date::zone::UTC;
 use super::date::{format, parse};
 use super::named::{NamedParameters, Wording};
+use super::number_text;
 use crate::expression::environment::Environment;
 use crate::expression::operands::{Operands, fail, null};
 use crate::expression::operators::date::instant::instant_of;
+use crate::expression::parse::list;
 use crate::expression::scope::Scope;
 use crate::expression::tree::{Evaluate, Expression, Node};
 use crate::expression::value::{Computation, Evaluation, Value, is_nullish};
@@ -28,11 +32,19 @@ pub(super) fn coerce_to_text(
         RawBsonRef::String(text) | RawBsonRef::Symbol(text) | RawBsonRef::JavaScriptCode(text) => {
             Ok(text.to_owned())
         }
+        RawBsonRef::Double(double) if !operands.is_legacy() => Ok(if double.is_finite() {
+            number_text::general(double, Some(6))
+        } else {
+            double.to_string().to_ascii_lowercase()
+        }),
+        RawBsonRef::Timestamp(timestamp) if !operands.is_legacy() => {
+            Ok(format::timestamp(timestamp))
+        }
         RawBsonRef::Timestamp(timestamp) => Ok(format!(
             "Timestamp({}, {})",
             timestamp.time, timestamp.increment
         )),
-        _ => match text_of(value) {
+        _ => match text_of(value, operands.edition())? {
             Some(text) if !matches!(value, RawBsonRef::Boolean(_) | RawBsonRef::ObjectId(_)) => {
                 Ok(text)
             }
@@ -48,52 +60,25 @@ pub(super) fn coerce_to_text(
 }
 
 /// The text of a scalar that `$toString` knows.
-fn text_of(value: RawBsonRef<'_>) -> Option<String> {
-    Some(match value {
+fn text_of(value: RawBsonRef<'_>, edition: Edition) -> Result<Option<String>, DocumentError> {
+    let is_legacy = edition < Edition::Third;
+    Ok(Some(match value {
         RawBsonRef::String(text) => text.to_owned(),
         RawBsonRef::Boolean(boolean) => boolean.to_string(),
         RawBsonRef::Int32(integer) => integer.to_string(),
         RawBsonRef::Int64(integer) => integer.to_string(),
-        RawBsonRef::Double(double) => double_text(double),
-        RawBsonRef::Decimal128(decimal) => decimal.to_string(),
-        RawBsonRef::DateTime(date) => format::iso(date.timestamp_millis()),
-        RawBsonRef::ObjectId(id) => id.to_hex(),
-        _ => return None,
-    })
-}
-
-/// Sixteen significant digits, as C's `%.16g` writes them.
-fn double_text(double: f64) -> String {
-    const DIGITS: i32 = 16;
-    if double.is_nan() {
-        return "NaN".to_owned();
-    }
-    if double.is_infinite() {
-        return if double > 0.0 {
-            "Infinity"
-        } else {
-            "-Infinity"
+        RawBsonRef::Double(double) if double.is_finite() => {
+            number_text::general(double, is_legacy.then_some(16))
         }
-        .to_owned();
-    }
-    let scientific = format!("{:.*e}", DIGITS as usize - 1, double);
-    let (mantissa, exponent) = scientific
-        .split_once('e')
-        .expect("the format has an exponent");
-    let exponent: i32 = exponent.parse().expect("an integer");
-    let stripped = |digits: &str| match digits.contains('.') {
-        true => digits
-            .trim_end_matches('0')
-            .trim_end_matches('.')
-            .to_owned(),
-        false => digits.to_owned(),
-    };
-    if (-5..DIGITS).contains(&exponent) && exponent != -5 {
-        let places = (DIGITS - 1 - exponent).max(0) as usize;
-        return stripped(&format!("{double:.places$}"));
-    }
-    let sign = if exponent < 0 { '-' } else { '+' };
-    format!("{}e{sign}{:02}", stripped(mantissa), exponent.abs())
+        RawBsonRef::Double(double) => double.to_string().replace("inf", "Infinity"),
+        RawBsonRef::Decimal128(decimal) => decimal.to_string(),
+        RawBsonRef::DateTime(date) if is_legacy => format::iso(date.timestamp_millis()),
+        RawBsonRef::DateTime(date) => {
+            format::format(format::ISO_UTC, date.timestamp_millis(), &UTC)?
+        }
+        RawBsonRef::ObjectId(id) => id.to_hex(),
+        _ => return Ok(None),
+    }))
 }
 
 const CONVERT: NamedParameters = NamedParameters {
@@ -115,43 +100,154 @@ pub(super) fn parse_convert(
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
     let operands = CONVERT.parse(name, argument, scope)?;
-    Ok(Node::operator("$convert", operands, Evaluate::Lazily(convert)).into())
+    let edition = scope.context().edition();
+    let evaluate = if edition < Edition::Third {
+        Evaluate::Lazily(|operands, environment| convert(operands, environment, Edition::Second))
+    } else {
+        Evaluate::Lazily(|operands, environment| convert(operands, environment, Edition::Third))
+    };
+    Ok(Node::operator("$convert", operands, evaluate, edition).into())
 }
 
-fn convert<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
-    let input = operands[0].evaluate_in(environment)?;
-    let to = operands[1].evaluate_in(environment)?;
-    let to = match to.as_ref().map(Value::as_ref) {
-        Some(RawBsonRef::Document(named)) => named.get("type").ok().flatten().map(raw::owned),
-        Some(other) => Some(raw::owned(other)),
-        None => None,
-    };
-    let target = match &to {
-        None | Some(RawBson::Null | RawBson::Undefined) => None,
-        Some(to) => Some(element_type(to.as_raw_bson_ref())?),
-    };
-    if is_nullish(&input) {
-        return match operands[3].is_absent() {
-            true => Ok(Some(Value::Owned(RawBson::Null))),
-            false => operands[3].evaluate_in(environment),
-        };
+/// What a value is converted to.
+#[derive(Clone, Copy)]
+struct Target {
+    /// `None` is the type "missing", to which nothing converts.
+    kind: Option<ElementType>,
+    subtype: BinarySubtype,
+    format: Option<Format>,
+}
+
+impl Target {
+    fn of(kind: ElementType) -> Target {
+        Target {
+            kind: Some(kind),
+            subtype: BinarySubtype::Generic,
+            format: None,
+        }
     }
-    let Some(target) = target else {
+
+    /// The parameter `to`: a type or `{type, subtype}`. `None` if it is null.
+    fn parse(to: RawBsonRef<'_>, edition: Edition) -> Result<Option<Target>, DocumentError> {
+        let is_legacy = edition < Edition::Third;
+        let (kind, subtype) = match to {
+            RawBsonRef::Null | RawBsonRef::Undefined => return Ok(None),
+            RawBsonRef::Document(named) => {
+                (raw::field(named, "type"), raw::field(named, "subtype"))
+            }
+            other => (Some(other), None),
+        };
+        let number = kind.and_then(Numeric::of);
+        let kind = match kind {
+            None | Some(RawBsonRef::Null | RawBsonRef::Undefined) if is_legacy => return Ok(None),
+            Some(RawBsonRef::String("missing")) if !is_legacy => None,
+            Some(name @ RawBsonRef::String(_)) => Some(element_type(name)?),
+            _ if number.is_some_and(Numeric::is_zero) && !is_legacy => None,
+            Some(code) if number.is_some() => Some(
+                element_type(code)
+                    .map_err(|error| DocumentError::failed_to_parse(error.message))?,
+            ),
+            other => {
+                return Err(DocumentError::failed_to_parse(format!(
+                    "$convert's 'to' argument must be a string or number, but is {}",
+                    other.map_or("missing", |other| display::type_name(other.element_type()))
+                )));
+            }
+        };
+        let subtype = match subtype {
+            Some(subtype) if kind == Some(ElementType::Binary) && !is_legacy => {
+                parse_subtype(subtype)?
+            }
+            _ => BinarySubtype::Generic,
+        };
+        Ok(Some(Target {
+            kind,
+            subtype,
+            format: None,
+        }))
+    }
+
+    fn format(self) -> Result<Format, DocumentError> {
+        self.format.ok_or_else(|| {
+            DocumentError::location(
+                4_341_115,
+                "Format must be specified when converting between 'string' and 'binData'",
+            )
+        })
+    }
+}
+
+fn parse_subtype(value: RawBsonRef<'_>) -> Result<BinarySubtype, DocumentError> {
+    let (code, problem) = match Numeric::of(value).map(Numeric::as_whole) {
+        Some(Some(subtype @ (0..=9 | 128..=255))) => return Ok(BinarySubtype::from(subtype as u8)),
+        Some(Some(_)) => (4_341_107, "does not correspond to a BinData type"),
+        Some(None) => (4_341_106, "is not an integer"),
+        None => (4_341_108, "must be a number"),
+    };
+    fail(
+        code,
+        format!(
+            "In $convert, 'subtype' {problem}: {}",
+            display::value(value)
+        ),
+    )
+}
+
+fn convert<'a>(
+    operands: &'a [Expression],
+    environment: Environment<'a>,
+    edition: Edition,
+) -> Evaluation<'a> {
+    let [input, to, on_error, on_null, format] = operands else {
+        unreachable!("the parser gives five operands");
+    };
+    let input = input.evaluate_in(environment)?;
+    let to = to.evaluate_in(environment)?;
+    let target = Target::parse(to.as_ref().map_or(RawBsonRef::Null, Value::as_ref), edition)?;
+    if is_nullish(&input) && !on_null.is_absent() {
+        return on_null.evaluate_in(environment);
+    }
+    let (false, Some(input), Some(mut target)) = (is_nullish(&input), &input, target) else {
         return Ok(Some(Value::Owned(RawBson::Null)));
     };
-    let input = input.as_ref().map_or(RawBsonRef::Null, Value::as_ref);
-    match converted(input, target) {
+    if edition >= Edition::Third && !format.is_absent() {
+        let format = format.evaluate_in(environment)?;
+        let given = format.as_ref().filter(|_| !is_nullish(&format));
+        target.format = given
+            .map(|format| Format::parse(format.as_ref()))
+            .transpose()?;
+    }
+    match converted(input.as_ref(), target, edition) {
         Ok(value) => Ok(Some(Value::Owned(value))),
-        Err(_) if !operands[2].is_absent() => operands[2].evaluate_in(environment),
+        Err(error) if error.kind == ErrorKind::ConversionFailure && !on_error.is_absent() => {
+            on_error.evaluate_in(environment)
+        }
         Err(error) => Err(error),
     }
 }
 
-fn shorthand(operands: &Operands<'_>, target: ElementType) -> Computation {
-    match operands.nullish(0) {
-        true => null(),
-        false => converted(operands.value(0), target).map(Some),
+fn shorthand(operands: &Operands<'_>, kind: ElementType) -> Computation {
+    let target = Target {
+        format: Some(Format::Auto),
+        ..Target::of(kind)
+    };
+    to_target(operands, target)
+}
+
+fn to_target(operands: &Operands<'_>, target: Target) -> Computation {
+    if operands.nullish(0) {
+        return null();
     }
+    converted(operands.value(0), target, operands.edition()).map(Some)
+}
+
+pub(super) fn to_uuid(operands: &Operands<'_>) -> Computation {
+    let target = Target {
+        subtype: BinarySubtype::Uuid,
+        format: Some(Format::Uuid),
+        ..Target::of(ElementType::Binary)
+    };
+    to_target(operands, target)
 }
 
 pub(super) fn to_bool(operands: &Operands<'_>) -> Computation {
@@ -191,21 +287,53 @@ fn failure<T>(message: String) -> Result<T, DocumentError> {
 }
 
 /// A value that is not null as another type.
-fn converted(value: RawBsonRef<'_>, target: ElementType) -> Result<RawBson, DocumentError> {
-    if value.element_type() == target {
-        return Ok(raw::owned(value));
-    }
-    let found = match target {
-        ElementType::Boolean => Some(RawBson::Boolean(Value::Borrowed(value).is_true())),
-        ElementType::String => text_of(value).map(RawBson::String),
-        ElementType::ObjectId => match value {
-            RawBsonRef::String(text) => Some(RawBson::ObjectId(object_id(text)?)),
-            _ => None,
-        },
-        ElementType::DateTime => date(value)?,
-        ElementType::Int32 | ElementType::Int64 => integer(value, target)?,
-        ElementType::Double => double(value)?,
-        ElementType::Decimal128 => decimal(value)?,
+fn converted(
+    value: RawBsonRef<'_>,
+    target: Target,
+    edition: Edition,
+) -> Result<RawBson, DocumentError> {
+    let is_legacy = edition < Edition::Third;
+    let is_same = Some(value.element_type()) == target.kind;
+    let found = match (value, target.kind) {
+        _ if is_same && is_legacy => Some(raw::owned(value)),
+        (RawBsonRef::Binary(binary), Some(ElementType::Binary)) => {
+            Some(RawBson::Binary(bson::Binary {
+                subtype: target.subtype,
+                bytes: binary.bytes.to_vec(),
+            }))
+        }
+        (RawBsonRef::Binary(binary), Some(ElementType::String)) if !is_legacy => {
+            let text = target.format()?.encode(binary).or_else(|why| {
+                failure(format!(
+                    "Failed to convert BinData to string in $convert with no onError value: {why}"
+                ))
+            });
+            Some(RawBson::String(text?))
+        }
+        (RawBsonRef::String(text), Some(ElementType::Binary)) if !is_legacy => {
+            let binary = target
+                .format()?
+                .decode(text, target.subtype)
+                .or_else(|why| {
+                    failure(format!(
+                        "Failed to parse BinData '{text}' in $convert with no onError value: {why}"
+                    ))
+                });
+            Some(RawBson::Binary(binary?))
+        }
+        (RawBsonRef::String(text), Some(ElementType::ObjectId)) => {
+            Some(RawBson::ObjectId(object_id(text)?))
+        }
+        (RawBsonRef::ObjectId(_) | RawBsonRef::DateTime(_), _) if is_same => {
+            Some(raw::owned(value))
+        }
+        _ if is_same && Numeric::of(value).is_some() => Some(raw::owned(value)),
+        (_, Some(ElementType::Boolean)) => Some(RawBson::Boolean(Value::Borrowed(value).is_true())),
+        (_, Some(ElementType::String)) => text_of(value, edition)?.map(RawBson::String),
+        (_, Some(ElementType::DateTime)) => date(value, edition)?,
+        (_, Some(kind @ (ElementType::Int32 | ElementType::Int64))) => integer(value, kind)?,
+        (_, Some(ElementType::Double)) => double(value, is_legacy)?,
+        (_, Some(ElementType::Decimal128)) => decimal(value, is_legacy)?,
         _ => None,
     };
     match found {
@@ -213,7 +341,7 @@ fn converted(value: RawBsonRef<'_>, target: ElementType) -> Result<RawBson, Docu
         None => failure(format!(
             "Unsupported conversion from {} to {} in $convert with no onError value",
             display::type_name(value.element_type()),
-            display::type_name(target)
+            target.kind.map_or("missing", display::type_name)
         )),
     }
 }
@@ -234,11 +362,11 @@ fn object_id(text: &str) -> Result<ObjectId, DocumentError> {
     }
 }
 
-fn date(value: RawBsonRef<'_>) -> Result<Option<RawBson>, DocumentError> {
+fn date(value: RawBsonRef<'_>, edition: Edition) -> Result<Option<RawBson>, DocumentError> {
     let millis = match value {
-        RawBsonRef::String(text) => parse::parse(text, None, None)?,
+        RawBsonRef::String(text) => parse::parse(text, None, None, edition)?,
         RawBsonRef::Timestamp(_) | RawBsonRef::ObjectId(_) => {
-            instant_of(value).expect("these types have an instant")
+            instant_of(value, edition).expect("these types have an instant")
         }
         RawBsonRef::Int64(_) | RawBsonRef::Double(_) | RawBsonRef::Decimal128(_) => {
             match integer(value, ElementType::Int64)? {
@@ -321,10 +449,13 @@ fn integer_from_text(text: &str, target: ElementType) -> Result<RawBson, Documen
     parsed.or_else(|_| unreadable(text, "Overflow"))
 }
 
-fn double(value: RawBsonRef<'_>) -> Result<Option<RawBson>, DocumentError> {
+fn double(value: RawBsonRef<'_>, is_legacy: bool) -> Result<Option<RawBson>, DocumentError> {
     Ok(Some(RawBson::Double(match value {
         RawBsonRef::Boolean(boolean) => f64::from(u8::from(boolean)),
         RawBsonRef::DateTime(date) => date.timestamp_millis() as f64,
+        RawBsonRef::String(text) if !is_legacy => {
+            number_text::parse_double(text).or_else(|why| unreadable(text, why))?
+        }
         RawBsonRef::String(text) => match text.parse::<f64>() {
             Ok(double) if is_number_text(text) => double,
             _ => return unreadable(text, "Did not consume whole string."),
@@ -333,7 +464,8 @@ fn double(value: RawBsonRef<'_>) -> Result<Option<RawBson>, DocumentError> {
             Some(number) => {
                 let double = number.as_double();
                 let was_finite = !matches!(number, Numeric::Decimal(Decimal::Infinity { .. }));
-                if double.is_infinite() && was_finite {
+                let underflows = double.abs() < f64::MIN_POSITIVE && !number.is_zero();
+                if double.is_infinite() && was_finite || underflows && !is_legacy {
                     return failure(format!(
                         "Conversion would overflow target type in $convert with no onError value: {}",
                         display::value(value)
@@ -353,10 +485,14 @@ fn is_number_text(text: &str) -> bool {
         && !text.ends_with(char::is_whitespace)
 }
 
-fn decimal(value: RawBsonRef<'_>) -> Result<Option<RawBson>, DocumentError> {
+fn decimal(value: RawBsonRef<'_>, is_legacy: bool) -> Result<Option<RawBson>, DocumentError> {
     let exact = match value {
         RawBsonRef::Boolean(boolean) => Decimal::from_integer(i64::from(boolean)),
         RawBsonRef::DateTime(date) => Decimal::from_integer(date.timestamp_millis()),
+        RawBsonRef::String(text) if !is_legacy => {
+            let parsed = number_text::parse_decimal(text).or_else(|why| unreadable(text, why))?;
+            return Ok(Some(RawBson::Decimal128(parsed)));
+        }
         RawBsonRef::String(text) => match text.parse::<bson::Decimal128>() {
             Ok(parsed) if is_number_text(text) => return Ok(Some(RawBson::Decimal128(parsed))),
             _ => return unreadable(text, "Failed to parse string to decimal"),
@@ -369,9 +505,28 @@ fn decimal(value: RawBsonRef<'_>) -> Result<Option<RawBson>, DocumentError> {
     Ok(Some(RawBson::Decimal128(decimal::to_bits(exact))))
 }
 
+/// An array is the operand itself; before the third edition it was a list of one operand.
+pub(super) fn parse_hashed_index_key(
+    name: &str,
+    argument: RawBsonRef<'_>,
+    scope: &Scope<'_>,
+) -> Result<Expression, DocumentError> {
+    let edition = scope.context().edition();
+    let operands = if edition < Edition::Third {
+        list(argument, scope)?
+    } else {
+        vec![Expression::parse_in(argument, scope)?]
+    };
+    if operands.len() != 1 {
+        return fail(16020, format!("Expression {name} takes exactly 1 argument"));
+    }
+    let evaluate = Evaluate::Values(to_hashed_index_key);
+    Ok(Node::operator("$toHashedIndexKey", operands, evaluate, edition).into())
+}
+
 /// `$toHashedIndexKey`: the value that a hashed index has for the operand; a missing one counts as
 /// null.
-pub(super) fn to_hashed_index_key(operands: &Operands<'_>) -> Computation {
+fn to_hashed_index_key(operands: &Operands<'_>) -> Computation {
     let operand = operands[0].as_ref().map_or(RawBsonRef::Null, Value::as_ref);
     Ok(Some(RawBson::Int64(document::hashing::hash(operand))))
 }

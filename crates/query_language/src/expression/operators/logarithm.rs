@@ -1,11 +1,12 @@
 //! `$exp $ln $log $log10 $pow $sqrt`. Results are doubles, or decimals when one takes part; powers
-//! of integers stay integers while they fit. Decimals of `$exp`, of the logarithms and of
-//! fractional powers have a double's precision.
+//! of integers stay integers while they fit. Before the third edition, decimal results had a
+//! double's precision.
 
 use document::DocumentError;
 use document::number::{Numeric, decimal};
 use document::order::Decimal;
 
+use crate::decimal_math;
 use crate::expression::operands::{Operands, fail, null, number};
 use crate::expression::value::Computation;
 use crate::math::Math;
@@ -27,6 +28,22 @@ pub(super) fn in_type_of(operands: &[Numeric], result: f64) -> Numeric {
     }
 }
 
+/// The operands as decimals, if any of them is one and the edition computes with all their digits.
+pub(super) fn as_decimals<const N: usize>(
+    operands: &Operands<'_>,
+    numbers: [Numeric; N],
+) -> Result<Option<[Decimal; N]>, DocumentError> {
+    if operands.is_legacy()
+        || !numbers
+            .iter()
+            .any(|number| matches!(number, Numeric::Decimal(_)))
+    {
+        return Ok(None);
+    }
+    decimal_math::charge()?;
+    Ok(Some(numbers.map(Numeric::as_decimal)))
+}
+
 /// The number of a one-operand function; `None` when the operand is null.
 pub(super) fn single(operands: &Operands<'_>) -> Result<Option<Numeric>, DocumentError> {
     if operands.nullish(0) {
@@ -45,36 +62,50 @@ pub(super) fn single(operands: &Operands<'_>) -> Result<Option<Numeric>, Documen
     }
 }
 
-fn is_positive(value: Numeric) -> bool {
+/// A double with the sign of `value`. A tiny decimal would become zero.
+fn signum(operands: &Operands<'_>, value: Numeric) -> f64 {
     match value {
-        Numeric::Decimal(Decimal::NaN) => true,
-        other => other.as_double().is_nan() || other.as_double() > 0.0,
+        Numeric::Decimal(finite @ Decimal::Finite { .. }) if !operands.is_legacy() => {
+            f64::from(finite.compare(&Decimal::from_integer(0)) as i8)
+        }
+        other => other.as_double(),
     }
+}
+
+/// True for NaN too.
+fn is_positive(operands: &Operands<'_>, value: Numeric) -> bool {
+    let sign = signum(operands, value);
+    sign.is_nan() || sign > 0.0
 }
 
 pub(super) fn exp(operands: &Operands<'_>) -> Computation {
-    match single(operands)? {
-        None => null(),
-        Some(value) => number(in_type_of(
-            &[value],
-            Math::exp(operands.math(), value.as_double()),
-        )),
-    }
-}
-
-pub(super) fn ln(operands: &Operands<'_>) -> Computation {
-    positive(operands, 28766, Math::ln)
-}
-
-pub(super) fn log10(operands: &Operands<'_>) -> Computation {
-    positive(operands, 28761, Math::log10)
-}
-
-fn positive(operands: &Operands<'_>, code: i32, function: fn(Math, f64) -> f64) -> Computation {
     let Some(value) = single(operands)? else {
         return null();
     };
-    if !is_positive(value) {
+    number(match as_decimals(operands, [value])? {
+        Some([value]) => Numeric::Decimal(decimal_math::exp(value)),
+        None => in_type_of(&[value], Math::exp(operands.math(), value.as_double())),
+    })
+}
+
+pub(super) fn ln(operands: &Operands<'_>) -> Computation {
+    positive(operands, 28766, Math::ln, decimal_math::ln)
+}
+
+pub(super) fn log10(operands: &Operands<'_>) -> Computation {
+    positive(operands, 28761, Math::log10, decimal_math::log10)
+}
+
+fn positive(
+    operands: &Operands<'_>,
+    code: i32,
+    doubles: fn(Math, f64) -> f64,
+    decimals: fn(Decimal) -> Decimal,
+) -> Computation {
+    let Some(value) = single(operands)? else {
+        return null();
+    };
+    if !is_positive(operands, value) {
         return fail(
             code,
             format!(
@@ -84,10 +115,12 @@ fn positive(operands: &Operands<'_>, code: i32, function: fn(Math, f64) -> f64) 
             ),
         );
     }
-    number(in_type_of(
-        &[value],
-        function(operands.math(), value.as_double()),
-    ))
+    number(match as_decimals(operands, [value])? {
+        // MongoDB's logarithms of a decimal NaN are doubles.
+        Some([Decimal::NaN]) => Numeric::Double(f64::NAN),
+        Some([value]) => Numeric::Decimal(decimals(value)),
+        None => in_type_of(&[value], doubles(operands.math(), value.as_double())),
+    })
 }
 
 pub(super) fn log(operands: &Operands<'_>) -> Computation {
@@ -109,7 +142,7 @@ pub(super) fn log(operands: &Operands<'_>) -> Computation {
             format!("$log's base must be numeric, not {}", operands.type_name(1)),
         );
     };
-    if !is_positive(value) {
+    if !is_positive(operands, value) {
         return fail(
             28758,
             format!(
@@ -118,7 +151,11 @@ pub(super) fn log(operands: &Operands<'_>) -> Computation {
             ),
         );
     }
-    if !is_positive(base) || base.as_double() == 1.0 {
+    // MongoDB falls back to doubles if the decimals have no logarithm.
+    let decimals = as_decimals(operands, [value, base])?.filter(|pair| {
+        !pair.contains(&Decimal::NaN) && pair[1].compare(&Decimal::from_integer(1)).is_ne()
+    });
+    if !is_positive(operands, base) || decimals.is_none() && base.as_double() == 1.0 {
         return fail(
             28759,
             format!(
@@ -127,17 +164,27 @@ pub(super) fn log(operands: &Operands<'_>) -> Computation {
             ),
         );
     }
+    if let Some([value, base]) = decimals.map(|pair| pair.map(decimal_math::ln)) {
+        return number(Numeric::Decimal(decimal::divide(value, base)));
+    }
     let math = operands.math();
     let result = Math::ln(math, value.as_double()) / Math::ln(math, base.as_double());
-    number(in_type_of(&[value, base], result))
+    number(if operands.is_legacy() {
+        in_type_of(&[value, base], result)
+    } else {
+        Numeric::Double(result)
+    })
 }
 
 pub(super) fn square_root(operands: &Operands<'_>) -> Computation {
     let Some(value) = single(operands)? else {
         return null();
     };
-    if value.as_double() < 0.0 {
+    if signum(operands, value) < 0.0 {
         return fail(28714, "$sqrt's argument must be greater than or equal to 0");
+    }
+    if let Some([value]) = as_decimals(operands, [value])? {
+        return number(Numeric::Decimal(decimal_math::square_root(value)));
     }
     number(match value {
         Numeric::Decimal(value) => Numeric::Decimal(decimal::square_root(value)),
@@ -164,11 +211,19 @@ pub(super) fn power(operands: &Operands<'_>) -> Computation {
             ),
         );
     };
-    if base.is_zero() && exponent.as_double() < 0.0 {
+    let decimals = as_decimals(operands, [base, exponent])?;
+    let is_exponent_negative = match decimals {
+        Some([_, exponent]) => decimal_math::is_negative(exponent),
+        None => exponent.as_double() < 0.0,
+    };
+    if base.is_zero() && is_exponent_negative {
         return fail(
             28764,
             "$pow cannot take a base of 0 and a negative exponent",
         );
+    }
+    if let Some([base, exponent]) = decimals {
+        return number(Numeric::Decimal(decimal_math::power(base, exponent)));
     }
     let doubles = || Math::powf(operands.math(), base.as_double(), exponent.as_double());
     number(match (base, exponent) {

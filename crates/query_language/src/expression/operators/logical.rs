@@ -1,11 +1,50 @@
 //! `$and $or $not`: operands are evaluated until the result is certain.
 
-use bson::raw::RawBson;
-use document::DocumentError;
+use bson::raw::{RawBson, RawBsonRef};
+use document::{DocumentError, Edition};
 
 use crate::expression::environment::Environment;
-use crate::expression::tree::Expression;
+use crate::expression::parse::list;
+use crate::expression::scope::Scope;
+use crate::expression::tree::{Evaluate, Expression, Node};
 use crate::expression::value::{Evaluation, Value};
+
+pub(super) fn parse_and(
+    _: &str,
+    argument: RawBsonRef<'_>,
+    scope: &Scope<'_>,
+) -> Result<Expression, DocumentError> {
+    parse("$and", Evaluate::Lazily(and), false, argument, scope)
+}
+
+pub(super) fn parse_or(
+    _: &str,
+    argument: RawBsonRef<'_>,
+    scope: &Scope<'_>,
+) -> Result<Expression, DocumentError> {
+    parse("$or", Evaluate::Lazily(or), true, argument, scope)
+}
+
+/// A constant operand whose truth is `deciding` settles the result, even if an earlier one would fail.
+fn parse(
+    name: &'static str,
+    evaluate: Evaluate,
+    deciding: bool,
+    argument: RawBsonRef<'_>,
+    scope: &Scope<'_>,
+) -> Result<Expression, DocumentError> {
+    let edition = scope.context().edition();
+    let mut operands = list(argument, scope)?;
+    let decides = |operand: &Expression| {
+        operand
+            .as_fixed_value()
+            .is_some_and(|value| Value::Borrowed(value).is_true() == deciding)
+    };
+    if edition >= Edition::Third && operands.iter().any(decides) {
+        operands.retain(decides);
+    }
+    Ok(Node::operator(name, operands, evaluate, edition).into())
+}
 
 fn is_true<'a>(
     expression: &'a Expression,
@@ -19,7 +58,7 @@ fn boolean<'a>(value: bool) -> Evaluation<'a> {
     Ok(Some(Value::Owned(RawBson::Boolean(value))))
 }
 
-pub(super) fn and<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
+fn and<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
     for operand in operands {
         if !is_true(operand, environment)? {
             return boolean(false);
@@ -28,7 +67,7 @@ pub(super) fn and<'a>(operands: &'a [Expression], environment: Environment<'a>) 
     boolean(true)
 }
 
-pub(super) fn or<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
+fn or<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
     for operand in operands {
         if is_true(operand, environment)? {
             return boolean(true);

@@ -5,6 +5,7 @@ mod accumulated;
 mod arithmetic;
 mod array;
 mod array_parts;
+mod binary_text;
 mod bits;
 mod bucketing;
 mod comparison;
@@ -18,6 +19,7 @@ mod logarithm;
 mod logical;
 mod meta;
 mod named;
+mod number_text;
 mod object;
 mod pattern;
 mod random;
@@ -25,6 +27,7 @@ mod reduce;
 mod registry;
 mod rounding;
 mod sets;
+mod sort_array;
 mod string;
 mod substring;
 mod trigonometry;
@@ -32,7 +35,7 @@ mod type_of;
 mod variables;
 
 use bson::raw::RawBsonRef;
-use document::{DocumentError, ErrorKind};
+use document::{DocumentError, Edition, ErrorKind};
 
 use super::comparer::Comparer;
 use super::operands::fail;
@@ -51,7 +54,9 @@ pub(super) fn parse(
     argument: RawBsonRef<'_>,
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
-    let Some((name, entry)) = registry::find(name) else {
+    let edition = scope.context().edition();
+    let is_known = name != "$toUUID" || edition >= Edition::Third;
+    let Some((name, entry)) = registry::find(name).filter(|_| is_known) else {
         return Err(DocumentError::new(
             ErrorKind::InvalidPipelineOperator,
             format!("Unrecognized expression '{name}'"),
@@ -67,6 +72,16 @@ pub(super) fn parse(
                         "Expression {name} takes exactly {wanted} arguments. {} were passed in.",
                         operands.len()
                     ),
+                );
+            }
+            (operands, evaluate)
+        }
+        Entry::Conversion(evaluate) => {
+            let operands = list(argument, scope)?;
+            if operands.len() != 1 {
+                return fail(
+                    50723,
+                    format!("{name} requires a single argument, got {}", operands.len()),
                 );
             }
             (operands, evaluate)
@@ -103,7 +118,8 @@ pub(super) fn parse(
         comparer: Comparer::new(name, &operands, scope.context().comparison()),
         operands,
         evaluate: *evaluate,
-        math: Math::of(scope.context().edition()),
+        edition,
+        math: Math::of(edition),
     }
     .into())
 }

@@ -58,14 +58,20 @@ pub(super) fn parse_get(
         && !matches!(constant, RawBson::String(_))
     {
         return fail(
-            5_654_602,
+            3_041_704,
             format!(
                 "$getField requires 'field' to evaluate to type String, but got {}",
                 display::type_name(constant.element_type())
             ),
         );
     }
-    Ok(Node::operator("$getField", operands, Evaluate::Lazily(get)).into())
+    Ok(Node::operator(
+        "$getField",
+        operands,
+        Evaluate::Lazily(get),
+        scope.context().edition(),
+    )
+    .into())
 }
 
 fn get<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
@@ -97,8 +103,8 @@ const SET_FIELD: NamedParameters = NamedParameters {
     wording: Wording::Requires,
     parameters: &[
         ("field", Some(4_161_102)),
-        ("input", Some(4_161_109)),
         ("value", Some(4_161_103)),
+        ("input", Some(4_161_109)),
     ],
 };
 
@@ -114,7 +120,10 @@ pub(super) fn parse_set(
     argument: RawBsonRef<'_>,
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
-    changed(SET_FIELD.parse(name, argument, scope)?, "$setField", scope)
+    let mut operands = SET_FIELD.parse(name, argument, scope)?;
+    // A missing value is reported before a missing input, but evaluated after it.
+    operands.swap(1, 2);
+    changed(operands, "$setField", scope)
 }
 
 pub(super) fn parse_unset(
@@ -142,6 +151,14 @@ fn changed(
             );
         }
         Some(RawBson::String(_)) => {}
+        None if operands[0].as_path().is_some() => {
+            return fail(
+                4_161_108,
+                format!(
+                    "{name}: 'field' cannot be a field path; use $literal for a name that starts with '$'"
+                ),
+            );
+        }
         None => {
             return fail(
                 4_161_106,
@@ -160,7 +177,13 @@ fn changed(
             );
         }
     }
-    Ok(Node::operator(name, operands, Evaluate::Values(change)).into())
+    Ok(Node::operator(
+        name,
+        operands,
+        Evaluate::Values(change),
+        scope.context().edition(),
+    )
+    .into())
 }
 
 /// The input with one field set; taken away where the value is missing.

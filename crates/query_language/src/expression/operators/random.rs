@@ -23,7 +23,7 @@ pub(super) fn parse(
     let empty = match argument {
         RawBsonRef::Document(object) => object.is_empty(),
         RawBsonRef::Array(array) => raw::members(array).next().is_none(),
-        _ => false,
+        _ => return fail(10065, "invalid parameter: expected an object ($rand)"),
     };
     if !empty {
         return fail(3_040_501, "$rand does not currently accept arguments");

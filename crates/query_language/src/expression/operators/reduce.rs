@@ -166,11 +166,14 @@ impl ReducedValue {
             name,
             operands,
             comparer,
+            evaluate,
+            edition,
             ..
         } = &body.node
         else {
             return self.settled_for(body).evaluated(body, environment);
         };
+        let stops_at_null = evaluate.stops(1, true, *edition);
         match (*name, &operands[..]) {
             ("$cond", [condition, then, otherwise]) => {
                 let this = self.settled_for(condition);
@@ -182,7 +185,7 @@ impl ReducedValue {
             ("$setUnion", [first, more @ ..])
                 if is_value(first) && self.is_array() && !more.iter().any(looks_at_value) =>
             {
-                self.united(more, &comparer.order, environment)
+                self.united(more, stops_at_null, &comparer.order, environment)
             }
             ("$mergeObjects", [first, more @ ..])
                 if is_value(first)
@@ -193,7 +196,7 @@ impl ReducedValue {
                 self.merged(more, environment)
             }
             ("$concatArrays", [first, more @ ..]) if is_value(first) && self.is_array() => {
-                self.settled().grown(more, environment)
+                self.settled().grown(more, stops_at_null, environment)
             }
             _ => self.settled_for(body).evaluated(body, environment),
         }
@@ -243,6 +246,7 @@ impl ReducedValue {
     fn operands(
         &self,
         more: &[Expression],
+        stops_at_null: bool,
         environment: Environment<'_>,
     ) -> Result<Vec<Option<Value<'static>>>, DocumentError> {
         let mut bytes = self.bytes();
@@ -260,6 +264,9 @@ impl ReducedValue {
             // Borrowed operands have been copied too.
             work::release_to(held + bytes - self.bytes())?;
             added.push(value.map(Value::Owned));
+            if stops_at_null && added.last().is_some_and(is_nullish) {
+                break;
+            }
         }
         Ok(added)
     }
@@ -268,10 +275,11 @@ impl ReducedValue {
     fn united(
         self,
         more: &[Expression],
+        stops_at_null: bool,
         order: &ValueOrder,
         environment: Environment<'_>,
     ) -> Result<ReducedValue, DocumentError> {
-        let added = self.operands(more, environment)?;
+        let added = self.operands(more, stops_at_null, environment)?;
         let mut depth = self.depth;
         let mut set = match self.collector {
             Some(Collector::Set(set)) => set,
@@ -306,7 +314,7 @@ impl ReducedValue {
         more: &[Expression],
         environment: Environment<'_>,
     ) -> Result<ReducedValue, DocumentError> {
-        let added = self.operands(more, environment)?;
+        let added = self.operands(more, false, environment)?;
         let mut depth = self.depth;
         let mut object = match self.collector {
             Some(Collector::Object(object)) => object,
@@ -331,9 +339,10 @@ impl ReducedValue {
     fn grown(
         self,
         more: &[Expression],
+        stops_at_null: bool,
         environment: Environment<'_>,
     ) -> Result<ReducedValue, DocumentError> {
-        let added = self.operands(more, environment)?;
+        let added = self.operands(more, stops_at_null, environment)?;
         let Some(RawBson::Array(before)) = self.value else {
             unreachable!("asked for by the caller");
         };

@@ -3,8 +3,10 @@
 use bson::raw::RawBson;
 use document::number::Numeric;
 use document::number::decimal::{self, Rounding};
+use document::order::Decimal;
 
-use crate::expression::operands::{Operands, fail, null, number};
+use crate::decimal_math;
+use crate::expression::operands::{Operands, coerce_to_long, fail, null, number};
 use crate::expression::value::Computation;
 
 /// Digits of a double that take part: all that decide.
@@ -25,7 +27,14 @@ fn whole(operands: &Operands<'_>, doubles: fn(f64) -> f64, decimals: Rounding) -
     match operands.number(0) {
         Some(Numeric::Double(double)) => number(Numeric::Double(doubles(double))),
         Some(Numeric::Decimal(value)) => {
-            number(Numeric::Decimal(decimal::round_to(value, 0, decimals)))
+            number(Numeric::Decimal(
+                match to_exponent(operands, value, 0, decimals) {
+                    whole @ Decimal::Finite { exponent: 0, .. } => whole,
+                    other if operands.is_legacy() => other,
+                    // MongoDB quantizes, which is invalid for infinities and more than 34 digits.
+                    _ => Decimal::NaN,
+                },
+            ))
         }
         Some(integer) => number(integer),
         None => fail(
@@ -36,6 +45,21 @@ fn whole(operands: &Operands<'_>, doubles: fn(f64) -> f64, decimals: Rounding) -
                 operands.type_name(0)
             ),
         ),
+    }
+}
+
+/// The decimal with exactly `places` digits after the point, as far as 34 digits allow.
+fn to_exponent(
+    operands: &Operands<'_>,
+    value: Decimal,
+    places: i32,
+    rounding: Rounding,
+) -> Decimal {
+    let rounded = decimal::round_to(value, places, rounding);
+    if operands.is_legacy() {
+        rounded
+    } else {
+        decimal_math::padded(rounded, -places)
     }
 }
 
@@ -64,7 +88,17 @@ fn to_places(operands: &Operands<'_>, rounding: Rounding) -> Computation {
     };
     let mut places = 0;
     if precision_given {
-        let Some(whole) = operands.number(1).and_then(Numeric::as_whole) else {
+        let Some(precision) = operands.number(1) else {
+            return fail(
+                16004,
+                format!(
+                    "can't convert from BSON type {} to long",
+                    operands.type_name(1)
+                ),
+            );
+        };
+        coerce_to_long(precision)?;
+        let Some(whole) = precision.as_whole() else {
             return fail(
                 51082,
                 format!("precision argument to  {name} must be a integral value"),
@@ -87,9 +121,9 @@ fn to_places(operands: &Operands<'_>, rounding: Rounding) -> Computation {
             let rounded = Numeric::Decimal(decimal::round_to(exact, places, rounding));
             number(Numeric::Double(rounded.as_double()))
         }
-        Numeric::Decimal(value) => {
-            number(Numeric::Decimal(decimal::round_to(value, places, rounding)))
-        }
+        Numeric::Decimal(value) => number(Numeric::Decimal(to_exponent(
+            operands, value, places, rounding,
+        ))),
         Numeric::Int32(integer) => integers(i64::from(integer), places, rounding, true, name),
         Numeric::Int64(integer) => integers(integer, places, rounding, false, name),
     }

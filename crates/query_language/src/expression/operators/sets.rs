@@ -34,7 +34,7 @@ pub(super) fn union(operands: &Operands<'_>) -> Computation {
     Ok(Some(RawBson::Array(raw::array_of(all.into_values()))))
 }
 
-/// The members of the first operand that are in all others, ascending.
+/// The members that are in all operands, ascending.
 pub(super) fn intersection(operands: &Operands<'_>) -> Computation {
     for index in 0..operands.len() {
         if operands.nullish(index) {
@@ -53,20 +53,43 @@ pub(super) fn intersection(operands: &Operands<'_>) -> Computation {
     let sets: Vec<Cow<'_, ValueSet>> = (0..operands.len())
         .filter_map(|index| operands.set(index))
         .collect();
-    let (Some(first), Some(fewest)) = (sets.first(), sets.iter().min_by_key(|set| set.len()))
-    else {
+    let Some(fewest) = sets.iter().min_by_key(|set| set.len()) else {
         return Ok(Some(RawBson::Array(RawArrayBuf::new())));
+    };
+    let source = if operands.is_legacy() {
+        0
+    } else {
+        source_of_intersection(&sets)
     };
     let common = fewest
         .keys()
         .filter(|key| sets.iter().all(|set| set.contains(key)));
-    let places: Vec<usize> = common.filter_map(|key| first.position(key)).collect();
-    let members: Vec<RawBsonRef<'_>> = match (places.is_empty(), operands.array(0)) {
+    let places: Vec<usize> = common
+        .filter_map(|key| sets[source].position(key))
+        .collect();
+    let members: Vec<RawBsonRef<'_>> = match (places.is_empty(), operands.array(source)) {
         (false, Some(array)) => raw::members(array).collect(),
         _ => Vec::new(),
     };
     let common = places.into_iter().map(|place| members[place]);
     Ok(Some(RawBson::Array(raw::array_of(common))))
+}
+
+/// The operand whose members appear in the result, which matters where equal members differ in type.
+/// MongoDB intersects from left to right and keeps the members of the smaller side.
+fn source_of_intersection(sets: &[Cow<'_, ValueSet>]) -> usize {
+    // A large constant set is not read if the next one is smaller.
+    let (mut source, mut common) = (0, None::<Vec<&[u8]>>);
+    for (index, next) in sets.iter().enumerate().skip(1) {
+        let is_smaller = next.len() < common.as_ref().map_or(sets[0].len(), Vec::len);
+        let mut keys = common.unwrap_or_else(|| sets[usize::from(is_smaller)].keys().collect());
+        keys.retain(|key| sets[0].contains(key) && next.contains(key));
+        common = Some(keys);
+        if is_smaller {
+            source = index;
+        }
+    }
+    source
 }
 
 /// Two arrays of an operator that takes exactly two.
@@ -118,7 +141,11 @@ pub(super) fn equals(operands: &Operands<'_>) -> Computation {
     for index in 0..operands.len() {
         let Some(members) = operands.set(index) else {
             return fail(
-                17044,
+                if operands.is_constant(index) {
+                    5_887_502
+                } else {
+                    17044
+                },
                 format!(
                     "All operands of $setEquals must be arrays. {}-th argument is of type: {}",
                     index + 1,

@@ -5,14 +5,15 @@ use document::DocumentError;
 use document::number::Numeric;
 
 use super::convert::coerce_to_text;
-use crate::expression::operands::{Operands, fail, null, text};
+use crate::expression::operands::{Operands, coerce_to_long, fail, null, text};
 use crate::expression::value::Computation;
 
 pub(super) fn bytes(operands: &Operands<'_>) -> Computation {
     let name = operands.name;
     let whole = coerce_to_text(operands, 0)?;
     let number = |index: usize, code: i32, what: &str| match operands.number(index) {
-        Some(number) => Ok(truncated(number)),
+        Some(number) if operands.is_legacy() => Ok(truncated(number)),
+        Some(number) => coerce_to_long(number),
         None => fail(
             code,
             format!(
@@ -144,6 +145,7 @@ pub(super) fn index_of_bytes(operands: &Operands<'_>) -> Computation {
         (40091, 40092),
         |text, position| (position <= text.len()).then_some(position),
         |_, offset| offset,
+        find,
     )
 }
 
@@ -158,6 +160,11 @@ pub(super) fn index_of_code_points(operands: &Operands<'_>) -> Computation {
                 .or_else(|| (text.chars().count() == position).then_some(text.len()))
         },
         |text, offset| text[..offset].chars().count(),
+        if operands.is_legacy() {
+            find
+        } else {
+            find_starting_before
+        },
     )
 }
 
@@ -167,6 +174,7 @@ fn index_of(
     codes: (i32, i32),
     to_offset: fn(&str, usize) -> Option<usize>,
     to_position: fn(&str, usize) -> usize,
+    find: fn(&str, usize, usize, &str) -> Option<usize>,
 ) -> Computation {
     if operands.nullish(0) {
         return null();
@@ -205,4 +213,9 @@ fn find(whole: &str, start: usize, end: usize, sought: &str) -> Option<usize> {
     let start = whole.ceil_char_boundary(start);
     let within = whole.get(start..whole.floor_char_boundary(end))?;
     Some(start + within.find(sought)?)
+}
+
+/// The same for `$indexOfCP`, whose matches only have to start before `end`.
+fn find_starting_before(whole: &str, start: usize, end: usize, sought: &str) -> Option<usize> {
+    find(whole, start, whole.len(), sought).filter(|found| *found < end || whole.is_empty())
 }

@@ -34,7 +34,7 @@ pub(super) fn parse(
     let arguments = LET.arguments(name, argument)?;
     let Some(RawBsonRef::Document(variables)) = arguments[0] else {
         return Err(DocumentError::location(
-            16876,
+            10065,
             "invalid parameter: expected an object (vars)",
         ));
     };

@@ -5,7 +5,7 @@ use bson::raw::{RawBson, RawBsonRef};
 use document::DocumentError;
 
 use super::civil::{Civil, DAY_MS, days, days_in_month, iso_weekday};
-use super::instant::{instant_of, require_instant};
+use super::instant::instant_of;
 use super::zone::{UTC, Zone};
 use crate::expression::operands::{Operands, date, fail, null};
 use crate::expression::operators::named::{NamedParameters, Wording};
@@ -55,6 +55,21 @@ impl TimeUnit {
             TimeUnit::Fixed(millis) => Some(millis),
             unit => unit.days().map(|days| days * DAY_MS),
         }
+    }
+
+    /// Whether `amount` units are longer than the whole range of dates.
+    fn exceeds_all_dates(self, amount: i64) -> bool {
+        const AVERAGE_MONTH_MS: i64 = 2_629_746_000;
+        let millis = self
+            .months()
+            .map(|months| months * AVERAGE_MONTH_MS)
+            .or(self.millis());
+        millis.is_some_and(|millis| {
+            amount
+                .unsigned_abs()
+                .checked_mul(millis.unsigned_abs())
+                .is_none()
+        })
     }
 
     fn months(self) -> Option<i64> {
@@ -134,20 +149,12 @@ fn moved(operands: &Operands<'_>, sign: i64) -> Computation {
     if operands.nullish(0) || operands.nullish(1) || operands.nullish(2) {
         return null();
     }
-    let Some(start) = instant_of(operands.value(0)) else {
+    let unit = TimeUnit::of(operands.value(1))?;
+    let Some(start) = instant_of(operands.value(0), operands.edition()) else {
         return fail(
             5_166_403,
             format!("{name} requires startDate to be convertible to a date"),
         );
-    };
-    let unit = match operands.value(1) {
-        RawBsonRef::String(_) => TimeUnit::of(operands.value(1))?,
-        _ => {
-            return fail(
-                5_166_404,
-                format!("{name} expects string defining the time unit"),
-            );
-        }
     };
     let amount = operands.number(2).and_then(|number| number.as_whole());
     let Some(amount) = amount else {
@@ -156,24 +163,14 @@ fn moved(operands: &Operands<'_>, sign: i64) -> Computation {
             format!("{name} expects integer amount of time units"),
         );
     };
-    let amount = amount.checked_mul(sign);
-    match amount.and_then(|amount| later(start, unit, amount, &zone)) {
+    let signed = amount.checked_mul(sign);
+    match signed.and_then(|amount| later(start, unit, amount, &zone)) {
         Some(millis) => date(millis),
-        None => fail(5_166_406, format!("{name} overflowed")),
-    }
-}
-
-/// The unit among the operands of `$dateDiff` and `$dateTrunc`.
-fn unit_at(operands: &Operands<'_>, index: usize) -> Result<TimeUnit, DocumentError> {
-    match operands.text(index) {
-        Some(name) if TimeUnit::parse(name).is_none() => fail(
-            5_439_014,
-            format!(
-                "{} parameter 'unit' value cannot be recognized as a time unit: {name}",
-                operands.name
-            ),
+        None if unit.exceeds_all_dates(amount) => fail(
+            5_976_500,
+            format!("invalid {name} 'amount' parameter value: {amount}"),
         ),
-        _ => TimeUnit::of(operands.value(index)),
+        None => fail(5_166_406, format!("{name} overflowed")),
     }
 }
 
@@ -234,18 +231,19 @@ pub(crate) fn difference(operands: &Operands<'_>) -> Computation {
     if (0..3).any(|index| operands.nullish(index)) {
         return null();
     }
-    let instant = |index: usize, name: &str| match instant_of(operands.value(index)) {
-        Some(millis) => Ok(millis),
-        None => fail(
-            5_166_307,
-            format!(
-                "$dateDiff requires '{name}' to be a date, but got {}",
-                operands.type_name(index)
+    let instant =
+        |index: usize, name: &str| match instant_of(operands.value(index), operands.edition()) {
+            Some(millis) => Ok(millis),
+            None => fail(
+                5_166_307,
+                format!(
+                    "$dateDiff requires '{name}' to be a date, but got {}",
+                    operands.type_name(index)
+                ),
             ),
-        ),
-    };
+        };
+    let unit = TimeUnit::of(operands.value(2))?;
     let (start, end) = (instant(0, "startDate")?, instant(1, "endDate")?);
-    let unit = unit_at(operands, 2)?;
     let first_day = match unit {
         TimeUnit::Week => match start_of_week(operands, 4)? {
             Some(day) => day,
@@ -271,7 +269,10 @@ pub(crate) fn difference(operands: &Operands<'_>) -> Computation {
             }
         }
     };
-    Ok(Some(RawBson::Int64(count(end) - count(start))))
+    match count(end).overflowing_sub(count(start)) {
+        (_, true) if !operands.is_legacy() => fail(5_166_308, "dateDiff overflowed"),
+        (difference, _) => Ok(Some(RawBson::Int64(difference))),
+    }
 }
 
 pub(crate) const TRUNC: NamedParameters = NamedParameters {
@@ -291,22 +292,24 @@ pub(crate) fn truncate(operands: &Operands<'_>) -> Computation {
     let Some(zone) = Zone::of(operands, 3)? else {
         return null();
     };
-    if operands.nullish(0) || operands.nullish(1) {
+    // MongoDB's optimizer makes the result null for a constant null, whatever the unit.
+    let is_week_start_null = operands.is_constant(4)
+        && operands.nullish(4)
+        && !operands.is_constant(0)
+        && !operands.is_legacy();
+    if operands.nullish(0) || operands.nullish(1) || is_week_start_null {
         return null();
     }
-    let instant = match operands.value(0) {
-        value if instant_of(value).is_some() => require_instant(value)?,
-        _ => {
-            return fail(
-                5_439_012,
-                format!(
-                    "$dateTrunc requires 'date' to be a date, but got {}",
-                    operands.type_name(0)
-                ),
-            );
-        }
+    let unit = TimeUnit::of(operands.value(1))?;
+    let Some(instant) = instant_of(operands.value(0), operands.edition()) else {
+        return fail(
+            5_439_012,
+            format!(
+                "$dateTrunc requires 'date' to be a date, but got {}",
+                operands.type_name(0)
+            ),
+        );
     };
-    let unit = unit_at(operands, 1)?;
     let bin = match operands.given(2) {
         false => 1,
         true if operands.nullish(2) => return null(),
@@ -322,6 +325,8 @@ pub(crate) fn truncate(operands: &Operands<'_>) -> Computation {
                 );
             }
             Some(bin @ 1..=100_000_000_000) => bin,
+            Some(bin @ 1..) if unit.months().is_none() && !operands.is_legacy() => bin,
+            Some(1..) => return fail(5_439_006, "dateTrunc unsupported binSize value"),
             Some(_) => {
                 return fail(
                     5_439_018,
@@ -338,15 +343,18 @@ pub(crate) fn truncate(operands: &Operands<'_>) -> Computation {
         _ => 0,
     };
     match truncated(instant, unit, bin, first_day, &zone) {
-        Some(millis) => date(millis),
-        None => fail(5_439_019, "$dateTrunc overflowed"),
+        Some(millis) if operands.is_legacy() || instant >= i64::MIN / 2 || millis < 0 => {
+            date(millis)
+        }
+        _ => fail(5_439_002, "$dateTrunc overflowed"),
     }
 }
 
 /// The begin of the bin that holds `instant`; bins are counted from the year 2000.
 fn truncated(instant: i64, unit: TimeUnit, bin: i64, first_day: i64, zone: &Zone) -> Option<i64> {
     let origin_day = days(2000, 1, 1);
-    let floor = |value: i64, size: i64| value - value.rem_euclid(size);
+    // A bin that starts before the first date wraps around to a positive one; the caller checks.
+    let floor = |value: i64, size: i64| value.wrapping_sub(value.rem_euclid(size));
     if let TimeUnit::Fixed(millis) = unit {
         let origin = zone.instant(origin_day * DAY_MS);
         return origin.checked_add(floor(

@@ -99,7 +99,8 @@ impl Civil {
 
     /// ISO 8601: year and week.
     pub fn iso_week(&self) -> (i64, i64) {
-        let thursday = Civil::of((self.day_number() + 4 - self.iso_weekday()) * DAY_MS);
+        // Wraps in the very first week of the range of dates, as in log entries already applied.
+        let thursday = Civil::of((self.day_number() + 4 - self.iso_weekday()).wrapping_mul(DAY_MS));
         (thursday.year, (thursday.day_of_year() - 1) / 7 + 1)
     }
 }

@@ -82,6 +82,23 @@ fn year(year: i64) -> Result<String, DocumentError> {
     }
 }
 
+/// A timestamp as MongoDB coerces it to a string: `Jan  1 00:00:05:1`, without the year.
+pub(crate) fn timestamp(timestamp: bson::Timestamp) -> String {
+    let Civil {
+        month,
+        day,
+        hour,
+        minute,
+        second,
+        ..
+    } = Civil::of(i64::from(timestamp.time) * 1000);
+    let month = &MONTHS[month as usize - 1][..3];
+    format!(
+        "{month} {day:2} {hour:02}:{minute:02}:{second:02}:{}",
+        timestamp.increment
+    )
+}
+
 /// `2020-01-31T12:00:00.000Z`, for years of any length.
 pub(crate) fn iso(instant: i64) -> String {
     let civil = Civil::of(instant);

@@ -4,7 +4,9 @@
 
 pub(crate) mod arithmetic;
 pub(crate) mod civil;
+mod fields;
 pub(crate) mod format;
+mod free_form;
 pub(crate) mod instant;
 pub(crate) mod parse;
 pub(crate) mod parts;

@@ -1,27 +1,13 @@
-//! Dates from text: ISO 8601 in its usual forms, a few others, or after a format.
+//! Dates from text with a format, and without one for log entries before the third edition. Later
+//! editions use [`free_form`].
 
-use document::{DocumentError, ErrorKind};
+use document::{DocumentError, Edition, ErrorKind};
 
-use super::civil::{Civil, DAY_MS, days, days_in_month, is_leap, iso_days};
+use super::civil::{Civil, DAY_MS, days, days_in_month, is_leap, iso_days, iso_weekday};
+use super::fields::DateFields;
 use super::format::MONTHS;
+use super::free_form;
 use super::zone::{UTC, Zone, fixed_offset};
-
-/// What a text has said so far.
-#[derive(Debug, Clone, Default)]
-struct DateFields {
-    year: Option<i64>,
-    month: Option<i64>,
-    day: Option<i64>,
-    day_of_year: Option<i64>,
-    iso_year: Option<i64>,
-    iso_week: Option<i64>,
-    iso_weekday: Option<i64>,
-    hour: i64,
-    minute: i64,
-    second: i64,
-    millisecond: i64,
-    zone: Option<Zone>,
-}
 
 /// A place in a text.
 #[derive(Debug, Clone, Copy)]
@@ -134,11 +120,18 @@ pub(crate) fn parse(
     written: &str,
     pattern: Option<&str>,
     zone: Option<&Zone>,
+    edition: Edition,
 ) -> Result<i64, DocumentError> {
+    let is_legacy = edition < Edition::Third;
+    let unknown = || failure(written, "0: Unexpected character");
     let read = match pattern {
-        Some(pattern) => formatted(written, pattern)?,
-        None => free(written).ok_or_else(|| failure(written, "0: Unexpected character"))?,
+        Some(pattern) => formatted(written, pattern, is_legacy)?,
+        None if is_legacy => legacy_free_form(written).ok_or_else(unknown)?,
+        None => free_form::parse(written).ok_or_else(unknown)?,
     };
+    if !is_legacy && (read.hour > 23 || read.second > 59) {
+        return Err(failure(written, "the parsed time was invalid"));
+    }
     if read.zone.is_some() && zone.is_some_and(|zone| !matches!(zone, Zone::Fixed(0))) {
         return Err(DocumentError::new(
             ErrorKind::ConversionFailure,
@@ -147,12 +140,12 @@ pub(crate) fn parse(
             ),
         ));
     }
-    let local = local(&read, written)?;
+    let local = local(&read, written, is_legacy)?;
     let zone = read.zone.as_ref().or(zone).unwrap_or(&UTC);
     Ok(zone.instant(local))
 }
 
-fn local(read: &DateFields, written: &str) -> Result<i64, DocumentError> {
+fn local(read: &DateFields, written: &str, is_legacy: bool) -> Result<i64, DocumentError> {
     let incomplete = || {
         DocumentError::new(
             ErrorKind::ConversionFailure,
@@ -170,6 +163,9 @@ fn local(read: &DateFields, written: &str) -> Result<i64, DocumentError> {
         ),
         (None, None) => return Err(incomplete()),
         (None, Some(year)) => match (read.day_of_year, read.month, read.day) {
+            // MongoDB counts from 0 here, although `$dateToString` counts from 1.
+            (Some(day @ 0..=365), _, _) if !is_legacy => days(year, 1, day + 1),
+            (Some(_), _, _) if !is_legacy => return Err(invalid()),
             (Some(day), _, _) => {
                 if day < 1 || day > 365 + i64::from(is_leap(year)) {
                     return Err(invalid());
@@ -188,10 +184,13 @@ fn local(read: &DateFields, written: &str) -> Result<i64, DocumentError> {
     if read.hour > 24 || read.minute > 59 || read.second > 60 {
         return Err(invalid());
     }
+    let days_to_weekday = read
+        .weekday
+        .map_or(0, |day| (day - iso_weekday(day_number)).rem_euclid(7));
     let civil = Civil {
         year: 1970,
         month: 1,
-        day: day_number + 1,
+        day: day_number + days_to_weekday + 1,
         hour: read.hour,
         minute: read.minute,
         second: read.second,
@@ -203,8 +202,7 @@ fn local(read: &DateFields, written: &str) -> Result<i64, DocumentError> {
         .ok_or_else(invalid)
 }
 
-/// Without a format.
-fn free(written: &str) -> Option<DateFields> {
+fn legacy_free_form(written: &str) -> Option<DateFields> {
     let text = written.trim();
     const FORMS: [fn(&str) -> Option<DateFields>; 4] =
         [iso, american, day_month_year, month_day_year];
@@ -337,7 +335,7 @@ fn month_day_year(text: &str) -> Option<DateFields> {
     )
 }
 
-fn formatted(written: &str, pattern: &str) -> Result<DateFields, DocumentError> {
+fn formatted(written: &str, pattern: &str, is_legacy: bool) -> Result<DateFields, DocumentError> {
     let mut reader = Reader { rest: written };
     let mut read = DateFields::default();
     let mut characters = pattern.chars();
@@ -360,6 +358,11 @@ fn formatted(written: &str, pattern: &str) -> Result<DateFields, DocumentError> 
                 "Unmatched '%' at end of format string",
             ));
         };
+        if specifier == 'z' && !is_legacy {
+            let (zone, rest) = free_form::zone(reader.rest).ok_or(unmatched)?;
+            (read.zone, reader.rest) = (Some(zone), rest);
+            continue;
+        }
         specified(specifier, &mut reader, &mut read)?.ok_or(unmatched)?;
     }
     if !reader.rest.is_empty() {

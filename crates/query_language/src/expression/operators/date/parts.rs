@@ -66,15 +66,25 @@ fn parse(
         }
         single => vec![Expression::parse_in(single, scope)?],
     };
-    Ok(Node::operator(name, operands, Evaluate::Values(evaluate)).into())
+    Ok(Node::operator(
+        name,
+        operands,
+        Evaluate::Values(evaluate),
+        scope.context().edition(),
+    )
+    .into())
 }
 
 fn part(operands: &Operands<'_>, part: fn(&Civil) -> i64) -> Computation {
     if operands.nullish(0) {
         return null();
     }
-    let millis = require_instant(operands.value(0))?;
-    let Some(zone) = Zone::of(operands, 1)? else {
+    let millis = require_instant(operands.value(0), operands.edition())?;
+    let zone = Zone::of(operands, 1).map_err(|error| match error.kind.code() {
+        40517 => DocumentError::location(40533, error.message),
+        _ => error,
+    });
+    let Some(zone) = zone? else {
         return null();
     };
     Ok(Some(RawBson::Int32(
@@ -152,7 +162,7 @@ pub(crate) fn to_parts(operands: &Operands<'_>) -> Computation {
     let Some(zone) = Zone::of(operands, 1)? else {
         return null();
     };
-    let civil = Civil::of(zone.local(require_instant(operands.value(0))?));
+    let civil = Civil::of(zone.local(require_instant(operands.value(0), operands.edition())?));
     let (iso_year, iso_week) = civil.iso_week();
     let dates = match iso {
         true => [
@@ -239,7 +249,7 @@ pub(crate) fn from_parts(operands: &Operands<'_>) -> Computation {
     if !(1..=9999).contains(&year) {
         let name = if iso { "isoWeekYear" } else { "year" };
         return fail(
-            40523,
+            if iso { 31095 } else { 40523 },
             format!("'{name}' must evaluate to an integer in the range 1 to 9999, found {year}"),
         );
     }

@@ -1,13 +1,17 @@
 //! The calendar against counting days one by one, zones against their rules, formats against
 //! reading them back.
 
+use document::{DocumentError, Edition};
 use proptest::prelude::*;
 
 use super::arithmetic::{TimeUnit, later};
 use super::civil::{Civil, DAY_MS, days, days_in_month, iso_days};
 use super::format::{ISO_UTC, format};
-use super::parse::parse;
 use super::zone::{UTC, Zone};
+
+fn parse(text: &str, pattern: Option<&str>, zone: Option<&Zone>) -> Result<i64, DocumentError> {
+    super::parse::parse(text, pattern, zone, Edition::default())
+}
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]

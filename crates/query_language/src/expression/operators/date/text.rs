@@ -9,7 +9,7 @@ use super::parse;
 use super::zone::Zone;
 use crate::expression::operands::{Operands, date, fail, null, text};
 use crate::expression::operators::named::{NamedParameters, Wording};
-use crate::expression::value::{Computation, Value};
+use crate::expression::value::Computation;
 
 pub(crate) const TO_STRING: NamedParameters = NamedParameters {
     not_object: 18629,
@@ -24,14 +24,10 @@ pub(crate) const TO_STRING: NamedParameters = NamedParameters {
 };
 
 pub(crate) fn to_string(operands: &Operands<'_>) -> Computation {
-    let on_null = || match operands.given(3) {
-        true => Ok(operands[3].clone().map(Value::into_owned)),
-        false => null(),
-    };
     let pattern = match operands.value(1) {
         RawBsonRef::String(pattern) => Some(pattern),
         _ if !operands.given(1) => None,
-        _ if operands.nullish(1) => return null(),
+        _ if operands.nullish(1) => return on_null_option(operands, 3),
         _ => {
             return fail(
                 18533,
@@ -44,14 +40,14 @@ pub(crate) fn to_string(operands: &Operands<'_>) -> Computation {
         }
     };
     let Some(zone) = Zone::of(operands, 2)? else {
-        return null();
+        return on_null_option(operands, 3);
     };
     if operands.nullish(0) {
-        return on_null();
+        return fallback(operands, 3);
     }
-    let instant = require_instant(operands.value(0))?;
+    let instant = require_instant(operands.value(0), operands.edition())?;
     let default = match zone {
-        Zone::Fixed(0) => ISO_UTC,
+        Zone::Fixed(0) if operands.is_legacy() || operands.text(2) != Some("GMT") => ISO_UTC,
         _ => ISO_LOCAL,
     };
     text(format::format(pattern.unwrap_or(default), instant, &zone)?)
@@ -71,9 +67,8 @@ pub(crate) const FROM_STRING: NamedParameters = NamedParameters {
 };
 
 pub(crate) fn from_string(operands: &Operands<'_>) -> Computation {
-    let otherwise = |index: usize| operands[index].clone().map(Value::into_owned);
     if operands.given(1) && operands.nullish(1) {
-        return null();
+        return on_null_option(operands, 4);
     }
     let pattern = match operands.value(1) {
         RawBsonRef::String(pattern) => Some(pattern),
@@ -92,18 +87,15 @@ pub(crate) fn from_string(operands: &Operands<'_>) -> Computation {
     let zone = match operands.given(2) {
         true => match Zone::of(operands, 2)? {
             Some(zone) => Some(zone),
-            None => return null(),
+            None => return on_null_option(operands, 4),
         },
         false => None,
     };
     if operands.nullish(0) {
-        return match operands.given(4) {
-            true => Ok(otherwise(4)),
-            false => null(),
-        };
+        return fallback(operands, 4);
     }
     let parsed = match operands.text(0) {
-        Some(written) => parse::parse(written, pattern, zone.as_ref()),
+        Some(written) => parse::parse(written, pattern, zone.as_ref(), operands.edition()),
         None => Err(DocumentError::new(
             ErrorKind::ConversionFailure,
             format!(
@@ -116,8 +108,26 @@ pub(crate) fn from_string(operands: &Operands<'_>) -> Computation {
     match parsed {
         Ok(millis) => date(millis),
         Err(error) if error.kind == ErrorKind::ConversionFailure && operands.given(3) => {
-            Ok(otherwise(3))
+            operands.deferred(3)
         }
         Err(error) => Err(error),
+    }
+}
+
+/// The value of `onNull`, which is the operand at `index`.
+fn fallback(operands: &Operands<'_>, index: usize) -> Computation {
+    if operands.given(index) {
+        operands.deferred(index)
+    } else {
+        null()
+    }
+}
+
+/// The result if the format or time zone is null: a null input takes precedence.
+fn on_null_option(operands: &Operands<'_>, index: usize) -> Computation {
+    if operands.nullish(0) && !operands.is_legacy() {
+        fallback(operands, index)
+    } else {
+        null()
     }
 }

@@ -1,0 +1,22 @@
+//! The parts of a date that a parser has found in a text.
+
+use super::zone::Zone;
+
+/// Parts as written; their ranges are checked when they become an instant.
+#[derive(Debug, Clone, Default)]
+pub(super) struct DateFields {
+    pub year: Option<i64>,
+    pub month: Option<i64>,
+    pub day: Option<i64>,
+    pub day_of_year: Option<i64>,
+    pub iso_year: Option<i64>,
+    pub iso_week: Option<i64>,
+    pub iso_weekday: Option<i64>,
+    /// A named day, from 1 (Monday). The date moves forward to the next such day.
+    pub weekday: Option<i64>,
+    pub hour: i64,
+    pub minute: i64,
+    pub second: i64,
+    pub millisecond: i64,
+    pub zone: Option<Zone>,
+}

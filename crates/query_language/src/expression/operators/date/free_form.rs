@@ -1,0 +1,320 @@
+//! Dates from text without a format, in the absolute notations that MongoDB accepts.
+//!
+//! A text is a sequence of a date, a time, a year, a weekday and a zone in any order. At each position
+//! the longest pattern wins. Relative notations such as "+1 day" are rejected.
+
+use super::civil::Civil;
+use super::fields::DateFields;
+use super::format::MONTHS;
+use super::zone::Zone;
+
+// What a pattern sets; each at most once in a text.
+const YEAR: u8 = 1;
+const DAY: u8 = 2;
+const TIME: u8 = 4;
+const ZONE: u8 = 8;
+const WEEKDAY: u8 = 16;
+
+/// [`Scanner::step`] defines the symbols. Of equally long matches the first wins.
+const PATTERNS: [(u8, &[&str]); 7] = [
+    (
+        YEAR | DAY,
+        &[
+            "y-m-d", "E-M-D", "Y/m/d", "YMD", "Y-m", "m/d/y", "d.m.Y", "d-m-Y", "d_b_y", "b_d_y",
+            "Y-b-D", "b_Y", "Y_b", "G-WV-u", "G-WV", "GWVu", "GWV",
+        ],
+    ),
+    (YEAR | DAY | TIME, &["YMDHIS", "Y:M:D H:I:S", "d/b/Y:H:I:S"]),
+    (DAY, &["b_d", "d_b"]),
+    (
+        TIME,
+        &[
+            "th;i;s.f", "th;i;s", "th;i", "tHIS.f", "tHIS", "tHI", "Th", "h;I;Sp", "h;Ip", "hp",
+            "n",
+        ],
+    ),
+    (YEAR, &["Y"]),
+    (WEEKDAY, &["w"]),
+    (ZONE, &["z", "(z)"]),
+];
+
+const WEEKDAYS: [&str; 7] = [
+    "Monday",
+    "Tuesday",
+    "Wednesday",
+    "Thursday",
+    "Friday",
+    "Saturday",
+    "Sunday",
+];
+
+/// Common abbreviations with MongoDB's offsets in minutes. They ignore daylight saving time, so "CET"
+/// is +01:00 in summer too.
+#[rustfmt::skip]
+const ABBREVIATIONS: &[(&str, i64)] = &[
+    ("Z", 0), ("UTC", 0), ("GMT", 0), ("WET", 0), ("WEST", 60), ("BST", 60), ("CET", 60),
+    ("CEST", 120), ("MET", 60), ("MEST", 120), ("EET", 120), ("EEST", 180), ("MSK", 180),
+    ("IST", 120), ("IDT", 180), ("WAT", 60), ("CAT", 120), ("SAST", 120), ("EAT", 180),
+    ("PKT", 300), ("WIB", 420), ("HKT", 480), ("JST", 540), ("AWST", 480), ("ACST", 570),
+    ("ACDT", 630), ("AEST", 600), ("AEDT", 660), ("NZST", 720), ("NZDT", 780), ("NST", -210),
+    ("AST", -240), ("ADT", -180), ("EST", -300), ("EDT", -240), ("CST", -360), ("CDT", -300),
+    ("MST", -420), ("MDT", -360), ("PST", -480), ("PDT", -420), ("AKST", -540), ("AKDT", -480),
+    ("HST", -600),
+];
+
+/// The parts of the date in `text`; `None` if it has an unknown notation.
+pub(super) fn parse(text: &str) -> Option<DateFields> {
+    const SEPARATORS: [char; 7] = [' ', '\t', '\n', '\r', '\0', ',', '.'];
+    let mut rest = text.trim_matches(|c: char| c.is_ascii() && c.is_whitespace());
+    if let Some(seconds) = rest.strip_prefix('@') {
+        return unix_time(seconds);
+    }
+    let (mut fields, mut seen) = (DateFields::default(), 0);
+    loop {
+        rest = rest.trim_start_matches(SEPARATORS);
+        if rest.is_empty() {
+            return Some(fields);
+        }
+        let open = PATTERNS.iter().filter(|(sets, _)| sets & seen == 0);
+        let matches = open.flat_map(|(sets, patterns)| {
+            let scan = |pattern: &&str| Some((*sets, Scanner::scan(pattern, rest, &fields)?));
+            patterns.iter().filter_map(scan)
+        });
+        let (sets, longest) = matches.min_by_key(|(_, scanner)| scanner.rest.len())?;
+        (rest, fields) = (longest.rest, longest.fields);
+        seen |= sets;
+    }
+}
+
+/// The zone at the start of `text`, and the text after it.
+pub(super) fn zone(text: &str) -> Option<(Zone, &str)> {
+    let scanner = Scanner::scan("z", text, &DateFields::default())?;
+    Some((scanner.fields.zone?, scanner.rest))
+}
+
+/// Seconds since the epoch, with an optional fraction.
+fn unix_time(text: &str) -> Option<DateFields> {
+    let mut scanner = Scanner {
+        rest: text,
+        fields: DateFields::default(),
+    };
+    let sign = if scanner.skip('-').is_some() { -1 } else { 1 };
+    let seconds = scanner.number(1, 15, i64::MAX)?;
+    let millis = if scanner.skip('.').is_some() {
+        scanner.fraction()?
+    } else {
+        0
+    };
+    let civil = Civil::of(sign * (seconds * 1000 + millis));
+    scanner.rest.is_empty().then(|| DateFields {
+        year: Some(civil.year),
+        month: Some(civil.month),
+        day: Some(civil.day),
+        hour: civil.hour,
+        minute: civil.minute,
+        second: civil.second,
+        millisecond: civil.millisecond,
+        zone: Some(Zone::Fixed(0)),
+        ..DateFields::default()
+    })
+}
+
+struct Scanner<'t> {
+    rest: &'t str,
+    fields: DateFields,
+}
+
+impl<'t> Scanner<'t> {
+    /// Matches `pattern` at the start of `text`. A match cannot end inside a number.
+    fn scan(pattern: &str, text: &'t str, fields: &DateFields) -> Option<Scanner<'t>> {
+        let mut scanner = Scanner {
+            rest: text,
+            fields: fields.clone(),
+        };
+        pattern
+            .chars()
+            .try_for_each(|symbol| scanner.step(symbol))?;
+        let is_digit = |c: char| c.is_ascii_digit();
+        let matched = &text[..text.len() - scanner.rest.len()];
+        if matched.ends_with(is_digit) && scanner.rest.starts_with(is_digit) {
+            return None;
+        }
+        if scanner.fields.month.is_some() {
+            scanner.fields.day.get_or_insert(1);
+        }
+        Some(scanner)
+    }
+
+    /// Matches one symbol. Upper-case fields have a fixed width, and other characters are literals.
+    fn step(&mut self, symbol: char) -> Option<()> {
+        match symbol {
+            'Y' => self.fields.year = Some(self.number(4, 4, 9999)?),
+            'y' => self.fields.year = Some(self.short_year()?),
+            'E' => self.fields.year = Some(self.sign()? * self.number(4, 8, i64::MAX)?),
+            'M' | 'm' => self.fields.month = Some(self.two_digits(symbol, 12)?),
+            'b' => self.fields.month = Some(self.name(&MONTHS)?),
+            'D' | 'd' => {
+                self.fields.day = Some(self.two_digits(symbol, 31)?);
+                if let Some(("st" | "nd" | "rd" | "th", rest)) = self.rest.split_at_checked(2) {
+                    self.rest = rest;
+                }
+            }
+            'G' => self.fields.iso_year = Some(self.number(4, 4, 9999)?),
+            'V' => self.fields.iso_week = Some(self.number(2, 2, 53)?),
+            'u' => self.fields.iso_weekday = Some(self.number(1, 1, 7)?),
+            'w' => {
+                self.fields.weekday = Some(self.name(&WEEKDAYS)?);
+                // MongoDB discards a time that precedes the weekday.
+                let fields = &mut self.fields;
+                (
+                    fields.hour,
+                    fields.minute,
+                    fields.second,
+                    fields.millisecond,
+                ) = (0, 0, 0, 0);
+            }
+            'H' | 'h' => self.fields.hour = self.two_digits(symbol, 24)?,
+            'I' | 'i' => self.fields.minute = self.two_digits(symbol, 59)?,
+            'S' | 's' => self.fields.second = self.two_digits(symbol, 60)?,
+            'f' => self.fields.millisecond = self.fraction()?,
+            'p' => self.meridiem()?,
+            'n' => self.fields.hour = 12 * (self.name(&["midnight", "noon"])? - 1),
+            'z' => self.fields.zone = Some(Zone::Fixed(self.offset_seconds()?)),
+            'T' => self.rest = self.rest.strip_prefix(['T', 't'])?,
+            't' => self.rest = self.rest.strip_prefix(['T', 't']).unwrap_or(self.rest),
+            ';' => self.rest = self.rest.strip_prefix([':', '.'])?,
+            '_' => self.rest = self.rest.trim_start_matches([' ', '\t', '.', ',', '-']),
+            literal => self.skip(literal)?,
+        }
+        Some(())
+    }
+
+    fn skip(&mut self, expected: char) -> Option<()> {
+        self.rest = self.rest.strip_prefix(expected)?;
+        Some(())
+    }
+
+    /// Takes up to `most` ASCII characters that satisfy `accepts`.
+    fn take(&mut self, most: usize, accepts: fn(&u8) -> bool) -> &'t str {
+        let length = self.rest.bytes().take(most).take_while(accepts).count();
+        let (taken, rest) = self.rest.split_at(length);
+        self.rest = rest;
+        taken
+    }
+
+    fn number(&mut self, least: usize, most: usize, greatest: i64) -> Option<i64> {
+        let digits = self.take(most, u8::is_ascii_digit);
+        digits
+            .parse()
+            .ok()
+            .filter(|number| digits.len() >= least && *number <= greatest)
+    }
+
+    /// Exactly two digits for an upper-case symbol; otherwise a whole number of one or two.
+    fn two_digits(&mut self, symbol: char, greatest: i64) -> Option<i64> {
+        if symbol.is_ascii_uppercase() {
+            return self.number(2, 2, greatest);
+        }
+        let number = self.number(1, 2, greatest)?;
+        (!self.rest.starts_with(|c: char| c.is_ascii_digit())).then_some(number)
+    }
+
+    fn sign(&mut self) -> Option<i64> {
+        self.skip('+')
+            .map(|()| 1)
+            .or_else(|| self.skip('-').map(|()| -1))
+    }
+
+    /// One to four digits, of which two or fewer mean 1970 to 2069. An hour is not a year.
+    fn short_year(&mut self) -> Option<i64> {
+        let digits = self.take(4, u8::is_ascii_digit);
+        let year = digits
+            .parse()
+            .ok()
+            .filter(|_| !self.rest.starts_with(':'))?;
+        Some(match year {
+            _ if digits.len() == 4 => year,
+            0..70 => year + 2000,
+            70..100 => year + 1900,
+            _ => year,
+        })
+    }
+
+    /// The digits after a point, truncated to milliseconds.
+    fn fraction(&mut self) -> Option<i64> {
+        let digits = self.take(usize::MAX, u8::is_ascii_digit);
+        format!("{digits:0<3.3}")
+            .parse()
+            .ok()
+            .filter(|_| !digits.is_empty())
+    }
+
+    /// The position in `names`, from 1, of a name or its usual abbreviation.
+    fn name(&mut self, names: &[&str]) -> Option<i64> {
+        let word = self.take(usize::MAX, u8::is_ascii_alphabetic);
+        let is_abbreviation = word.len() == 3
+            || ["sept", "tues", "thur", "thurs"]
+                .iter()
+                .any(|it| it.eq_ignore_ascii_case(word));
+        let found = names.iter().position(|name| {
+            let name = if is_abbreviation {
+                name.get(..word.len())
+            } else {
+                Some(*name)
+            };
+            name.is_some_and(|name| name.eq_ignore_ascii_case(word))
+        });
+        Some(found? as i64 + 1)
+    }
+
+    /// "am", "pm", "a.m." or "p.m." after an hour.
+    fn meridiem(&mut self) -> Option<()> {
+        self.rest = self.rest.trim_start_matches([' ', '\t']);
+        let word = self.take(5, |byte| byte.is_ascii_alphabetic() || *byte == b'.');
+        let added = match word.to_ascii_lowercase().trim_end_matches('.') {
+            "am" | "a.m" => 0,
+            "pm" | "p.m" => 12,
+            _ => return None,
+        };
+        let hour = &mut self.fields.hour;
+        (1..=12).contains(hour).then(|| *hour = *hour % 12 + added)
+    }
+
+    /// An abbreviation, a military letter, or `[GMT]±h[h][[:]mm[:ss]]`.
+    fn offset_seconds(&mut self) -> Option<i64> {
+        let word = self.take(usize::MAX, u8::is_ascii_alphabetic);
+        let has_offset = word.is_empty() || word == "GMT" && self.rest.starts_with(['+', '-']);
+        if !has_offset {
+            let known = ABBREVIATIONS
+                .iter()
+                .find(|(name, _)| name.eq_ignore_ascii_case(word));
+            return known
+                .map(|(_, minutes)| minutes * 60)
+                .or_else(|| military_hours(word).map(|it| it * 3600));
+        }
+        let sign = self.sign()?;
+        let digits = self.take(4, u8::is_ascii_digit);
+        let number: i64 = digits.parse().ok()?;
+        let mut parts = if digits.len() > 2 {
+            [number / 100, number % 100, 0]
+        } else {
+            [number, 0, 0]
+        };
+        for part in &mut parts[1..] {
+            if digits.len() <= 2 && self.skip(':').is_some() {
+                *part = self.number(1, 2, 59)?;
+            }
+        }
+        let [hours, minutes, seconds] = parts;
+        (hours <= 24 && minutes <= 59).then_some(sign * (hours * 3600 + minutes * 60 + seconds))
+    }
+}
+
+fn military_hours(word: &str) -> Option<i64> {
+    let [letter] = word.as_bytes() else {
+        return None;
+    };
+    let hours =
+        |letters: &str| Some(letters.find(char::from(letter.to_ascii_uppercase()))? as i64 + 1);
+    hours("ABCDEFGHIKLM").or_else(|| Some(-hours("NOPQRSTUVWXY")?))
+}

@@ -1,0 +1,159 @@
+//! Doubles as text, and doubles and decimals from text, as MongoDB's conversions have them.
+
+use bson::Decimal128;
+use document::number::decimal;
+use document::order::Decimal;
+
+const OUT_OF_RANGE: &str = "Out of range";
+
+/// The format of C's `%g` for a finite double: `digits` significant digits, or by default the fewest
+/// that identify the double.
+pub(super) fn general(double: f64, digits: Option<usize>) -> String {
+    let scientific = match digits {
+        Some(digits) => format!("{:.*e}", digits - 1, double),
+        None => format!("{double:e}"),
+    };
+    let (mantissa, exponent) = scientific
+        .split_once('e')
+        .expect("the format has an exponent");
+    let exponent: i32 = exponent.parse().expect("an integer");
+    let stripped = |digits: &str| {
+        if digits.contains('.') {
+            digits
+                .trim_end_matches('0')
+                .trim_end_matches('.')
+                .to_owned()
+        } else {
+            digits.to_owned()
+        }
+    };
+    if !(-4..digits.unwrap_or(16) as i32).contains(&exponent) {
+        return format!("{}e{exponent:+03}", stripped(mantissa));
+    }
+    match digits {
+        Some(digits) => stripped(&format!(
+            "{:.*}",
+            (digits as i32 - 1 - exponent) as usize,
+            double
+        )),
+        None => double.to_string(),
+    }
+}
+
+/// Like C's `strtod` for the whole text: overflow and underflow are errors.
+pub(super) fn parse_double(text: &str) -> Result<f64, &'static str> {
+    const INVALID: &str = "Did not consume whole string.";
+    // MongoDB rejects hexadecimal input by this prefix alone, so "-0x1" and "0X1" are valid.
+    if text.starts_with("0x") {
+        return Err("Illegal hexadecimal input");
+    }
+    let (negative, unsigned) = split_sign(text);
+    let (double, is_exactly_zero) = match unsigned.split_at_checked(2) {
+        Some(("0x" | "0X", hexadecimal)) => {
+            let digits = Digits::parse(hexadecimal, 16, ['p', 'P'], 30).ok_or(INVALID)?;
+            let twos = digits
+                .exponent
+                .saturating_add(digits.shift.saturating_mul(4));
+            let magnitude = libm::scalbn(digits.coefficient as f64, twos);
+            (
+                if negative { -magnitude } else { magnitude },
+                digits.coefficient == 0,
+            )
+        }
+        _ => {
+            let double = text.parse().map_err(|_| INVALID)?;
+            match Digits::parse(unsigned, 10, ['e', 'E'], 1) {
+                Some(digits) => (double, digits.coefficient == 0),
+                // Infinity or NaN.
+                None => return Ok(double),
+            }
+        }
+    };
+    if double.is_normal() || is_exactly_zero {
+        Ok(double)
+    } else {
+        Err(OUT_OF_RANGE)
+    }
+}
+
+/// Digits beyond the 34th are dropped; overflow and underflow are errors.
+pub(super) fn parse_decimal(text: &str) -> Result<Decimal128, &'static str> {
+    const INVALID: &str = "Failed to parse string to decimal";
+    /// Far outside the range of decimals, and safe to compute with.
+    const EXPONENT_BOUND: i32 = 1 << 20;
+    let (negative, unsigned) = split_sign(text);
+    if ["inf", "infinity", "nan"]
+        .iter()
+        .any(|word| word.eq_ignore_ascii_case(unsigned))
+    {
+        return text.parse().map_err(|_| INVALID);
+    }
+    let digits = Digits::parse(unsigned, 10, ['e', 'E'], 34).ok_or(INVALID)?;
+    let exponent = digits.exponent.saturating_add(digits.shift);
+    let written = Decimal::Finite {
+        negative,
+        coefficient: digits.coefficient,
+        exponent: exponent.clamp(-EXPONENT_BOUND, EXPONENT_BOUND),
+    };
+    // A product is brought into range, which must not change the value.
+    let stored = decimal::multiply(written, Decimal::from_integer(1));
+    if stored.compare(&written).is_eq() {
+        Ok(decimal::to_bits(stored))
+    } else {
+        Err(OUT_OF_RANGE)
+    }
+}
+
+fn split_sign(text: &str) -> (bool, &str) {
+    (
+        text.starts_with('-'),
+        text.strip_prefix(['-', '+']).unwrap_or(text),
+    )
+}
+
+/// An unsigned number with an optional point and exponent.
+struct Digits {
+    /// The leading significant digits.
+    coefficient: u128,
+    /// The place of the coefficient's last digit relative to the point.
+    shift: i32,
+    /// As written, saturated.
+    exponent: i32,
+}
+
+impl Digits {
+    fn parse(text: &str, radix: u32, markers: [char; 2], digits_max: u32) -> Option<Digits> {
+        let (mantissa, exponent) = text.split_once(markers).unwrap_or((text, "0"));
+        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        let (is_exponent_negative, exponent) = split_sign(exponent);
+        if whole.len() + fraction.len() == 0 || exponent.is_empty() {
+            return None;
+        }
+        let exponent = exponent.chars().try_fold(0i32, |sum, digit| {
+            Some(
+                sum.saturating_mul(10)
+                    .saturating_add(digit.to_digit(10)? as i32),
+            )
+        })?;
+        let full = u128::from(radix).pow(digits_max - 1);
+        let (mut coefficient, mut shift) = (0, -i32::try_from(fraction.len()).ok()?);
+        for digit in whole.chars().chain(fraction.chars()) {
+            let digit = digit.to_digit(radix)?;
+            if coefficient < full {
+                coefficient = coefficient * u128::from(radix) + u128::from(digit);
+            } else {
+                shift += 1;
+            }
+        }
+        let exponent = if is_exponent_negative {
+            -exponent
+        } else {
+            exponent
+        };
+        Some(Digits {
+            coefficient,
+            shift,
+            exponent,
+        })
+    }
+}

@@ -64,7 +64,7 @@ const ABBREVIATIONS: &[(&str, i64)] = &[
 
 /// The parts of the date in `text`; `None` if it has an unknown notation.
 pub(super) fn parse(text: &str) -> Option<DateFields> {
-    const SEPARATORS: [char; 7] = [' ', '\t', '\n', '\r', '\0', ',', '.'];
+    const SEPARATORS: [char; 8] = [' ', '\u{a0}', '\t', '\n', '\r', '\0', ',', '.'];
     let mut rest = text.trim_matches(|c: char| c.is_ascii() && c.is_whitespace());
     if let Some(seconds) = rest.strip_prefix('@') {
         return unix_time(seconds);

@@ -343,7 +343,7 @@ async fn fill(
     let specs: Vec<_> = existing
         .iter()
         .flat_map(|collection| collection.ready_indexes())
-        .filter(|index| !index.is_id())
+        .filter(|index| !index.is_primary_key())
         .map(|index| index.spec.clone())
         .collect();
     if !specs.is_empty() {

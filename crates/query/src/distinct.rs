@@ -12,7 +12,7 @@ use document::key_encoding::{self, Direction};
 use document::path::{LeafArrays, Path};
 use document::{Collation, DocumentError};
 use state_machine::catalog::IndexEntry;
-use state_machine::limits::DOCUMENT_BYTES_MAX;
+use state_machine::limits::{DOCUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use state_machine::{ReadableState, keyspace};
 
 use crate::find::{PlannedFind, find, in_collation_of, parse_find};
@@ -97,7 +97,8 @@ impl DistinctScan {
                 if begins_with_path(&scan.index)
                     && planned.plan.covers_filter
                     && scan.seeking_fields == 1
-                    && scan.check.is_none() =>
+                    && scan.check.is_none()
+                    && !scan.ranges.iter().any(KeyRange::has_long_end) =>
             {
                 Some(DistinctScan(scan.clone()))
             }
@@ -166,17 +167,18 @@ impl SkippingScan<'_> {
                 return Err(QueryError::Interrupted(reason));
             }
             let fields = key.get(keyspace::PREFIX_BYTES..).unwrap_or_default();
-            let length = key_encoding::skip(fields, direction).unwrap_or(fields.len());
-            let first = &fields[..length];
-            if values.has(first, direction) {
+            // Of a long value, only the document has the end.
+            let stored = &fields[..fields.len().min(KEY_BYTES_MAX)];
+            let first = key_encoding::skip(stored, direction).map(|length| &fields[..length]);
+            if let Some(first) = first.filter(|first| values.has(first, direction)) {
                 passed_over += 1;
                 if passed_over > PASSED_OVER_MAX {
-                    return Ok(bounds::end_of(&key[..keyspace::PREFIX_BYTES + length]));
+                    return Ok(bounds::end_of(&key[..keyspace::PREFIX_BYTES + first.len()]));
                 }
                 continue;
             }
             passed_over = 0;
-            if let Some(value) = whole_value(&scan.index, first) {
+            if let Some(value) = first.and_then(|first| whole_value(&scan.index, first)) {
                 values.add(value.as_raw_bson_ref())?;
                 continue;
             }

@@ -192,6 +192,7 @@ impl PlannedFind {
             collection_id,
             access,
             find.sort.as_ref(),
+            &find.resources,
             find.filter,
             find.interrupt,
         )

@@ -69,6 +69,6 @@ pub(crate) fn count_collection_scan(collection: &CollectionEntry) {
 /// The usage of `_id_`, which every collection has.
 pub(crate) fn of_id(collection: &CollectionEntry) -> Option<&IndexUsage> {
     let mut indexes = collection.indexes.iter();
-    let id = indexes.find(|index| index.is_id())?;
+    let id = indexes.find(|index| index.is_primary_key())?;
     Some(IndexUsage::of(id))
 }

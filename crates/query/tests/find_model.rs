@@ -14,7 +14,7 @@ use query::{CountRequest, DistinctRequest, FindRequest, Hint, Interrupt, QueryEr
 use query_language::Context;
 use query_language::filter::Filter;
 use query_language::sort::SortSpec;
-use state_machine::{IndexKind, Snapshot};
+use state_machine::{Command, IndexKind, Snapshot};
 
 fn scalar() -> impl Strategy<Value = Bson> {
     prop_oneof![
@@ -209,6 +209,62 @@ struct Case {
     finds: Vec<(Document, Option<Document>, u64, Option<u64>)>,
     /// Whether the finds compare without regard to case.
     collated: bool,
+    /// If not empty, it stands before every `_id`, and before the values (see [`long_case`]).
+    prefix: String,
+    /// Whether the collection, and so its `_id_`, ignores case.
+    has_default_collation: bool,
+}
+
+/// The case with strings and small integers turned into strings that share a long prefix. With the
+/// shorter prefixes, some keys end just before the stored length and others just behind it.
+fn long_case() -> impl Strategy<Value = Case> {
+    let bytes = prop_oneof![Just(1_020), 2_036..2_048usize, Just(2_100)];
+    (case(), bytes, any::<bool>(), prop::bool::weighted(0.1)).prop_map(
+        |(mut case, bytes, is_unique, has_default_collation)| {
+            // Collating long strings is slow, so few cases do.
+            if !has_default_collation {
+                case.collated = false;
+                for (_, options) in &mut case.indexes {
+                    options.remove("collation");
+                }
+            }
+            let prefix = "p".repeat(bytes);
+            let filters = case.finds.iter_mut().map(|find| &mut find.0);
+            let options = case.indexes.iter_mut().map(|index| &mut index.1);
+            let partial =
+                options.filter_map(|it| it.get_document_mut("partialFilterExpression").ok());
+            for document in case.documents.iter_mut().chain(filters).chain(partial) {
+                lengthen_fields(document, &prefix);
+            }
+            if let Some((_, options)) = case.indexes.first_mut().filter(|_| is_unique) {
+                options.insert("unique", true);
+            }
+            Case {
+                prefix,
+                has_default_collation,
+                ..case
+            }
+        },
+    )
+}
+
+fn lengthen_fields(document: &mut Document, prefix: &str) {
+    for (name, value) in document.iter_mut() {
+        match name.as_str() {
+            "$regex" => *value = Bson::from("^pp"),
+            _ => lengthen(value, prefix),
+        }
+    }
+}
+
+fn lengthen(value: &mut Bson, prefix: &str) {
+    match value {
+        Bson::String(text) => text.insert_str(0, prefix),
+        Bson::Int32(number) => *value = Bson::from(format!("{prefix}{number}")),
+        Bson::Array(members) => members.iter_mut().for_each(|it| lengthen(it, prefix)),
+        Bson::Document(fields) => lengthen_fields(fields, prefix),
+        _ => {}
+    }
 }
 
 fn case() -> impl Strategy<Value = Case> {
@@ -273,11 +329,19 @@ fn case_about(focus: Focus) -> impl Strategy<Value = Case> {
             indexes,
             finds,
             collated,
+            prefix: String::new(),
+            has_default_collation: false,
         })
 }
 
 fn database(case: &Case) -> (Database, Vec<Document>) {
     let mut database = Database::new();
+    if case.has_default_collation {
+        database.apply(Command::CreateCollection {
+            namespace: namespace(),
+            options: raw(&doc! { "collation": { "locale": "en", "strength": 2 } }),
+        });
+    }
     // Half of the indexes before the documents, the others are built over them.
     let (before, after) = case.indexes.split_at(case.indexes.len() / 2);
     // The same pattern twice, or parallel arrays: refused, and not there.
@@ -292,7 +356,11 @@ fn database(case: &Case) -> (Database, Vec<Document>) {
     }
     let mut stored = Vec::new();
     for (id, fields) in case.documents.iter().enumerate() {
-        let mut document = doc! { "_id": id as i32 };
+        let mut document = doc! { "_id": id as i32, "n": id as i32 };
+        if !case.prefix.is_empty() {
+            lengthen_fields(&mut document, &case.prefix);
+            document.insert("n", id as i32);
+        }
         document.extend(fields.clone());
         let request = InsertRequest {
             documents: vec![raw(&document)],
@@ -360,18 +428,17 @@ fn check(
         .iter()
         .filter(|document| parsed.matches(&raw(document)))
         .collect();
-    let identify = |document: &Document| document.get_i32("_id").unwrap();
+    let identify = |document: &Document| document.get_i32("n").unwrap();
     let matching: Vec<i32> = expected.iter().map(|document| identify(document)).collect();
     for document in found {
         prop_assert!(
             matching.contains(&identify(document)),
             "{document} does not match"
         );
-        prop_assert!(
-            stored
-                .iter()
-                .any(|stored| stored.to_string() == document.to_string())
-        );
+        let is_same = |stored: &Document| {
+            identify(stored) == identify(document) && raw(stored) == raw(document)
+        };
+        prop_assert!(stored.iter().any(is_same));
     }
     let mut ids: Vec<i32> = found.iter().map(identify).collect();
     ids.sort_unstable();
@@ -438,40 +505,48 @@ fn check_distinct(
     Ok(())
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
-
-    #[test]
-    fn find_equals_filter_and_sort(case in case()) {
-        let (database, stored) = database(&case);
-        let snapshot = database.reader().snapshot();
-        let indexes: Vec<String> = snapshot
-            .collection(&namespace())
-            .into_iter()
-            .flat_map(|collection| collection.ready_indexes())
-            .filter(|index| !index.sparse && index.partial.is_none())
-            // Not every filter has a plan with one of these.
-            .filter(|index| !matches!(index.kind, IndexKind::Wildcard(_)))
-            .map(|index| index.name.clone())
-            .collect();
-        // The second time with what is remembered of the first.
-        for find in case.finds.iter().chain(&case.finds) {
-            let request = find_request(find, case.collated);
-            let found = match rows(query::find(&snapshot, request.clone())) {
-                Ok(found) => found,
-                // Not a filter or sort that MongoDB takes: refused before anything is read.
-                Err(QueryError::Command(_)) => continue,
-                Err(other) => panic!("{other}"),
+fn check_case(case: &Case) -> Result<(), TestCaseError> {
+    let (database, stored) = database(case);
+    let snapshot = database.reader().snapshot();
+    let verified = snapshot.verify_indexes(&namespace()).unwrap();
+    prop_assert!(verified.is_none_or(|it| it.is_sound()));
+    let indexes: Vec<String> = snapshot
+        .collection(&namespace())
+        .into_iter()
+        .flat_map(|collection| collection.ready_indexes())
+        .filter(|index| !index.sparse && index.partial.is_none())
+        // Not every filter has a plan with one of these.
+        .filter(|index| !matches!(index.kind, IndexKind::Wildcard(_)))
+        .map(|index| index.name.clone())
+        .collect();
+    // The second time with what is remembered of the first.
+    for find in case.finds.iter().chain(&case.finds) {
+        let request = find_request(find, case.collated);
+        let found = match rows(query::find(&snapshot, request.clone())) {
+            Ok(found) => found,
+            // Not a filter or sort that MongoDB takes: refused before anything is read.
+            Err(QueryError::Command(_)) => continue,
+            Err(other) => panic!("{other}"),
+        };
+        if !is_sortable(&stored, &find.1) {
+            continue;
+        }
+        check(&stored, find, &found, case.collated)?;
+        for name in &indexes {
+            let hinted = FindRequest {
+                hint: Some(Hint::Name(name.clone())),
+                ..request.clone()
             };
-            if !is_sortable(&stored, &find.1) {
-                continue;
-            }
-            check(&stored, find, &found, case.collated)?;
-            for name in &indexes {
-                let hinted = FindRequest { hint: Some(Hint::Name(name.clone())), ..request.clone() };
-                check(&stored, find, &rows(query::find(&snapshot, hinted)).unwrap(), case.collated)?;
-            }
-            let count = query::count(&snapshot, CountRequest {
+            check(
+                &stored,
+                find,
+                &rows(query::find(&snapshot, hinted)).unwrap(),
+                case.collated,
+            )?;
+        }
+        let count = query::count(
+            &snapshot,
+            CountRequest {
                 namespace: namespace(),
                 filter: raw(&find.0),
                 skip: find.2,
@@ -479,9 +554,28 @@ proptest! {
                 hint: None,
                 context: context(case.collated),
                 interrupt: Interrupt::never(),
-            });
-            prop_assert_eq!(count.unwrap(), found.len() as u64);
-            check_distinct(&snapshot, &stored, &find.0, case.collated)?;
-        }
+            },
+        );
+        prop_assert_eq!(count.unwrap(), found.len() as u64);
+        check_distinct(&snapshot, &stored, &find.0, case.collated)?;
+    }
+    Ok(())
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn find_equals_filter_and_sort(case in case()) {
+        check_case(&case)?;
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 40, max_shrink_iters: 200, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn long_keys_give_the_same_rows(case in long_case()) {
+        check_case(&case)?;
     }
 }

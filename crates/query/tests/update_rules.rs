@@ -24,6 +24,30 @@ fn statement(filter: Document, update: Document) -> UpdateStatement {
 }
 
 #[test]
+fn a_pattern_that_backtracks_is_proposed_from_feature_level_7_on() {
+    let pattern = doc! { "$regex": "^(?!a)" };
+    let statements = [
+        statement(
+            doc! { "_id": 1, "s": &pattern },
+            doc! { "$set": { "a": 1 } },
+        ),
+        statement(
+            doc! { "_id": 1 },
+            doc! { "$pull": { "a": { "b": { "$elemMatch": { "c": &pattern } } } } },
+        ),
+    ];
+    for (feature_level, commands) in [(6, 0), (7, 1)] {
+        for statement in statements.clone() {
+            let mut database = Database::new();
+            database.feature_level = feature_level;
+            let planner = WritePlanner::update(WriteOptions::new(namespace()), vec![statement]);
+            assert_eq!(database.write(planner).unwrap().n(), commands);
+            assert_eq!(database.commands.len() as u64, commands);
+        }
+    }
+}
+
+#[test]
 fn what_cannot_be_applied_is_never_proposed() {
     let expression = doc! { "$expr": { "$eq": ["$a", 1] } };
     let set = doc! { "$set": { "a": 1 } };

@@ -145,9 +145,11 @@ fn regular_expression_fingerprint() {
         ("S", ""),
         ("Latin", ""),
     ] {
-        let pattern = Pattern::compile_capturing(&format!(r"\p{{{class}}}+"), options).unwrap();
+        let pattern =
+            Pattern::compile_capturing(&format!(r"\p{{{class}}}+"), options, Edition::Third)
+                .unwrap();
         for found in pattern.captures(&text) {
-            digest.update(format!("{:?}", found.get(0).unwrap().range()));
+            digest.update(format!("{:?}", found.unwrap()[0].clone().unwrap()));
         }
     }
     assert_eq!(fingerprint(digest), "f9f3d9c7c489a247d9b80688aecd1492");

@@ -139,9 +139,9 @@ pub enum CommandError {
         crate::limits::VIEW_DEPTH_MAX
     )]
     ViewTooDeep,
-    /// An index or `_id` key is longer than [`crate::limits::KEY_BYTES_MAX`].
+    /// An index or `_id` key is longer than [`crate::limits::KEY_BYTES_MAX`], before the third edition.
     #[error(
-        "key of {bytes} bytes for index {index} of {namespace} is too long, at most {} bytes are allowed",
+        "key of {bytes} bytes for index {index} of {namespace} is too long, at most {} bytes are allowed below feature level 7",
         crate::limits::KEY_BYTES_MAX
     )]
     KeyTooLong {

@@ -13,6 +13,8 @@
 //! | `0x09` meta | name | next ids, applied position |
 //! | `0x0a` write journals | collection id, u32 BE [· slot, u16 BE] | see `write_journal` |
 //!
+//! Encoded fields and `_id`s of more than [`KEY_BYTES_MAX`] bytes are stored [`shortened`].
+//!
 //! Ids of collections and indexes are never reused, so dropping is forgetting the id and reclaiming
 //! the range later. Counters follow the documents: an import computes them from what it has
 //! received.
@@ -22,10 +24,14 @@
 //!
 //! What scans, in another crate, call for every entry is marked for inlining.
 
+use std::borrow::Cow;
 use std::ops::Bound;
 
 use bson::RawBsonRef;
 use document::key_encoding;
+use sha2::{Digest, Sha256};
+
+use crate::limits::KEY_BYTES_MAX;
 
 /// Declares an enum of key bytes with `ALL`, the list of its variants in key order.
 macro_rules! key_bytes {
@@ -109,6 +115,35 @@ fn prefix(space: KeySpace, id: u32) -> [u8; PREFIX_BYTES] {
     [space as u8, a, b, c, d]
 }
 
+/// Whether encoded fields or an encoded `_id` are too long to be stored whole. True for their
+/// [`shortened`] form too.
+#[inline]
+pub fn is_long(encoded: &[u8]) -> bool {
+    encoded.len() > KEY_BYTES_MAX
+}
+
+/// The stored form of encoded fields or an encoded `_id`: a long one becomes its first
+/// [`KEY_BYTES_MAX`] bytes and the SHA-256 of the whole. That preserves equality, and preserves
+/// order except among long keys that share those first bytes.
+pub fn shortened(encoded: &[u8]) -> Cow<'_, [u8]> {
+    if is_long(encoded) {
+        Cow::Owned([&encoded[..KEY_BYTES_MAX], &Sha256::digest(encoded)[..]].concat())
+    } else {
+        Cow::Borrowed(encoded)
+    }
+}
+
+/// The stored form of a prefix followed by all encoded fields of an index, or by an encoded `_id`.
+pub fn stored_key(mut key: Vec<u8>) -> Vec<u8> {
+    match shortened(id_part(&key)) {
+        Cow::Borrowed(_) => key,
+        Cow::Owned(short) => {
+            key.truncate(PREFIX_BYTES);
+            [key, short].concat()
+        }
+    }
+}
+
 /// What all documents' keys of a collection start with.
 pub fn documents_prefix(collection_id: u32) -> [u8; PREFIX_BYTES] {
     prefix(KeySpace::Documents, collection_id)
@@ -119,7 +154,16 @@ pub fn document_key(collection_id: u32, id: RawBsonRef<'_>) -> Vec<u8> {
     let mut key = Vec::with_capacity(PREFIX_BYTES + 16);
     key.extend_from_slice(&documents_prefix(collection_id));
     key_encoding::encode(id, key_encoding::Direction::Ascending, &mut key);
-    key
+    stored_key(key)
+}
+
+/// The [`id_part`] of the document with this `_id`.
+pub fn id_part_of(id: RawBsonRef<'_>) -> Vec<u8> {
+    let encoded = key_encoding::id_key(id);
+    match shortened(&encoded) {
+        Cow::Borrowed(_) => encoded,
+        Cow::Owned(short) => short,
+    }
 }
 
 /// The part of a document's key that encodes its `_id`.
@@ -138,9 +182,10 @@ pub fn index_prefix(index_id: u32) -> [u8; PREFIX_BYTES] {
 /// the fields.
 pub fn index_entry_key(index_id: u32, unique: bool, fields: &[u8], id: &[u8]) -> Vec<u8> {
     let id = if unique { &[][..] } else { id };
+    let fields = shortened(fields);
     let mut key = Vec::with_capacity(PREFIX_BYTES + fields.len() + id.len());
     key.extend_from_slice(&index_prefix(index_id));
-    key.extend_from_slice(fields);
+    key.extend_from_slice(&fields);
     key.extend_from_slice(id);
     key
 }
@@ -151,7 +196,7 @@ pub fn index_entry_value(unique: bool, id: &[u8]) -> Vec<u8> {
     if unique {
         id.to_vec()
     } else {
-        let length = u16::try_from(id.len()).expect("keys are at most KEY_BYTES_MAX long");
+        let length = u16::try_from(id.len()).expect("long `_id`s are shortened");
         length.to_be_bytes().to_vec()
     }
 }
@@ -159,7 +204,7 @@ pub fn index_entry_value(unique: bool, id: &[u8]) -> Vec<u8> {
 /// An index entry taken apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IndexEntryParts<'a> {
-    /// The encoded fields.
+    /// The encoded fields, [`shortened`].
     pub fields: &'a [u8],
     /// The document's [`id_part`].
     pub id: &'a [u8],

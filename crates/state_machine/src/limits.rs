@@ -1,6 +1,7 @@
 //! Limits that this crate enforces, as named constants whose relations are checked at compile time.
 
-/// Bytes of one encoded index key or `_id` key.
+/// Bytes of an encoded index key or `_id` that are stored as they are. A longer key is shortened
+/// (`keyspace::shortened`) from the third edition on, and rejected before.
 pub const KEY_BYTES_MAX: usize = 2048;
 /// Indexes of one collection, `_id_` included.
 pub const INDEXES_PER_COLLECTION_MAX: usize = 64;

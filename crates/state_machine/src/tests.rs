@@ -8,6 +8,7 @@ mod extended;
 mod host;
 mod index_build;
 mod kinds;
+mod long_keys;
 mod model;
 mod prefetch;
 mod recovery;

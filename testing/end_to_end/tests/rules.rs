@@ -182,7 +182,10 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "thiserror",
         ],
     ),
-    ("query_language", &["bson", "jiff", "libm", "regex"]),
+    (
+        "query_language",
+        &["bson", "fancy-regex", "jiff", "libm", "regex"],
+    ),
     (
         "write_ahead_log",
         &["crc32c", "lz4_flex", "thiserror", "parking_lot"],
@@ -194,6 +197,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "thiserror",
             "parking_lot",
             "md-5",
+            "sha2",
             "crc32c",
             "lz4_flex",
         ],

@@ -251,8 +251,8 @@ impl Merge {
         Ok(BulkStatement::Update(statement, constants))
     }
 
-    /// Documents are met as the pipeline compares them; by `_id`, which is always compared by its
-    /// bytes, as usual.
+    /// Documents are met as the pipeline compares them; by `_id` alone, in the target's own
+    /// collation.
     fn collation(&self, collation: Option<&Collation>) -> Option<RawDocumentBuf> {
         if matches!(&self.on[..], [only] if only == "_id") {
             return None;

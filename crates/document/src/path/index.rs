@@ -4,7 +4,7 @@
 //! an array must meet the same one; its members are then taken one by one, with every path going on
 //! inside the member. Two different arrays would need their cross product and are refused.
 
-use super::{KeySet, Path, array_position, field, member, split_first};
+use super::{KeySet, LongKeyBudget, Path, array_position, field, member, split_first};
 use crate::collation::{Collation, collated};
 use crate::error::{DocumentError, ErrorKind};
 use crate::key_encoding::{self, Direction};
@@ -84,9 +84,11 @@ pub struct KeyRules<'c> {
     pub collation: Option<&'c Collation>,
     /// The first refuses more documents.
     pub edition: Edition,
-    /// The first longer key ends the work, and is the only one in the result: every key of a large
-    /// array may hold a long value that stands beside the array.
+    /// Longer keys are charged to `long_keys`. The first that does not fit ends the work, and is the
+    /// only one in the result.
     pub key_bytes_max: usize,
+    /// `None` admits no long key.
+    pub long_keys: Option<&'c LongKeyBudget>,
     /// Soon after there are more keys, the work ends.
     pub keys_max: usize,
     /// The same for the bytes of all distinct keys.
@@ -100,6 +102,7 @@ impl Default for KeyRules<'_> {
             collation: None,
             edition: Edition::default(),
             key_bytes_max: usize::MAX,
+            long_keys: None,
             keys_max: usize::MAX,
             total_bytes_max: usize::MAX,
         }
@@ -124,12 +127,16 @@ pub fn index_keys_by(
             return;
         }
         let mut key = Vec::new();
+        let mut charged = 0;
         for (slot, (_, direction)) in tuple.into_iter().zip(fields) {
             let value = collated(rules.collation, slot.or_null());
             key_encoding::encode(value.as_ref(), *direction, &mut key);
             if key.len() > rules.key_bytes_max {
-                too_long = Some(key);
-                return;
+                let added = key.len() - std::mem::replace(&mut charged, key.len());
+                if !rules.long_keys.is_some_and(|budget| budget.spend(added)) {
+                    too_long = Some(key);
+                    return;
+                }
             }
         }
         keys.insert(key);

@@ -1,5 +1,7 @@
 //! Collects the distinct index keys of one document in bounded memory.
 
+use std::cell::Cell;
+
 /// Duplicates are not removed until the keys take this many bytes.
 const COMPACTION_BYTES_MIN: usize = 1 << 20;
 
@@ -53,5 +55,39 @@ impl KeySet {
     pub fn into_sorted(mut self) -> Vec<Vec<u8>> {
         self.compact();
         self.keys
+    }
+}
+
+/// Bounds the bytes of long keys that are generated for one document in one index. Duplicates
+/// count too: every key of a large array may repeat a long value that stands beside the array.
+#[derive(Debug)]
+pub struct LongKeyBudget {
+    bytes_max: usize,
+    spent: Cell<usize>,
+}
+
+impl LongKeyBudget {
+    /// A budget of `bytes_max`.
+    pub fn new(bytes_max: usize) -> LongKeyBudget {
+        LongKeyBudget {
+            bytes_max,
+            spent: Cell::new(0),
+        }
+    }
+
+    /// Charges `bytes`; false once the budget is exceeded.
+    pub fn spend(&self, bytes: usize) -> bool {
+        self.spent.set(self.spent.get().saturating_add(bytes));
+        !self.is_exceeded()
+    }
+
+    /// The bytes charged so far.
+    pub fn spent(&self) -> usize {
+        self.spent.get()
+    }
+
+    /// Whether key generation was cut short.
+    pub fn is_exceeded(&self) -> bool {
+        self.spent() > self.bytes_max
     }
 }

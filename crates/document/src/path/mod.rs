@@ -14,7 +14,7 @@ pub use index::{
     KeyRules, each_index_tuple, index_keys, index_keys_by, index_keys_in, index_tuples,
     index_values,
 };
-pub use key_set::KeySet;
+pub use key_set::{KeySet, LongKeyBudget};
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 

@@ -6,9 +6,11 @@ use std::sync::OnceLock;
 
 use rust_stemmers::{Algorithm, Stemmer};
 
-/// A language that texts are written in.
+use super::stop_words::{StopWords, is_english};
+
+/// A language that texts are written in, with the stop words of one text index.
 #[derive(Clone, Copy)]
-pub struct Language(&'static KnownLanguage);
+pub struct Language(&'static KnownLanguage, StopWords);
 
 struct KnownLanguage {
     /// MongoDB's name.
@@ -61,7 +63,8 @@ impl Language {
             known.name.eq_ignore_ascii_case(name) || known.code.eq_ignore_ascii_case(name)
         };
         let mut all = LANGUAGES.iter().chain(std::iter::once(&NONE));
-        all.find(is_named).map(Language)
+        all.find(is_named)
+            .map(|known| Language(known, StopWords::Nltk))
     }
 
     /// What holds where nothing is said.
@@ -74,8 +77,21 @@ impl Language {
         self.0.name
     }
 
+    /// The same language with other lists of stop words.
+    pub fn with_stop_words(self, lists: StopWords) -> Language {
+        Language(self.0, lists)
+    }
+
+    /// Its lists of stop words.
+    pub fn stop_words(self) -> StopWords {
+        self.1
+    }
+
     /// Whether a word, in lower case, says nothing by itself.
     pub(super) fn is_stop_word(self, word: &str) -> bool {
+        if self.1 == StopWords::MongoEnglish && self.0.code == "en" {
+            return is_english(word);
+        }
         let words = self.0.stop_words.get_or_init(|| {
             // The lists call Norwegian by its own code.
             let code = if self.0.code == "nb" {

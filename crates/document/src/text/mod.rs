@@ -8,11 +8,13 @@
 //!
 //! All of it is deterministic, and part of what a text index stores: stemmers, stop words and
 //! Unicode's tables come from crates whose versions are pinned in the workspace's `Cargo.toml`, and
-//! the delimiters stand here. Other rules need a feature level, and text indexes built anew.
+//! the delimiters and English stop words stand here. Other rules need a feature level, and must
+//! leave existing indexes their own (see [`StopWords`]).
 
 mod language;
 mod query;
 mod rules;
+mod stop_words;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -20,6 +22,7 @@ mod tokens;
 pub use language::Language;
 pub use query::{TextExpression, TextQuery};
 pub use rules::TextRules;
+pub use stop_words::StopWords;
 pub use tokens::key_of;
 
 use std::sync::Arc;

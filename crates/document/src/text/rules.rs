@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bson::raw::{RawBsonRef, RawDocument};
 
-use super::Language;
 use super::tokens::{self, Sensitivity};
+use super::{Language, StopWords};
 use crate::{DocumentError, raw};
 
 /// The fields of a text index.
@@ -52,6 +52,17 @@ impl TextRules {
     /// The language of documents that name none, and of searches that name none.
     pub fn default_language(&self) -> Language {
         self.default_language
+    }
+
+    /// The lists of stop words, for every language that a document or search names.
+    pub fn stop_words(&self) -> StopWords {
+        self.default_language.stop_words()
+    }
+
+    /// The same rules with other lists.
+    pub fn with_stop_words(mut self, lists: StopWords) -> TextRules {
+        self.default_language = self.default_language.with_stop_words(lists);
+        self
     }
 
     /// The terms of a document, without regard to case and diacritics, and the score of each.
@@ -154,7 +165,7 @@ impl TextRules {
         match document.get(&self.language_field).ok().flatten() {
             None => Ok(None),
             Some(RawBsonRef::String(name)) => match Language::named(name) {
-                Some(language) => Ok(Some(language)),
+                Some(language) => Ok(Some(language.with_stop_words(self.stop_words()))),
                 None => Err(DocumentError::location(
                     17262,
                     format!("language override unsupported: {name}"),

@@ -44,6 +44,7 @@ impl Trial {
             planned.collection.as_ref().map_or(0, |found| found.id),
             access.clone(),
             find.sort.as_ref(),
+            &find.resources,
             find.filter.clone(),
             find.interrupt.clone(),
         )
@@ -96,6 +97,7 @@ impl Trial {
             planned.collection.as_ref().map_or(0, |found| found.id),
             planned.plan.access.clone(),
             None,
+            &find.resources,
             find.filter.clone(),
             find.interrupt.clone(),
         );

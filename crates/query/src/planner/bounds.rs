@@ -11,7 +11,7 @@ use bson::RawBson;
 use document::key_encoding::{self, Direction};
 use document::order;
 use query_language::filter::Interval;
-use state_machine::keyspace::prefix_end;
+use state_machine::keyspace::{self, prefix_end};
 
 /// Key combinations an index scan may seek to for its leading fields, beyond what one `$in` asks
 /// for by itself.
@@ -24,6 +24,17 @@ pub(crate) enum KeyRange {
     Point(Vec<u8>),
     /// All entries from the first key up to, not including, the second; `None` has no end.
     Span(Vec<u8>, Option<Vec<u8>>),
+}
+
+impl KeyRange {
+    /// Whether an end is longer than stored keys are.
+    pub fn has_long_end(&self) -> bool {
+        let is_long = |key: &[u8]| keyspace::is_long(keyspace::id_part(key));
+        match self {
+            KeyRange::Point(key) => is_long(key),
+            KeyRange::Span(from, to) => is_long(from) || to.as_deref().is_some_and(is_long),
+        }
+    }
 }
 
 /// The interval that holds every value.

@@ -216,6 +216,8 @@ pub(crate) fn index_scan(
     let is_whole = index.unique && index.kind.is_ordered();
     let (ranges, seeking_fields) = bounds::key_ranges(&prefix, &fields, is_whole);
     IndexScan {
+        collection_id: collection.id,
+        has_key_limits: false,
         index: Arc::clone(index),
         check: KeyCheck::new(&fields, seeking_fields),
         bounds,

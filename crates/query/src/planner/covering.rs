@@ -80,6 +80,9 @@ impl Covering {
     /// The row of an entry; `None` where the entry leaves a value in doubt.
     pub fn of_entry(&self, key: &[u8], value: &[u8]) -> Option<RawDocumentBuf> {
         let parts = keyspace::index_entry_parts(self.unique, key, value)?;
+        if keyspace::is_long(parts.fields) || (self.id && keyspace::is_long(parts.id)) {
+            return None;
+        }
         let mut row = RawDocumentBuf::new();
         if self.id {
             row.append(

@@ -71,7 +71,7 @@ impl KeyLimits<'_> {
         } else {
             keyspace::index_prefix(index.id)
         };
-        // `_id`s stand in the order of their bytes, whatever the collection's collation.
+        // An `_id_` without entries is in the order of bytes, whatever the collection's collation.
         let collation = match index.is_id() {
             true => &collection.collation,
             false => &index.collation,
@@ -105,6 +105,8 @@ impl KeyLimits<'_> {
         let from = from.unwrap_or_else(|| prefix.to_vec());
         let to = to.or_else(|| bounds::end_of(&prefix));
         Ok(IndexScan {
+            collection_id: collection.id,
+            has_key_limits: true,
             index: std::sync::Arc::clone(index),
             bounds: index.fields.iter().map(|_| bounds::everything()).collect(),
             ranges: vec![KeyRange::Span(from, to)],

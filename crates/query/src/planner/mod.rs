@@ -309,7 +309,8 @@ fn hinted_index<'a>(
 ) -> Result<&'a Arc<IndexEntry>, CommandError> {
     let is_meant = |index: &&Arc<IndexEntry>| match hint {
         Hint::Name(name) => {
-            index.name == *name || index.is_id() && clustered_name(collection) == Some(name)
+            index.name == *name
+                || index.is_primary_key() && clustered_name(collection) == Some(name)
         }
         Hint::KeyPattern(pattern) => {
             order::compare_documents(&index.key, pattern) == Ordering::Equal

@@ -6,7 +6,7 @@ use bson::RawBson;
 use query_language::filter::Interval;
 use state_machine::catalog::IndexEntry;
 
-use super::bounds::KeyRange;
+use super::bounds::{self, KeyRange};
 use super::covering::Covering;
 use crate::request::ScanDirection;
 use crate::scan::key_check::KeyCheck;
@@ -78,11 +78,14 @@ impl Access {
 /// A scan of parts of an index.
 #[derive(Debug, Clone)]
 pub(crate) struct IndexScan {
+    pub collection_id: u32,
     pub index: Arc<IndexEntry>,
     /// Intervals per field of the index, as far as they are known.
     pub bounds: Vec<Vec<Interval>>,
-    /// The keys they come to, ascending.
+    /// The keys they come to, ascending and not shortened.
     pub ranges: Vec<KeyRange>,
+    /// The ranges come from `min` and `max`, which no filter tests again.
+    pub has_key_limits: bool,
     pub direction: ScanDirection,
     /// Fields the ranges take into account.
     pub seeking_fields: usize,
@@ -91,6 +94,14 @@ pub(crate) struct IndexScan {
 }
 
 impl IndexScan {
+    /// Whether each range is one value of all fields.
+    pub fn has_whole_keys(&self) -> bool {
+        // Keys of a unique text index go on behind their terms.
+        (!self.index.unique || self.index.kind.is_ordered())
+            && self.seeking_fields == self.bounds.len()
+            && self.bounds.iter().all(|field| bounds::are_points(field))
+    }
+
     /// Whether one document may come up more than once.
     pub fn may_repeat(&self) -> bool {
         self.index.multikey

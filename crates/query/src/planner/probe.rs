@@ -58,7 +58,7 @@ fn count_keys(
     candidate: &Candidate,
     most: u64,
 ) -> Result<u64, QueryError> {
-    let mut entries = Entries::new(candidate.scan.clone());
+    let mut entries = Entries::new(candidate.scan.clone(), None);
     let mut keys = 0;
     while keys < most && !matches!(entries.next(state)?, ScanStep::End) {
         keys += 1;

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use state_machine::Slice;
-use state_machine::{ReadableState, keyspace};
+use query_language::resources::QueryResources;
+use state_machine::keyspace::{self, IndexEntryParts};
+use state_machine::{ReadableState, Slice};
 
 use super::key_check::KeyCheck;
+use super::long_keys::{self, RunSorter, Span};
 use super::range::RangeScan;
 use super::step::ScanStep;
 use crate::planner::bounds::KeyRange;
@@ -19,6 +21,17 @@ pub(crate) type Entry = (Slice, Slice);
 pub(crate) struct Entries {
     ranges: VecDeque<KeyRange>,
     current: Option<RangeScan>,
+    /// The full keys that `current` is for.
+    span: Span,
+    /// The entry of `current` that ended a run of long keys; it follows that run.
+    ahead: Option<Entry>,
+    /// `None` where the order among long keys does not matter.
+    runs: Option<RunSorter>,
+    has_whole_keys: bool,
+    /// Whether long entries have to be checked against the bounds here.
+    needs_full_keys: bool,
+    collection_id: u32,
+    index_id: u32,
     direction: ScanDirection,
     check: Option<KeyCheck>,
     /// Entries are the documents themselves.
@@ -35,13 +48,27 @@ pub(crate) struct FetchedDocument {
 }
 
 impl Entries {
-    pub fn new(scan: IndexScan) -> Entries {
+    /// With `sort_resources`, long keys come in order too.
+    pub fn new(scan: IndexScan, sort_resources: Option<&QueryResources>) -> Entries {
+        let has_whole_keys = scan.has_whole_keys();
+        // A multikey index gives no order, and the filter tests its documents again.
+        let is_rechecked = scan.index.multikey && !scan.has_key_limits;
+        let needs_full_keys = !has_whole_keys && !is_rechecked;
         Entries {
             seen: scan.may_repeat().then(BTreeSet::new),
             ranges: scan.ranges.into(),
             current: None,
+            span: Span::default(),
+            ahead: None,
+            runs: sort_resources
+                .filter(|_| needs_full_keys)
+                .map(|resources| RunSorter::new(resources, scan.direction)),
+            has_whole_keys,
+            needs_full_keys,
             direction: scan.direction,
             check: scan.check,
+            collection_id: scan.collection_id,
+            index_id: scan.index.id,
             is_id: scan.index.is_id(),
             unique: scan.index.unique,
         }
@@ -50,27 +77,50 @@ impl Entries {
     /// Looks at the next key.
     pub fn next(&mut self, state: &dyn ReadableState) -> Result<ScanStep<Entry>, QueryError> {
         loop {
+            if let Some(runs) = &mut self.runs
+                && let Some(key) = runs.pop()?
+            {
+                let value = state.get_key(&key)?;
+                return Ok(value.map_or(ScanStep::Skipped, |value| ScanStep::Item((key, value))));
+            }
             if let Some(current) = &mut self.current {
-                if let Some(entry) = current.next(state)? {
-                    return Ok(self.checked(entry));
+                let entry = match self.ahead.take() {
+                    None => current.next(state)?,
+                    ahead => ahead,
+                };
+                if entry.is_none() {
+                    self.current = None;
                 }
-                self.current = None;
+                if let Some(runs) = &mut self.runs
+                    && runs.finish_before(entry.as_ref().map(|(key, _)| &key[..]))?
+                {
+                    self.ahead = entry;
+                    continue;
+                }
+                if let Some(entry) = entry {
+                    return self.checked(entry, state);
+                }
             }
             let range = match self.direction {
                 ScanDirection::Forward => self.ranges.pop_front(),
                 ScanDirection::Backward => self.ranges.pop_back(),
             };
-            match range {
+            let (from, to) = match range {
                 None => return Ok(ScanStep::End),
                 Some(KeyRange::Point(key)) => {
-                    if let Some(value) = state.get_key(&key)? {
-                        return Ok(ScanStep::Item((Slice::from(key), value)));
+                    let key = keyspace::stored_key(key);
+                    match state.get_key(&key)? {
+                        Some(value) => return Ok(ScanStep::Item((Slice::from(key), value))),
+                        None => continue,
                     }
                 }
+                Some(KeyRange::Span(key, _)) if self.has_whole_keys => long_keys::entries_of(key),
                 Some(KeyRange::Span(from, to)) => {
-                    self.current = Some(RangeScan::new(state, from, to, self.direction));
+                    self.span = (from, to);
+                    long_keys::widened(&self.span)
                 }
-            }
+            };
+            self.current = Some(RangeScan::new(state, from, to, self.direction));
         }
     }
 
@@ -82,12 +132,63 @@ impl Entries {
         self.ranges.capacity() * size_of::<KeyRange>() + self.seen.as_ref().map_or(0, id_set_bytes)
     }
 
-    fn checked(&self, entry: Entry) -> ScanStep<Entry> {
-        let fields = entry.0.get(keyspace::PREFIX_BYTES..).unwrap_or_default();
-        match &self.check {
-            Some(check) if !check.accepts(fields) => ScanStep::Skipped,
-            _ => ScanStep::Item(entry),
+    fn checked(
+        &mut self,
+        entry: Entry,
+        state: &dyn ReadableState,
+    ) -> Result<ScanStep<Entry>, QueryError> {
+        let is_taken = match self.long_parts(&entry) {
+            None => self.accepts(keyspace::id_part(&entry.0)),
+            Some(parts) => !self.needs_full_keys || self.check_long(&entry, parts, state)?,
+        };
+        Ok(if is_taken {
+            ScanStep::Item(entry)
+        } else {
+            ScanStep::Skipped
+        })
+    }
+
+    fn accepts(&self, fields: &[u8]) -> bool {
+        self.check
+            .as_ref()
+            .is_none_or(|check| check.accepts(fields))
+    }
+
+    /// The parts of an entry whose fields are shortened.
+    fn long_parts<'e>(&self, (key, value): &'e Entry) -> Option<IndexEntryParts<'e>> {
+        if key.len() <= long_keys::RUN_PREFIX_BYTES {
+            return None;
         }
+        let value = if self.is_id { &[][..] } else { value };
+        keyspace::index_entry_parts(self.unique, key, value)
+            .filter(|it| keyspace::is_long(it.fields))
+    }
+
+    /// Whether a long entry is the next one. False if it is out of bounds or waits in its run.
+    fn check_long(
+        &mut self,
+        (key, value): &Entry,
+        parts: IndexEntryParts<'_>,
+        state: &dyn ReadableState,
+    ) -> Result<bool, QueryError> {
+        let fields = if self.is_id {
+            long_keys::full_id(value)?
+        } else {
+            long_keys::full_fields(state, self.collection_id, self.index_id, parts)?
+        };
+        let Some(fields) = fields.filter(|fields| self.accepts(fields)) else {
+            return Ok(false);
+        };
+        let full = [&key[..keyspace::PREFIX_BYTES], &fields].concat();
+        let (from, to) = &self.span;
+        if full < *from || to.as_ref().is_some_and(|to| full >= *to) {
+            return Ok(false);
+        }
+        match &mut self.runs {
+            Some(runs) => runs.push(key, &fields, parts.id)?,
+            None => return Ok(true),
+        }
+        Ok(false)
     }
 
     /// The document an entry points to, unless it was given before. An entry without a document

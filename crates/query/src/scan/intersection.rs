@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 use state_machine::Slice;
 use state_machine::{ReadableState, keyspace};
 
+use super::long_keys;
 use super::range::RangeScan;
 use super::step::ScanStep;
 use crate::planner::bounds::KeyRange;
@@ -85,8 +86,7 @@ impl Intersection {
 impl Side {
     fn new(scan: IndexScan) -> Side {
         let (prefix, end) = match scan.ranges.into_iter().next() {
-            Some(KeyRange::Span(from, to)) => (from, to),
-            Some(KeyRange::Point(key)) => (key.clone(), crate::planner::bounds::end_of(&key)),
+            Some(KeyRange::Span(key, _) | KeyRange::Point(key)) => long_keys::entries_of(key),
             None => (Vec::new(), Some(Vec::new())),
         };
         Side {

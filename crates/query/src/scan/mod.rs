@@ -4,6 +4,7 @@
 pub(crate) mod entries;
 pub(crate) mod intersection;
 pub(crate) mod key_check;
+mod long_keys;
 mod range;
 pub(crate) mod row_transform;
 pub(crate) mod sorting;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use bson::RawDocumentBuf;
 use query_language::filter::Filter;
+use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use state_machine::Slice;
 use state_machine::{ReadableState, keyspace};
@@ -72,9 +74,11 @@ impl Scan {
         collection_id: u32,
         access: Access,
         sort: Option<&SortSpec>,
+        resources: &QueryResources,
         filter: Filter,
         interrupt: Interrupt,
     ) -> Scan {
+        let sort_resources = sort.filter(|sort| !sort.is_empty()).map(|_| resources);
         let source = match access {
             Access::Nothing => Source::Finished,
             Access::Id(id) => {
@@ -83,8 +87,8 @@ impl Scan {
             Access::Collection(direction) => {
                 Source::Documents(documents_of(state, collection_id, direction))
             }
-            Access::Index(scan) => Source::Entries(Box::new(Entries::new(scan))),
-            Access::Union(scan) => Source::Union(Union::new(scan, sort)),
+            Access::Index(scan) => Source::Entries(Box::new(Entries::new(scan, sort_resources))),
+            Access::Union(scan) => Source::Union(Union::new(scan, sort, resources)),
             Access::Intersection(scan) => Source::Intersection(Box::new(Intersection::new(scan))),
         };
         let collection = state.catalog().collection_by_id(collection_id);

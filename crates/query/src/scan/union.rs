@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bson::RawDocument;
 use document::DocumentError;
+use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use state_machine::ReadableState;
 use state_machine::Slice;
@@ -33,14 +34,15 @@ struct Merge {
 }
 
 impl Union {
-    pub fn new(scan: UnionScan, sort: Option<&SortSpec>) -> Union {
+    pub fn new(scan: UnionScan, sort: Option<&SortSpec>, resources: &QueryResources) -> Union {
         let merge = sort.filter(|_| scan.merge).map(|sort| Merge {
             order: sort.clone(),
             heads: BTreeMap::new(),
         });
+        let entries = |branch| Entries::new(branch, merge.is_some().then_some(resources));
         Union {
             waiting: (0..scan.branches.len()).rev().collect(),
-            branches: scan.branches.into_iter().map(Entries::new).collect(),
+            branches: scan.branches.into_iter().map(entries).collect(),
             merge,
             seen: BTreeSet::new(),
         }

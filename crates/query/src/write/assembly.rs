@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bson::{RawBson, RawDocument, RawDocumentBuf};
-use document::DocumentError;
+use document::{DocumentError, work};
 use query_language::filter::Filter;
 use state_machine::{
     ClaimOrder, Claims, CommandError, Operation, ReadableState, Statement, WriteCommand, keyspace,
 };
 
-use super::chunks::{REWRITTEN_BYTES_MAX, document_id, nothing_matched};
+use super::chunks::{CANDIDATE_ID_BYTES_MAX, REWRITTEN_BYTES_MAX, document_id, nothing_matched};
 use super::claims::journal_position;
 use super::outcome::StatementOutcome;
 use super::pending::{Id, PendingChanges, Question, id_of};
@@ -30,7 +30,7 @@ const FEW_CANDIDATES_MAX: usize = 100;
 const COMMAND_BYTES_MAX: usize = 4 << 20;
 /// Index entries and documents that the searches of one command look at before it goes out.
 const COMMAND_EXAMINED_MAX: u64 = 50_000;
-/// What a candidate adds to a command, roughly.
+/// What a candidate adds to a command, roughly, besides the bytes of a variable-length `_id`.
 const CANDIDATE_BYTES: usize = 16;
 
 /// A command that is being put together.
@@ -60,6 +60,7 @@ pub(super) struct SearchResult {
     pub ids: Vec<RawBson>,
     pub keys: Vec<Id>,
     documents: Vec<Row>,
+    id_bytes: usize,
     /// There may be more.
     pub is_cut: bool,
 }
@@ -198,6 +199,9 @@ impl WritePlanner {
             }
             Work::Insert(_) => Ok(self.add_insert(place, draft, environment)),
             Work::Change(change) => {
+                if let Err(error) = change.check_edition(&self.options) {
+                    return Ok(self.refuse(place, draft, error));
+                }
                 if let Err(error) = change.stamp(self.options.keeps_empty_timestamps, environment) {
                     return Ok(self.refuse(place, draft, error.into()));
                 }
@@ -334,7 +338,7 @@ impl WritePlanner {
         draft.is_closed |=
             self.options.ordered && change.multi && change.upsert && !found.ids.is_empty();
         draft.has_direct_upsert |= change.upserts_by_id();
-        let bytes = change.bytes() + found.ids.len() * CANDIDATE_BYTES;
+        let bytes = change.bytes() + found.ids.len() * CANDIDATE_BYTES + found.id_bytes;
         let taken = if change.multi { found.ids.len() } else { 1 };
         let documents = found.documents.iter().take(taken);
         draft.rewritten_bytes += documents.map(|row| row.as_bytes().len()).sum::<usize>();
@@ -440,15 +444,18 @@ pub(super) fn collect(
         ids: Vec::new(),
         keys: Vec::new(),
         documents: Vec::new(),
+        id_bytes: 0,
         is_cut: false,
     };
     for row in rows {
-        if found.ids.len() == limit {
+        if found.ids.len() == limit || found.id_bytes >= CANDIDATE_ID_BYTES_MAX {
             found.is_cut = true;
             break;
         }
         let row = row?;
-        found.ids.push(document_id(&row)?);
+        let id = document_id(&row)?;
+        found.id_bytes += work::value_bytes(id.as_raw_bson_ref());
+        found.ids.push(id);
         found.keys.extend(id_of(&row)?);
         found.documents.push(row);
     }
@@ -481,7 +488,7 @@ fn note_direct(
         draft.is_closed = true;
         return Ok(());
     };
-    let key = |id| document::key_encoding::id_key(id).into();
+    let key = |id| keyspace::id_part_of(id).into();
     let Some(written) = change.written() else {
         draft.pending.delete(ids.into_iter().map(key).collect());
         return Ok(());

@@ -1,7 +1,7 @@
 //! Statements that touch many documents: command by command through one search.
 
 use bson::{RawBson, RawDocument};
-use document::{DocumentError, ErrorKind};
+use document::{DocumentError, ErrorKind, work};
 use state_machine::{CommandError, StatementResult, WriteCommand};
 
 use super::outcome::StatementOutcome;
@@ -13,6 +13,8 @@ use crate::{FindCursor, QueryError, find};
 const CHUNK_CANDIDATES_MAX: usize = 1_000;
 /// Bytes of documents that one command may rewrite; one document may exceed it.
 pub(super) const REWRITTEN_BYTES_MAX: usize = 64 << 20;
+/// Bytes of the `_id`s that one statement names; one `_id` may exceed it.
+pub(super) const CANDIDATE_ID_BYTES_MAX: usize = 4 << 20;
 
 impl WritePlanner {
     /// The next documents of the first open statement. `None` when it is finished without a
@@ -113,6 +115,11 @@ impl WritePlanner {
             StatementResult::Deleted { .. } | StatementResult::Suspended { .. } => {
                 search.add(result)
             }
+            // The search found nothing, but a document has appeared under a listed `_id`.
+            StatementResult::Stale if search.matched == 0 => {
+                self.search = None;
+                self.note_stale(self.first_open);
+            }
             StatementResult::Stale => {}
             StatementResult::Inserted => unreachable!("inserts are not searched for"),
             StatementResult::Failed(error) => self.chunk_failed(error),
@@ -141,12 +148,14 @@ pub(super) fn nothing_matched(change: &Change) -> StatementOutcome {
 }
 
 fn take_ids(rows: &mut FindCursor, limit: usize) -> Result<Vec<RawBson>, QueryError> {
-    let (mut ids, mut bytes) = (Vec::new(), 0);
-    while ids.len() < limit && bytes < REWRITTEN_BYTES_MAX {
+    let (mut ids, mut bytes, mut id_bytes) = (Vec::new(), 0, 0);
+    while ids.len() < limit && bytes < REWRITTEN_BYTES_MAX && id_bytes < CANDIDATE_ID_BYTES_MAX {
         let Some(row) = rows.next() else { break };
         let row = row?;
         bytes += row.as_bytes().len();
-        ids.push(document_id(&row)?);
+        let id = document_id(&row)?;
+        id_bytes += work::value_bytes(id.as_raw_bson_ref());
+        ids.push(id);
     }
     Ok(ids)
 }

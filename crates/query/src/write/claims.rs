@@ -159,7 +159,7 @@ impl PreviousSearch {
         }
         let rows = first.into_values().map(|document| Ok(Row::from(document)));
         let mut found = collect(rows, limit)?;
-        found.is_cut = self.is_cut;
+        found.is_cut |= self.is_cut;
         Ok(Some(found))
     }
 }

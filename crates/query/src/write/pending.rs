@@ -15,6 +15,7 @@ use document::key_encoding::{self, Direction};
 use document::path::{Path, index_keys_in};
 use document::{Collation, DocumentError};
 use query_language::filter::Filter;
+use state_machine::keyspace;
 
 use super::field_changes::{FieldChanges, Value};
 
@@ -28,7 +29,7 @@ pub(super) type Id = Arc<[u8]>;
 pub(super) fn id_of(document: &RawDocument) -> Result<Option<Id>, DocumentError> {
     Ok(document
         .get("_id")?
-        .map(|id| key_encoding::id_key(id).into()))
+        .map(|id| keyspace::id_part_of(id).into()))
 }
 
 /// The changes of the statements before the next one.

@@ -410,7 +410,10 @@ impl WritePlanner {
             }
             StatementResult::Failed(error) if self.is_lost_race(index, &error) => return false,
             StatementResult::Failed(error) => StatementOutcome::Failed(error),
-            StatementResult::Stale => return false,
+            StatementResult::Stale => {
+                self.note_stale(index);
+                return false;
+            }
             StatementResult::Suspended { .. } => {
                 let search = self.suspended.entry(index).or_default();
                 search.is_complete = true;
@@ -420,6 +423,26 @@ impl WritePlanner {
         };
         self.finish(index, outcome);
         true
+    }
+
+    /// A direct statement is stale only if the collection's collation equates one of its `_id`s
+    /// with a stored one of another spelling. From then on statements are searched for, so that
+    /// they do not each take a command to find that out.
+    pub(super) fn note_stale(&mut self, index: usize) {
+        let Work::Change(change) = &mut self.work[index] else {
+            return;
+        };
+        change.drop_hint_if_by_id();
+        if !change.is_direct() {
+            return;
+        }
+        for (place, work) in self.work.iter_mut().enumerate().skip(index) {
+            if let Work::Change(change) = work
+                && !self.suspended.contains_key(&place)
+            {
+                change.make_searched();
+            }
+        }
     }
 
     pub(super) fn is_upsert_of_many(&self, index: usize) -> bool {

@@ -4,7 +4,7 @@
 //! update never reaches the log.
 
 use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, Timestamp, oid::ObjectId};
-use document::{Collation, DocumentError, order, validate};
+use document::{Collation, DocumentError, Edition, order, validate};
 use query_language::Context;
 use query_language::filter::{Filter, PathBounds};
 use query_language::sort::SortSpec;
@@ -231,6 +231,42 @@ impl Change {
     /// Turns a direct statement on several `_id`s into a searched one. False for any other.
     pub(super) fn require_search(&mut self) -> bool {
         self.listed_ids > 1 && std::mem::take(&mut self.direct)
+    }
+
+    /// Makes the planner search for its documents, even if the filter lists their `_id`s.
+    pub(super) fn make_searched(&mut self) {
+        self.direct = false;
+    }
+
+    /// Apply looks up listed `_id`s whatever the hint, so a search through a sparse or partial
+    /// index could stay stale forever.
+    pub(super) fn drop_hint_if_by_id(&mut self) {
+        if self.listed_ids > 0 && !self.is_claim() {
+            self.hint = None;
+        }
+    }
+
+    /// Rejects syntax that is newer than the cluster's edition, which keeps it out of the log.
+    pub(super) fn check_edition(&self, options: &WriteOptions) -> Result<(), CommandError> {
+        if options.edition == Edition::default() {
+            return Ok(());
+        }
+        let context = self.context(options, 0, None);
+        Filter::parse_in(&self.filter, &context)?;
+        if let Action::Update {
+            update,
+            array_filters,
+        } = &self.action
+        {
+            let context = checking(&options.terms).in_edition(options.edition);
+            check_update(
+                update,
+                array_filters,
+                self.multi,
+                &context.with_constants(&self.constants),
+            )?;
+        }
+        Ok(())
     }
 
     /// Whether it is an upsert that may insert although it has candidates. If those are all the

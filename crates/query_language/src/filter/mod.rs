@@ -98,12 +98,13 @@ impl Filter {
 
     /// Whether `document` satisfies the query. A document over which an expression fails does not.
     pub fn matches(&self, document: &RawDocument) -> bool {
-        self.try_matches(document).unwrap_or(false)
+        self.root.matches(document).unwrap_or(false)
     }
 
-    /// Whether `document` satisfies the query; fails where an expression of the query does.
+    /// Whether `document` satisfies the query; fails where an expression of the query does, or a
+    /// regular expression exceeds its step limit.
     pub fn try_matches(&self, document: &RawDocument) -> Result<bool, DocumentError> {
-        self.root.matches(document)
+        crate::pattern::checked(|| self.root.matches(document))
     }
 
     /// Whether the filter has no condition at all.
@@ -212,7 +213,7 @@ impl ValueFilter {
         if let RawBsonRef::Document(document) = condition {
             validate::well_formed(document, validate::REQUEST_NESTING_MAX)?;
         }
-        let (root, form) = parse::value_condition(condition, None)?;
+        let (root, form) = parse::value_condition(condition, None, Edition::default())?;
         Ok(ValueFilter {
             root: Arc::new(root),
             form,

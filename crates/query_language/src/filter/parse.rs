@@ -1,6 +1,7 @@
 //! From a query document to nodes.
 
 use bson::raw::{RawBsonRef, RawDocument};
+use document::Edition;
 use document::collation::Collation;
 use document::error::DocumentError;
 use document::path::Path;
@@ -24,7 +25,12 @@ pub(super) fn document(query: &RawDocument, place: Place<'_>) -> Result<Node, Do
             };
             conjuncts.push(parse(value, place)?);
         } else {
-            conjuncts.push(field(name, value, place.context.collation())?);
+            conjuncts.push(field(
+                name,
+                value,
+                place.context.collation(),
+                place.context.edition(),
+            )?);
         }
     }
     Ok(Node::all(conjuncts))
@@ -42,13 +48,14 @@ fn field(
     name: &str,
     value: RawBsonRef<'_>,
     collation: Option<&Collation>,
+    edition: Edition,
 ) -> Result<Node, DocumentError> {
     let path = Path::parse(name);
     match value {
         RawBsonRef::Document(conditions) if is_operator_document(conditions, false) => {
-            field_operators(&path, conditions, collation)
+            field_operators(&path, conditions, collation, edition)
         }
-        RawBsonRef::RegularExpression(_) => operators::regular_expression(&path, value),
+        RawBsonRef::RegularExpression(_) => operators::regular_expression(&path, value, edition),
         _ => operators::equality(&path, value, collation),
     }
 }
@@ -76,6 +83,7 @@ pub(super) fn field_operators(
     path: &Path,
     conditions: &RawDocument,
     collation: Option<&Collation>,
+    edition: Edition,
 ) -> Result<Node, DocumentError> {
     let mut conjuncts = Vec::new();
     for element in conditions.iter() {
@@ -88,6 +96,7 @@ pub(super) fn field_operators(
             value,
             siblings: conditions,
             collation,
+            edition,
         })?);
     }
     Ok(Node::all(conjuncts))
@@ -97,22 +106,26 @@ pub(super) fn field_operators(
 pub(super) fn value_condition(
     condition: RawBsonRef<'_>,
     collation: Option<&Collation>,
+    edition: Edition,
 ) -> Result<(Node, ValueForm), DocumentError> {
     let path = Path::parse("");
     match condition {
         RawBsonRef::Document(conditions) if is_value_form(conditions) => Ok((
-            field_operators(&path, conditions, collation)?,
+            field_operators(&path, conditions, collation, edition)?,
             ValueForm::Operators,
         )),
         RawBsonRef::Document(conditions) => {
             let place = Place {
                 level: Level::Member,
-                context: &Context::none().with_collation(collation.cloned()),
+                // Conditions on members never had rules of their own in the first edition.
+                context: &Context::none()
+                    .with_collation(collation.cloned())
+                    .in_edition(edition.max(Edition::Second)),
             };
             Ok((document(conditions, place)?, ValueForm::Fields))
         }
         RawBsonRef::RegularExpression(_) => Ok((
-            operators::regular_expression(&path, condition)?,
+            operators::regular_expression(&path, condition, edition)?,
             ValueForm::Operators,
         )),
         _ => Ok((

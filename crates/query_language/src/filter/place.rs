@@ -1,8 +1,8 @@
 //! Where in a query an operator stands, and what is around it.
 
 use bson::raw::{RawBsonRef, RawDocument};
-use document::Collation;
 use document::path::Path;
+use document::{Collation, Edition};
 
 use crate::context::Context;
 
@@ -15,6 +15,7 @@ pub(super) struct Operand<'a> {
     pub siblings: &'a RawDocument,
     /// How it compares strings.
     pub collation: Option<&'a Collation>,
+    pub edition: Edition,
 }
 
 /// Where in a query a document of conditions stands.

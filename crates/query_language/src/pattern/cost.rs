@@ -34,6 +34,7 @@ pub(super) struct Cost {
     weight: u32,
     compile_steps: u32,
     may_rescan: bool,
+    ignores_case: bool,
 }
 
 impl Cost {
@@ -43,7 +44,27 @@ impl Cost {
             weight: weight(rewritten).saturating_sub(FREE),
             compile_steps: compile_steps(rewritten, ignores_case),
             may_rescan: may_rescan(rewritten),
+            ignores_case: ignores_case || sets_caseless(rewritten),
         }
+    }
+
+    /// The same for the backtracking engine, which runs counted repetitions as loops. Only a
+    /// look-behind steps over all of one at once.
+    pub(super) fn of_backtracking(rewritten: &str, ignores_case: bool) -> Cost {
+        let mut parts = rewritten.split(super::rewrite::COUNTED_STEP);
+        let mut once = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let counted = part.strip_prefix("){").and_then(|it| it.split_once('}'));
+            match counted {
+                Some((_, rest)) => once.extend([")", rest]),
+                None => once.push_str(part),
+            }
+        }
+        let mut cost = Cost::of(&once, ignores_case);
+        if rewritten.contains("(?<") {
+            cost.weight = cost.weight.max(weight(rewritten) / CLASS);
+        }
+        cost
     }
 
     pub(super) fn compile_steps(self) -> usize {
@@ -53,6 +74,16 @@ impl Cost {
     pub(super) fn search_steps(self, text_bytes: usize) -> usize {
         let steps = u64::from(self.weight) * text_bytes as u64 / WEIGHT_PER_STEP;
         u32::try_from(steps).unwrap_or(u32::MAX) as usize
+    }
+
+    /// Steps for running the whole pattern once without repeating anything unboundedly.
+    pub(super) fn backtrack_steps(self) -> usize {
+        1 + self.search_steps(1)
+    }
+
+    /// Whether any part of the pattern ignores case.
+    pub(super) fn ignores_case(self) -> bool {
+        self.ignores_case
     }
 
     /// Whether finding a short match can take a scan to the end of the text.
@@ -148,12 +179,15 @@ fn weight(rewritten: &str) -> u32 {
     })
 }
 
-fn compile_steps(rewritten: &str, ignores_case: bool) -> u32 {
-    let sets_caseless = |group: &str| {
+fn sets_caseless(rewritten: &str) -> bool {
+    rewritten.split("(?").skip(1).any(|group| {
         let mut flags = group.chars().take_while(char::is_ascii_alphabetic);
         flags.any(|flag| flag == 'i')
-    };
-    let ignores_case = ignores_case || rewritten.split("(?").skip(1).any(sets_caseless);
+    })
+}
+
+fn compile_steps(rewritten: &str, ignores_case: bool) -> u32 {
+    let ignores_case = ignores_case || sets_caseless(rewritten);
     let narrow = if ignores_case {
         CASELESS_STEPS
     } else {
@@ -214,6 +248,7 @@ fn may_rescan(rewritten: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use bson::RawBsonRef;
+    use document::Edition;
     use document::work::{Limits, metered};
 
     use super::*;
@@ -256,7 +291,8 @@ mod tests {
     #[test]
     fn only_a_pattern_that_may_rescan_is_charged_for_each_match() {
         let count = |pattern: &str, bytes: usize| {
-            let pattern = Pattern::compile_capturing(pattern, "").expect("a valid pattern");
+            let pattern =
+                Pattern::compile_capturing(pattern, "", Edition::Third).expect("a valid pattern");
             let text = "A".repeat(bytes);
             // Small, so that the quadratic cases end soon.
             let limits = Limits {
@@ -277,7 +313,7 @@ mod tests {
     #[test]
     fn a_large_pattern_on_a_large_text_exceeds_the_work_limit() {
         let search = |pattern: &str, bytes: usize| {
-            let pattern = Pattern::compile(pattern, "").expect("a valid pattern");
+            let pattern = Pattern::compile(pattern, "", Edition::Third).expect("a valid pattern");
             let (text, limits) = ("a".repeat(bytes), Limits::for_input(bytes));
             let found = metered(limits, || pattern.matches(RawBsonRef::String(&text))).0;
             let captured = metered(limits, || pattern.captures(&text).next().is_some()).0;

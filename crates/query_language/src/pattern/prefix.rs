@@ -23,6 +23,14 @@ impl Prefix {
         let mut rest = anchored.chars();
         loop {
             let before = rest.as_str();
+            // These match nothing, so a quantifier behind them applies to the last character.
+            if ["(?#", "(?x", "\\E", "\\Q\\E", "\\K"]
+                .iter()
+                .any(|start| before.starts_with(start))
+            {
+                text.pop();
+                return Prefix::new(text, false);
+            }
             match rest.next() {
                 None => return Prefix::new(text, true),
                 Some('\\') => match rest.next() {

@@ -1,10 +1,15 @@
-//! PCRE's syntax in that of the `regex` crate:
+//! PCRE's syntax in that of the `regex` and `fancy-regex` crates:
 //! <https://www.pcre.org/current/doc/html/pcre2syntax.html>.
 //!
-//! A single pass over the characters. Groups stop capturing, as only "found or not" is asked.
+//! A single pass over the characters. Groups stop capturing where only "found or not" is asked.
 //! Characters whose meaning differs between the two are written by number.
 
+mod class;
+
+use std::collections::BTreeMap;
 use std::fmt::Write;
+
+use document::Edition;
 
 /// The options that change what a character means; groups may set them for what follows inside.
 #[derive(Debug, Clone, Copy)]
@@ -13,6 +18,8 @@ pub(super) struct Modes {
     pub multi_line: bool,
     /// White space and comments do not count.
     pub extended: bool,
+    /// Digits, letters and spaces are those of all scripts: `(*UCP)`.
+    pub unicode: bool,
 }
 
 const BACK_REFERENCE: &str = "a back-reference is not supported";
@@ -21,29 +28,49 @@ const REPETITION_MAX: u32 = 65_535;
 const DIGITS: &str = "0-9";
 const WORD: &str = "0-9A-Za-z_";
 const SPACE: &str = r"\t\n\x0B\x0C\r\x20";
+const UNICODE_DIGITS: &str = r"\p{Nd}";
+const UNICODE_WORD: &str = r"\p{L}\p{N}_";
+const UNICODE_SPACE: &str = r"\p{Z}\t\n\x0B\x0C\r\x{85}\x{180E}";
 const HORIZONTAL: &str = r"\t\x20\xA0\x{1680}\x{180E}\x{2000}-\x{200A}\x{202F}\x{205F}\x{3000}";
 const VERTICAL: &str = r"\n\x0B\x0C\r\x{85}\x{2028}\x{2029}";
 
-/// The pattern rewritten, or why it cannot be.
-pub(super) fn rewrite(pattern: &str, modes: Modes, captures: bool) -> Result<String, String> {
-    let mut rewriter = Rewriter {
-        rest: pattern,
-        out: String::with_capacity(pattern.len() + 16),
-        modes,
-        outer_modes: Vec::new(),
-        group_count: 0,
-        group: if captures { "(" } else { "(?:" },
-        after: Preceding::Nothing,
-    };
-    rewriter.leading_verbs();
-    while let Some(character) = rewriter.next() {
-        rewriter.step(character)?;
-    }
-    if !rewriter.outer_modes.is_empty() {
-        return Err("missing closing parenthesis".to_owned());
-    }
-    Ok(rewriter.out)
+/// Holds always, and makes the backtracking engine count one backtrack.
+pub(super) const COUNTED_STEP: &str = "(?!(*FAIL))";
+
+/// A pattern for the backtracking engine.
+pub(super) struct Rewritten {
+    pub text: String,
+    pub back_references: usize,
 }
+
+/// The pattern for the linear engine, or why it cannot run there.
+pub(super) fn linear(
+    pattern: &str,
+    modes: Modes,
+    captures: bool,
+    edition: Edition,
+) -> Result<String, String> {
+    let group = if captures { "(" } else { "(?:" };
+    Ok(Rewriter::run(pattern, modes, edition, group, None)?.out)
+}
+
+/// The pattern for the backtracking engine, or why it is invalid.
+pub(super) fn backtracking(pattern: &str, modes: Modes) -> Result<Rewritten, String> {
+    // A back-reference may stand before its group, so a first pass collects the names.
+    let names = Rewriter::run(pattern, modes, Edition::Third, "(", Some(&Names::new()))?.names;
+    let done = Rewriter::run(pattern, modes, Edition::Third, "(", Some(&names))?;
+    let exists = |group: &usize| (1..=done.group_count).contains(group);
+    if !done.references.iter().all(exists) {
+        return Err("reference to non-existent subpattern".to_owned());
+    }
+    Ok(Rewritten {
+        text: done.out,
+        back_references: done.references.len(),
+    })
+}
+
+/// The numbers of named groups.
+type Names = BTreeMap<String, usize>;
 
 /// What stands before the next character: decides what a quantifier there means.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,25 +80,63 @@ enum Preceding {
     Quantifier,
 }
 
-/// One member of a character class.
-enum ClassItem {
-    Character(char),
-    Set(String),
-}
-
 struct Rewriter<'p> {
     rest: &'p str,
     out: String,
     modes: Modes,
-    outer_modes: Vec<Modes>,
+    /// For each open group: the modes outside it, and where it starts in `out`.
+    enclosing: Vec<(Modes, usize)>,
+    /// Where the last item starts in `out`.
+    item_start: usize,
     /// What opens a group that PCRE captures.
     group: &'static str,
     /// Groups so far that a back-reference could name.
     group_count: usize,
     after: Preceding,
+    edition: Edition,
+    names: Names,
+    /// The names of all groups, if this is for the backtracking engine.
+    backtracking: Option<&'p Names>,
+    /// The group of each back-reference; 0 for one that names none.
+    references: Vec<usize>,
 }
 
-impl Rewriter<'_> {
+impl<'p> Rewriter<'p> {
+    fn run(
+        pattern: &'p str,
+        modes: Modes,
+        edition: Edition,
+        group: &'static str,
+        backtracking: Option<&'p Names>,
+    ) -> Result<Self, String> {
+        let mut rewriter = Rewriter {
+            rest: pattern,
+            out: String::with_capacity(pattern.len() + 16),
+            modes,
+            enclosing: Vec::new(),
+            item_start: 0,
+            group_count: 0,
+            group,
+            after: Preceding::Nothing,
+            edition,
+            names: Names::new(),
+            backtracking,
+            references: Vec::new(),
+        };
+        rewriter.leading_verbs();
+        while let Some(character) = rewriter.next() {
+            rewriter.step(character)?;
+        }
+        if !rewriter.enclosing.is_empty() {
+            return Err("missing closing parenthesis".to_owned());
+        }
+        Ok(rewriter)
+    }
+
+    fn backtracks(&self) -> bool {
+        self.backtracking.is_some()
+    }
+
     fn next(&mut self) -> Option<char> {
         let character = self.peek()?;
         self.rest = &self.rest[character.len_utf8()..];
@@ -102,15 +167,37 @@ impl Rewriter<'_> {
 
     /// Texts are UTF-8 here anyway.
     fn leading_verbs(&mut self) {
-        while self.skip("(*UTF8)") || self.skip("(*UTF)") {}
+        loop {
+            if self.edition >= Edition::Third && self.skip("(*UCP)") {
+                self.modes.unicode = true;
+            } else if !self.skip("(*UTF8)") && !self.skip("(*UTF)") {
+                return;
+            }
+        }
+    }
+
+    /// The members of `\d \w \s \h \v`, in either case.
+    fn members(&self, letter: char) -> &'static str {
+        match (letter.to_ascii_lowercase(), self.modes.unicode) {
+            ('d', false) => DIGITS,
+            ('d', true) => UNICODE_DIGITS,
+            ('w', false) => WORD,
+            ('w', true) => UNICODE_WORD,
+            ('s', false) => SPACE,
+            ('s', true) => UNICODE_SPACE,
+            ('h', _) => HORIZONTAL,
+            _ => VERTICAL,
+        }
     }
 
     fn item(&mut self, text: &str) {
+        self.item_start = self.out.len();
         self.out.push_str(text);
         self.after = Preceding::Item;
     }
 
     fn literal(&mut self, character: char) {
+        self.item_start = self.out.len();
         push_literal(character, &mut self.out);
         self.after = Preceding::Item;
     }
@@ -144,25 +231,24 @@ impl Rewriter<'_> {
                 None => self.literal('{'),
             },
             ')' => {
-                self.modes = self
-                    .outer_modes
+                let opened = self
+                    .enclosing
                     .pop()
                     .ok_or("unmatched closing parenthesis")?;
                 self.item(")");
+                (self.modes, self.item_start) = opened;
             }
             '|' => {
                 self.out.push('|');
                 self.after = Preceding::Nothing;
             }
+            // Not behind a last line break.
+            '^' if self.modes.multi_line && self.backtracks() => self.assertion(r"(?:^(?!\z)|\A)"),
             '^' => {
                 self.out.push('^');
                 self.after = Preceding::Nothing;
             }
-            // Before a last line break, too.
-            '$' if !self.modes.multi_line => {
-                self.out.push_str(r"(?:\n?\z)");
-                self.after = Preceding::Nothing;
-            }
+            '$' if !self.modes.multi_line => self.end_of_text(),
             '$' => {
                 self.out.push('$');
                 self.after = Preceding::Nothing;
@@ -183,11 +269,19 @@ impl Rewriter<'_> {
         if self.after != Preceding::Item {
             return Err("quantifier does not follow a repeatable item".to_owned());
         }
-        if self.skip("+") {
+        let is_possessive = self.skip("+");
+        if is_possessive && !self.backtracks() {
             return Err("possessive quantifiers are not supported".to_owned());
         }
-        if self.skip("?") {
+        if !is_possessive && self.skip("?") {
             text.push('?');
+        }
+        if self.backtracks() {
+            let item = self.out.split_off(self.item_start);
+            text = format!("(?:{item}{COUNTED_STEP}){text}");
+        }
+        if is_possessive {
+            text = format!("(?>{text})");
         }
         self.out.push_str(&text);
         self.after = Preceding::Quantifier;
@@ -202,6 +296,21 @@ impl Rewriter<'_> {
             self.group_count += 1;
             self.open(self.group);
             return Ok(());
+        }
+        if self.backtracks() {
+            if let Some(kind) = ["=", "!", "<=", "<!", ">"]
+                .into_iter()
+                .find(|kind| self.skip(kind))
+            {
+                self.open(&format!("(?{kind}"));
+                return Ok(());
+            }
+            if self.skip("(") {
+                return self.conditional();
+            }
+            if self.skip("P=") {
+                return self.back_reference_until(")");
+            }
         }
         for (start, what) in [
             ("=", "look-ahead"),
@@ -226,24 +335,28 @@ impl Rewriter<'_> {
             return Ok(());
         }
         if self.skip("P<") || self.skip("<") {
-            self.group_count += 1;
-            self.take_until(">")
-                .ok_or("syntax error in the name of a group")?;
-            self.open(self.group);
-            return Ok(());
+            return self.named_group(">");
         }
         if self.skip("'") {
-            self.group_count += 1;
-            self.take_until("'")
-                .ok_or("syntax error in the name of a group")?;
-            self.open(self.group);
-            return Ok(());
+            return self.named_group("'");
         }
         self.group_modes()
     }
 
+    fn named_group(&mut self, end: &str) -> Result<(), String> {
+        self.group_count += 1;
+        let name = self
+            .take_until(end)
+            .ok_or("syntax error in the name of a group")?;
+        if self.names.insert(name, self.group_count).is_some() && self.backtracks() {
+            return Err("two named subpatterns have the same name".to_owned());
+        }
+        self.open(self.group);
+        Ok(())
+    }
+
     fn open(&mut self, text: &str) {
-        self.outer_modes.push(self.modes);
+        self.enclosing.push((self.modes, self.out.len()));
         self.out.push_str(text);
         self.after = Preceding::Nothing;
     }
@@ -259,7 +372,7 @@ impl Rewriter<'_> {
                     let sign = if off.is_empty() { "" } else { "-" };
                     let flags = format!("{on}{sign}{off}");
                     if flag == ':' {
-                        self.outer_modes.push(outer);
+                        self.enclosing.push((outer, self.out.len()));
                         self.after = Preceding::Nothing;
                     }
                     if flag == ':' || !flags.is_empty() {
@@ -285,21 +398,22 @@ impl Rewriter<'_> {
     fn escape(&mut self) -> Result<(), String> {
         let character = self.next().ok_or("\\ at end of pattern")?;
         match character {
-            'd' | 'D' => self.set(character == 'D', DIGITS),
-            'w' | 'W' => self.set(character == 'W', WORD),
-            's' | 'S' => self.set(character == 'S', SPACE),
-            'h' | 'H' => self.set(character == 'H', HORIZONTAL),
-            'v' | 'V' => self.set(character == 'V', VERTICAL),
+            'd' | 'D' | 'w' | 'W' | 's' | 'S' | 'h' | 'H' | 'v' | 'V' => {
+                self.set(character.is_ascii_uppercase(), self.members(character));
+            }
             'N' => self.set(true, r"\n"),
             'R' => {
                 let line_break = format!(r"(?:\r\n|[{VERTICAL}])");
                 self.item(&line_break);
             }
+            'b' | 'B' if self.modes.unicode => self.assertion(&format!(r"\{character}")),
+            'b' | 'B' if self.backtracks() => self.word_boundary(character == 'b'),
             'b' => self.assertion(r"(?-u:\b)"),
             'B' => self.assertion(r"(?-u:\B)"),
             'A' => self.assertion(r"\A"),
             'z' => self.assertion(r"\z"),
-            'Z' => self.assertion(r"(?:\n?\z)"),
+            'Z' => self.end_of_text(),
+            'K' if self.backtracks() => self.assertion(r"\K"),
             // What it would leave out of the match is not asked for.
             'K' | 'E' => {}
             'Q' => {
@@ -311,11 +425,8 @@ impl Rewriter<'_> {
                     self.literal(character);
                 }
             }
-            'g' | 'k' => return Err(BACK_REFERENCE.to_owned()),
-            '1'..='9' => {
-                let literal = self.octal_or_back_reference(character)?;
-                self.literal(literal);
-            }
+            'g' | 'k' => return self.long_back_reference(character),
+            '1'..='9' => return self.octal_or_back_reference(character),
             'p' | 'P' => {
                 let property = self.property(character)?;
                 self.item(&property);
@@ -329,15 +440,107 @@ impl Rewriter<'_> {
     }
 
     /// Two digits or more that name no group before them are a character code.
-    fn octal_or_back_reference(&mut self, first: char) -> Result<char, String> {
+    fn octal_or_back_reference(&mut self, first: char) -> Result<(), String> {
         let more = self.digits(10, 2);
         let is_group = format!("{first}{more}")
             .parse::<usize>()
             .is_ok_and(|n| n <= self.group_count);
         if more.is_empty() || is_group {
+            return self.back_reference(&format!("{first}{more}"));
+        }
+        self.literal(from_code(&format!("{first}{more}"), 8)?);
+        Ok(())
+    }
+
+    /// What follows `\g` or `\k`.
+    fn long_back_reference(&mut self, kind: char) -> Result<(), String> {
+        if !self.backtracks() {
             return Err(BACK_REFERENCE.to_owned());
         }
-        from_code(&format!("{first}{more}"), 8)
+        if self.skip("{") {
+            return self.back_reference_until("}");
+        }
+        for (start, end) in [("<", ">"), ("'", "'")] {
+            if self.skip(start) {
+                return match kind {
+                    'k' => self.back_reference_until(end),
+                    _ => Err("a subroutine call is not supported".to_owned()),
+                };
+            }
+        }
+        if kind == 'k' {
+            return Err(
+                "\\k is not followed by a braced, angle-bracketed, or quoted name".to_owned(),
+            );
+        }
+        let sign = if self.skip("-") { "-" } else { "" };
+        let number = self.digits(10, 5);
+        self.back_reference(&format!("{sign}{number}"))
+    }
+
+    fn back_reference_until(&mut self, end: &str) -> Result<(), String> {
+        let target = self
+            .take_until(end)
+            .ok_or("syntax error in a back-reference")?;
+        self.back_reference(&target)
+    }
+
+    /// `target` is a name, a number, or a signed number that counts groups from here.
+    fn referenced_group(&mut self, target: &str) -> Result<usize, String> {
+        let names = self.backtracking.ok_or(BACK_REFERENCE)?;
+        let group = match target.parse::<isize>() {
+            Ok(back @ ..=-1) => (self.group_count + 1).checked_add_signed(back),
+            Ok(ahead @ 1..) if target.starts_with('+') => {
+                self.group_count.checked_add_signed(ahead)
+            }
+            Ok(number) => Some(number.unsigned_abs()),
+            Err(_) => names.get(target).copied(),
+        };
+        let group = group.unwrap_or(0);
+        self.references.push(group);
+        Ok(group)
+    }
+
+    fn back_reference(&mut self, target: &str) -> Result<(), String> {
+        let group = self.referenced_group(target)?;
+        self.item(&format!(r"(?:\{group})"));
+        Ok(())
+    }
+
+    /// `(?(group)yes|no)`, after its second parenthesis.
+    fn conditional(&mut self) -> Result<(), String> {
+        if self.rest.starts_with('?')
+            || ["R)", "DEFINE)"].iter().any(|it| self.rest.starts_with(it))
+        {
+            return Err("a condition other than a group is not supported".to_owned());
+        }
+        let target = self
+            .take_until(")")
+            .ok_or("missing closing parenthesis for condition")?;
+        let group = self.referenced_group(target.trim_matches(['<', '>', '\'']))?;
+        self.open(&format!("(?({group})"));
+        Ok(())
+    }
+
+    /// The end of the text, or a last line break. The linear engine cannot look ahead and consumes
+    /// the line break; a named group marks it, so that it can be left out of the reported match.
+    fn end_of_text(&mut self) {
+        if self.backtracks() {
+            self.assertion(r"(?=\n?\z)");
+        } else if self.group == "(" && self.edition >= Edition::Third {
+            self.assertion(&format!(r"(?:(?<e{}>\n)?\z)", self.out.len()));
+        } else {
+            self.assertion(r"(?:\n?\z)");
+        }
+    }
+
+    /// The backtracking engine's own `\b` takes letters of all scripts for word characters.
+    fn word_boundary(&mut self, is_wanted: bool) {
+        let (after_word, after_other) = if is_wanted { ('!', '=') } else { ('=', '!') };
+        let word = format!("(?-i:[{WORD}])");
+        self.assertion(&format!(
+            "(?:(?<={word})(?{after_word}{word})|(?<!{word})(?{after_other}{word}))"
+        ));
     }
 
     fn assertion(&mut self, text: &str) {
@@ -408,90 +611,6 @@ impl Rewriter<'_> {
             self.next();
         }
         digits
-    }
-
-    fn class(&mut self) -> Result<(), String> {
-        let unterminated = "missing terminating ] for character class";
-        let mut text = String::from("[");
-        if self.skip("^") {
-            text.push('^');
-        }
-        // A bracket in the first place is a member.
-        let mut first = true;
-        while first || !self.rest.starts_with(']') {
-            first = false;
-            let item = match self.class_item().ok_or(unterminated)?? {
-                ClassItem::Set(set) => {
-                    text.push_str(&set);
-                    continue;
-                }
-                ClassItem::Character(character) => character,
-            };
-            push_literal(item, &mut text);
-            let is_range = self.rest.starts_with('-') && !self.rest.starts_with("-]");
-            if is_range {
-                self.skip("-");
-                match self.class_item().ok_or(unterminated)?? {
-                    ClassItem::Character(end) => {
-                        text.push('-');
-                        push_literal(end, &mut text);
-                    }
-                    ClassItem::Set(set) => {
-                        push_literal('-', &mut text);
-                        text.push_str(&set);
-                    }
-                }
-            }
-        }
-        self.skip("]");
-        text.push(']');
-        self.item(&text);
-        Ok(())
-    }
-
-    /// None at the end of the pattern.
-    fn class_item(&mut self) -> Option<Result<ClassItem, String>> {
-        let character = self.next()?;
-        Some(match character {
-            '\\' => self.class_escape(),
-            '[' if self.rest.starts_with(':') => match self.posix_class() {
-                Some(set) => Ok(ClassItem::Set(set)),
-                None => Ok(ClassItem::Character('[')),
-            },
-            _ => Ok(ClassItem::Character(character)),
-        })
-    }
-
-    /// `[:name:]` after its first bracket.
-    fn posix_class(&mut self) -> Option<String> {
-        let (name, rest) = self.rest.strip_prefix(':')?.split_once(":]")?;
-        let letters = name.strip_prefix('^').unwrap_or(name);
-        if letters.is_empty() || !letters.bytes().all(|byte| byte.is_ascii_lowercase()) {
-            return None;
-        }
-        let set = format!("[:{name}:]");
-        self.rest = rest;
-        Some(set)
-    }
-
-    fn class_escape(&mut self) -> Result<ClassItem, String> {
-        let character = self.next().ok_or("\\ at end of pattern")?;
-        Ok(match character {
-            'd' => ClassItem::Set(DIGITS.to_owned()),
-            'w' => ClassItem::Set(WORD.to_owned()),
-            's' => ClassItem::Set(SPACE.to_owned()),
-            'h' => ClassItem::Set(HORIZONTAL.to_owned()),
-            'v' => ClassItem::Set(VERTICAL.to_owned()),
-            'D' => ClassItem::Set(format!("[^{DIGITS}]")),
-            'W' => ClassItem::Set(format!("[^{WORD}]")),
-            'S' => ClassItem::Set(format!("[^{SPACE}]")),
-            'H' => ClassItem::Set(format!("[^{HORIZONTAL}]")),
-            'V' => ClassItem::Set(format!("[^{VERTICAL}]")),
-            'p' | 'P' => ClassItem::Set(self.property(character)?),
-            'b' => ClassItem::Character('\x08'),
-            'Q' | 'E' => return Err("\\Q inside a character class is not supported".to_owned()),
-            _ => ClassItem::Character(self.escaped_character(character)?),
-        })
     }
 }
 

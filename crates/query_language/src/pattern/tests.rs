@@ -1,13 +1,13 @@
 use super::*;
 
 fn found(pattern: &str, options: &str, text: &str) -> bool {
-    Pattern::compile(pattern, options)
+    Pattern::compile(pattern, options, Edition::Third)
         .unwrap()
         .matches(RawBsonRef::String(text))
 }
 
 fn refused(pattern: &str, options: &str) -> DocumentError {
-    Pattern::compile(pattern, options).unwrap_err()
+    Pattern::compile(pattern, options, Edition::Second).unwrap_err()
 }
 
 #[test]
@@ -79,11 +79,19 @@ fn patterns_are_found_as_pcre_finds_them() {
             *expected,
             "/{pattern}/{options} in {text:?}"
         );
+        if !pattern.starts_with("(*") {
+            let forced = format!("(?!zz){pattern}");
+            assert_eq!(
+                found(&forced, options, text),
+                *expected,
+                "/{forced}/{options}"
+            );
+        }
     }
 }
 
 #[test]
-fn what_needs_backtracking_is_refused_by_name() {
+fn earlier_editions_refuse_backtracking_by_name() {
     for (pattern, what) in [
         ("a(?=b)", "look-ahead"),
         ("a(?!b)", "look-ahead"),
@@ -119,7 +127,7 @@ fn what_needs_backtracking_is_refused_by_name() {
 
 #[test]
 fn a_pattern_is_itself_as_a_value_and_nothing_else() {
-    let pattern = Pattern::compile("^a", "i").unwrap();
+    let pattern = Pattern::compile("^a", "i", Edition::Third).unwrap();
     let value = |options: &str| {
         RawBson::RegularExpression(Regex {
             pattern: "^a".try_into().unwrap(),
@@ -146,8 +154,117 @@ fn the_literal_prefix_is_never_too_long() {
     assert_eq!(of("^ab+"), some("ab", false));
     assert_eq!(of(r"^a\.b"), some("a.b", true));
     assert_eq!(of(r"\Aab\d"), some("ab", false));
+    assert_eq!(of("^ab(?!c)"), some("ab", false));
+    assert_eq!(of("^ab.*+c"), some("ab", false));
+    assert_eq!(of("^ab?+"), some("a", false));
+    assert_eq!(of("^ab(?#c)?"), some("a", false));
+    assert_eq!(of(r"^ab\E*"), some("a", false));
+    assert_eq!(of("^(?=a)"), None);
     assert_eq!(of("^a|b"), None);
     assert_eq!(of("^(?i)a"), None);
     assert_eq!(of("a"), None);
     assert_eq!(of("^"), None);
+}
+
+#[test]
+fn matches_are_those_of_pcre() {
+    let cases: &[(&str, &str, &str, &[&str])] = &[
+        ("a(?=b)", "", "ac ab", &["a"]),
+        (r"^(?!admin)\w+", "", "administrator", &[]),
+        (r"(?<=\$)\d+", "", "3 for $42 or $7", &["42", "7"]),
+        ("(?<!a|bc)d", "", "ad bcd xd", &["d"]),
+        (r"\b(\w+) \1\b", "i", "a The the thee", &["The the"]),
+        (r"(?<q>['`]).*?\k<q>", "", "`it's` 'a'", &["`it's`", "'a'"]),
+        (
+            r"(a)(?P<n>b)\g{-2}(?P=n)\g1\k{n}",
+            "",
+            "ababab",
+            &["ababab"],
+        ),
+        ("a*", "", "aéa", &["a", "", "a"]),
+        ("", "", "aé", &["", ""]),
+        ("(a$)|b", "", "ba\n", &["b", "a"]),
+        (r"(*UCP)\b[[:alpha:]]\d", "", "aé1 é٣", &["é٣"]),
+        (r"(a)?\1b", "", "b", &[]),
+        ("(?>a+)a", "", "aaa", &[]),
+        ("a++b|c?+c", "", "aab c", &["aab"]),
+        ("(?:ab){1,2}+a", "", "aba", &["aba"]),
+        (r"(?<=a)b$", "", "ab\n", &["b"]),
+        (r"(?=b)\bb", "", "éb", &["b"]),
+        ("^(?!b)", "m", "a\n", &[""]),
+        (r"(<)?a(?(1)>|!)", "", "<a> a! <a", &["<a>", "a!"]),
+        (r"(*UCP)(?<=\s)\w+", "", "a\u{a0}éa", &["éa"]),
+        (r"a\Kb", "", "ab", &["b"]),
+        ("(?=é)", "", "éé", &["", ""]),
+        ("((?i)a)(?=b)b", "", "AB Ab", &["Ab"]),
+    ];
+    for (pattern, options, text, expected) in cases {
+        let compiled = Pattern::compile_capturing(pattern, options, Edition::Third).unwrap();
+        let whole = |groups: Result<Groups, _>| &text[groups.unwrap()[0].clone().unwrap()];
+        let all: Vec<&str> = compiled.captures(text).map(whole).collect();
+        assert_eq!(all, *expected, "/{pattern}/{options} in {text:?}");
+        assert_eq!(found(pattern, options, text), !expected.is_empty());
+    }
+    for (pattern, why) in [
+        ("(?<=a+)b", "not fixed length"),
+        (r"(a)\2", "non-existent"),
+        (r"(a)\k<n>", "non-existent"),
+        (r"(?=a)(?R)", "recursion"),
+        (r"(a)\g<1>", "subroutine"),
+        ("(?=a", "missing closing"),
+    ] {
+        let error = Pattern::compile(pattern, "", Edition::Third).unwrap_err();
+        assert!(error.message.contains(why), "{pattern}: {error}");
+    }
+}
+
+/// These charges decide which log entries fail: a change, also by a new version of the library,
+/// needs a new edition. The second search is quadratic although it never has to go back.
+#[test]
+fn backtracking_is_charged_for_every_iteration() {
+    for (pattern, bytes, expected) in [
+        ("^(?!b)", 1_000, 144),
+        ("^(?:(?=a*$)a)*$", 200, 87_172),
+        (r"^(a+)+\1b", 10, 5_249),
+    ] {
+        let compiled = Pattern::compile(pattern, "", Edition::Third).unwrap();
+        let text = "a".repeat(bytes);
+        let search = || compiled.matches(RawBsonRef::String(&text));
+        let steps = work::metered(work::Limits::for_input(0), search).1;
+        assert_eq!(steps, expected, "{pattern}");
+    }
+}
+
+#[test]
+fn a_search_that_exceeds_its_limit_is_an_error() {
+    use crate::filter::Filter;
+    use crate::projection::Projection;
+    use bson::rawdoc;
+
+    // The look-behind makes each step expensive, so that the limit comes soon.
+    let condition = rawdoc! { "$regex": r"^(a+)+\1b(?<=.{60000})" };
+    let document = rawdoc! { "s": ["a".repeat(40)] };
+    let element = rawdoc! { "s": { "$elemMatch": condition.clone() } };
+    let negated = Filter::parse(&rawdoc! { "s": { "$not": condition } }).unwrap();
+    let code = |error: DocumentError| error.kind.code();
+    assert_eq!(negated.try_matches(&document).map_err(code), Err(51156));
+    let projected = Projection::parse(&element)
+        .unwrap()
+        .apply_to_match(&document, None);
+    assert_eq!(projected.map_err(code), Err(51156));
+    let in_apply = work::metered(work::Limits::for_input(0), || negated.matches(&document));
+    assert!(in_apply.0.is_err());
+    assert_eq!(negated.try_matches(&rawdoc! { "s": "b" }), Ok(true));
+}
+
+#[test]
+fn earlier_editions_keep_their_matches() {
+    let all = |pattern, text| -> Vec<Groups> {
+        let compiled = Pattern::compile_capturing(pattern, "", Edition::Second).unwrap();
+        compiled.captures(text).map(Result::unwrap).collect()
+    };
+    assert_eq!(all("", "a"), [[Some(0..0)], [Some(1..1)]]);
+    assert_eq!(all("a$", "a\n"), [[Some(0..2)]]);
+    assert_eq!(all(r"a\Kb", "ab"), [[Some(0..2)]]);
+    assert!(refused("(*UCP)a", "").message.contains("verbs"));
 }

@@ -153,7 +153,7 @@ impl Projection {
                 ));
             }
         }
-        let projected = self.plain(document, matched);
+        let projected = crate::pattern::checked(|| Ok(self.plain(document, matched)))?;
         if self.computed.is_empty() {
             return Ok(projected);
         }

@@ -71,7 +71,7 @@ impl<'c> Claim<'c> {
         };
         let candidates = named
             .iter()
-            .map(|id| documents::key_of(collection, id.as_raw_bson_ref()))
+            .map(|id| documents::key_of(collection, id.as_raw_bson_ref(), overlay.edition))
             .collect::<Result<Vec<_>, Stop>>()?;
         let mut ranking = Ranking {
             filter,

@@ -129,8 +129,8 @@ fn look_up(
     old_bytes: &mut usize,
 ) -> Result<Written, Stop> {
     let (key, new, was_there) = match change {
-        DocumentChange::Insert(new) => (key_of(collection, &new)?, Some(new), false),
-        DocumentChange::Replace(new) => (key_of(collection, &new)?, Some(new), true),
+        DocumentChange::Insert(new) => (key_of(overlay, collection, &new)?, Some(new), false),
+        DocumentChange::Replace(new) => (key_of(overlay, collection, &new)?, Some(new), true),
         DocumentChange::Delete(id) => {
             let key = keyspace::document_key_from_id_part(collection.id, &id);
             (key, None, true)
@@ -213,8 +213,12 @@ fn find(
     }
 }
 
-fn key_of(collection: &CollectionEntry, document: &RawDocument) -> Result<Vec<u8>, Stop> {
-    documents::key_of(collection, documents::id_of(document)?)
+fn key_of(
+    overlay: &Overlay<'_>,
+    collection: &CollectionEntry,
+    document: &RawDocument,
+) -> Result<Vec<u8>, Stop> {
+    documents::key_of(collection, documents::id_of(document)?, overlay.edition)
 }
 
 /// Numbers that the document brings are used from now on.

@@ -49,7 +49,12 @@ fn put_new(
 ) -> Arc<CollectionEntry> {
     let position = overlay.position;
     let id = overlay.catalog_mut().take_collection_id();
-    let collection = overlay.put_collection(new_collection(id, namespace, options, position));
+    let mut collection = new_collection(id, namespace, options, position);
+    if overlay.edition >= Edition::Third && collection.collation.is_some() && !collection.is_view()
+    {
+        collection = collection.with_collated_id(overlay.catalog_mut().take_index_id());
+    }
+    let collection = overlay.put_collection(collection);
     overlay.changes.create(&collection);
     collection
 }
@@ -175,13 +180,13 @@ fn change_index(
     };
     let mut changed = IndexEntry::clone(index);
     if let Some(hidden) = change.hidden {
-        if index.is_id() {
+        if index.is_primary_key() {
             return Err(document::DocumentError::bad_value("can't hide _id index").into());
         }
         changed = changed.with_hidden(hidden)?;
     }
     if let Some(seconds) = change.expire_after_seconds {
-        let refused = if index.is_id() {
+        let refused = if index.is_primary_key() {
             Some("the _id field does not support TTL indexes")
         } else if index.fields.len() != 1 {
             Some("TTL indexes are single-field indexes, compound indexes do not support TTL")
@@ -406,7 +411,7 @@ fn selected(
     selection: &IndexSelection,
 ) -> Result<Vec<u32>, CommandError> {
     let droppable = |index: &crate::catalog::IndexEntry| {
-        if index.is_id() {
+        if index.is_primary_key() {
             Err(CommandError::InvalidOptions {
                 message: "cannot drop _id index".to_owned(),
             })
@@ -418,7 +423,7 @@ fn selected(
         IndexSelection::All => Ok(collection
             .indexes
             .iter()
-            .filter(|index| !index.is_id())
+            .filter(|index| !index.is_primary_key())
             .map(|index| index.id)
             .collect()),
         IndexSelection::Names(names) => {

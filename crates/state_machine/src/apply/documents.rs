@@ -17,18 +17,42 @@ use crate::limits::{DOCUMENT_BYTES_MAX, ENTRY_OUTPUT_BYTES_MAX, KEY_BYTES_MAX};
 type Edit = (Vec<u8>, Option<Vec<u8>>);
 
 /// The key of a document by its `_id`.
-pub(super) fn key_of(collection: &CollectionEntry, id: RawBsonRef<'_>) -> Result<Vec<u8>, Stop> {
-    let key = keyspace::document_key(collection.id, id);
-    if key.len() > KEY_BYTES_MAX {
-        return Err(too_long(collection, &collection.indexes[0], key.len()));
-    }
-    Ok(key)
+pub(super) fn key_of(
+    collection: &CollectionEntry,
+    id: RawBsonRef<'_>,
+    edition: Edition,
+) -> Result<Vec<u8>, Stop> {
+    key_if_any(collection, id, edition).ok_or_else(|| {
+        let bytes = keyspace::PREFIX_BYTES + key_encoding::id_key(id).len();
+        too_long(collection, &collection.indexes[0], bytes)
+    })
 }
 
 /// The same, or `None` where no document can have this `_id`.
-pub(super) fn key_if_any(collection: &CollectionEntry, id: RawBsonRef<'_>) -> Option<Vec<u8>> {
+pub(super) fn key_if_any(
+    collection: &CollectionEntry,
+    id: RawBsonRef<'_>,
+    edition: Edition,
+) -> Option<Vec<u8>> {
     let key = keyspace::document_key(collection.id, id);
-    (key.len() <= KEY_BYTES_MAX).then_some(key)
+    (key.len() <= KEY_BYTES_MAX || collection.takes_long_keys(edition)).then_some(key)
+}
+
+/// The key of the document whose `_id` differs from `id`, but equals it in the collation of `_id_`.
+pub(super) fn key_of_equivalent(
+    overlay: &Overlay<'_>,
+    collection: &CollectionEntry,
+    id: RawBsonRef<'_>,
+) -> Result<Option<Vec<u8>>, Stop> {
+    let index = &collection.indexes[0];
+    let Some(collation) = &index.collation else {
+        return Ok(None);
+    };
+    let fields = key_encoding::id_key(collation.of(id).as_ref());
+    let entry = keyspace::index_entry_key(index.id, index.unique, &fields, &[]);
+    let holder = overlay.get(&entry).or_fault()?;
+    let other = holder.filter(|holder| **holder != *keyspace::id_part_of(id));
+    Ok(other.map(|other| keyspace::document_key_from_id_part(collection.id, &other)))
 }
 
 /// The `_id` of a document.
@@ -46,7 +70,7 @@ pub(super) fn insert(
 ) -> Result<(), Stop> {
     let raw = RawDocument::from_bytes(&document).map_err(DocumentError::from)?;
     let id = id_of(raw)?;
-    let key = key_of(collection, id)?;
+    let key = key_of(collection, id, overlay.edition)?;
     if overlay.get(&key).or_fault()?.is_some() {
         return Err(duplicate_key(&collection.namespace, &collection.indexes[0], &[id]).into());
     }
@@ -72,7 +96,7 @@ pub(super) fn replace(
     is_whole: bool,
 ) -> Result<(), Stop> {
     let raw = RawDocument::from_bytes(&new).map_err(DocumentError::from)?;
-    if key_of(collection, id_of(raw)?)? != key {
+    if key_of(collection, id_of(raw)?, overlay.edition)? != key {
         return Err(DocumentError::new(
             document::ErrorKind::ImmutableField,
             "Performing an update on the path '_id' would modify the immutable field '_id'",
@@ -148,20 +172,25 @@ fn change_entries(
     let mut new_keys = new.map(|new| NewKeys::of(collection, new, key));
     let mut edits: Vec<Edit> = Vec::new();
     let mut newly_multikey = Vec::new();
+    let takes_long_keys = collection.takes_long_keys(overlay.edition);
+    // Earlier editions count the prefix of a document's key towards the limit.
+    let mut has_long_keys = key.len() > KEY_BYTES_MAX;
     for index in collection.indexes.iter().filter(|index| !index.is_id()) {
         let (added, multikey) = match &mut new_keys {
             Some(keys) => keys.for_write(overlay, index)?,
             None => (Vec::new(), false),
         };
         let removed = match old {
-            Some(old) => index_keys::stored(overlay, index, old, id)?,
+            Some(old) => index_keys::stored(overlay, collection, index, old, id)?,
             None => Vec::new(),
         };
         if multikey && !index.multikey {
             newly_multikey.push(index.id);
         }
+        has_long_keys |= added.iter().any(|key| keyspace::is_long(key));
         // One that is too long was never written.
-        let gone = difference(&removed, &added).filter(|key| key.len() <= KEY_BYTES_MAX);
+        let gone =
+            difference(&removed, &added).filter(|key| takes_long_keys || !keyspace::is_long(key));
         for fields in gone {
             let entry = keyspace::index_entry_key(index.id, index.unique, fields, id);
             if owns_entry(overlay, index, &entry, id)? {
@@ -173,6 +202,9 @@ fn change_entries(
         }
     }
     write_edits(overlay, collection.id, edits, &newly_multikey);
+    if takes_long_keys && has_long_keys {
+        set_long_keys(overlay, collection.id);
+    }
     Ok(())
 }
 
@@ -207,7 +239,7 @@ pub(super) fn entry_for(
 ) -> Result<Edit, Stop> {
     let id = keyspace::id_part(key);
     let entry = keyspace::index_entry_key(index.id, index.unique, fields, id);
-    if fields.len() > KEY_BYTES_MAX {
+    if keyspace::is_long(fields) && !collection.takes_long_keys(overlay.edition) {
         return Err(too_long(collection, index, fields.len()));
     }
     let value = keyspace::index_entry_value(index.unique, id);
@@ -251,6 +283,18 @@ pub(super) fn set_multikey(overlay: &mut Overlay<'_>, collection_id: u32, index_
     }
 }
 
+pub(super) fn set_long_keys(overlay: &mut Overlay<'_>, collection_id: u32) {
+    if let Some(collection) = overlay.catalog().collection_by_id(collection_id)
+        && !collection.has_long_keys
+    {
+        let changed = CollectionEntry {
+            has_long_keys: true,
+            ..CollectionEntry::clone(collection)
+        };
+        overlay.put_collection(changed);
+    }
+}
+
 /// Members of the sorted `left` that are not in the sorted `right`.
 fn difference<'k>(left: &'k [Vec<u8>], right: &[Vec<u8>]) -> impl Iterator<Item = &'k Vec<u8>> {
     let mut right = right.iter().peekable();
@@ -271,12 +315,15 @@ fn collision(
     if let Some(document) = document {
         // Cannot fail: `fields` is one of this document's keys.
         each_index_tuple(document, &paths, |values| {
+            if !colliding.is_empty() {
+                return;
+            }
             let mut key = Vec::new();
             for (value, (_, direction)) in values.iter().zip(&index.fields) {
                 let value = collated(index.collation.as_ref(), *value);
                 key_encoding::encode(value.as_ref(), *direction, &mut key);
             }
-            if colliding.is_empty() && key == fields {
+            if key == fields {
                 colliding = values;
             }
         })

@@ -152,6 +152,9 @@ fn scan(
                 overlay.put(entry, value);
             }
         }
+        if keys.iter().any(|key| keyspace::is_long(key)) {
+            documents::set_long_keys(overlay, collection.id);
+        }
         if multikey {
             documents::set_multikey(overlay, collection.id, index.id);
         }

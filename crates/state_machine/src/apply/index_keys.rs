@@ -9,6 +9,7 @@
 use std::ops::Bound;
 
 use bson::RawDocument;
+use document::path::LongKeyBudget;
 use document::{DocumentError, Edition, work};
 use storage_engine::Slice;
 
@@ -75,7 +76,14 @@ impl<'d> NewKeys<'d> {
         if limits_bytes {
             self.check_work(overlay, index)?;
         }
-        let (keys, multikey) = index.keys_within(self.document, edition, bytes_max)?;
+        let (keys, multikey) = generate(
+            overlay,
+            self.collection,
+            index,
+            self.document,
+            edition,
+            bytes_max,
+        )?;
         let bytes = self.bytes + entry_bytes(&keys, keyspace::id_part(self.key).len());
         if limits_bytes && bytes > allowed && self.previous_bytes.is_none() {
             let previous_bytes = self.previous_entry_bytes(overlay)?;
@@ -111,7 +119,15 @@ impl<'d> NewKeys<'d> {
         index: &IndexEntry,
     ) -> Result<Keys, Stop> {
         if overlay.edition < Edition::Third {
-            return Ok(index.keys_in(self.document, overlay.edition)?);
+            let (collection, edition) = (self.collection, overlay.edition);
+            return Ok(generate(
+                overlay,
+                collection,
+                index,
+                self.document,
+                edition,
+                usize::MAX,
+            )?);
         }
         let keys = self.for_write(overlay, index)?;
         // The other indexes are only worth computing if this one takes more than an equal share.
@@ -188,7 +204,7 @@ impl<'d> NewKeys<'d> {
             .filter(|index| index.is_ready() && !index.is_id())
             .map(|index| {
                 Ok(entry_bytes(
-                    &stored(overlay, index, previous, id)?,
+                    &stored(overlay, self.collection, index, previous, id)?,
                     id.len(),
                 ))
             })
@@ -200,17 +216,26 @@ impl<'d> NewKeys<'d> {
 /// may be impossible to index, and then has none.
 pub(super) fn stored(
     overlay: &Overlay<'_>,
+    collection: &CollectionEntry,
     index: &IndexEntry,
     document: &RawDocument,
     id: &[u8],
 ) -> Result<Vec<Vec<u8>>, Stop> {
     charge_partial_filter(overlay, index, document);
+    let keys_within = |bytes_max| {
+        let keys = generate(
+            overlay,
+            collection,
+            index,
+            document,
+            Edition::default(),
+            bytes_max,
+        );
+        keys.unwrap_or_default().0
+    };
     if overlay.edition >= Edition::Third && !index.is_ready() {
         let bytes_max = INDEX_BYTES_PER_DOCUMENT_MAX;
-        let (mut keys, _) = index
-            .keys_within(document, overlay.edition, bytes_max)
-            .unwrap_or_default();
-        keys.retain(|key| key.len() <= KEY_BYTES_MAX);
+        let keys = keys_within(bytes_max);
         if entry_bytes(&keys, id.len()) <= bytes_max {
             return Ok(keys);
         }
@@ -220,7 +245,26 @@ pub(super) fn stored(
             return Ok(Vec::new());
         }
     }
-    Ok(index.keys(document).unwrap_or_default().0)
+    Ok(keys_within(usize::MAX))
+}
+
+/// [`IndexEntry::keys_within`] with long keys where the entry may write them. Their stored form
+/// hides their size, so generating them is charged here.
+fn generate(
+    overlay: &Overlay<'_>,
+    collection: &CollectionEntry,
+    index: &IndexEntry,
+    document: &RawDocument,
+    edition: Edition,
+    bytes_max: usize,
+) -> Result<Keys, DocumentError> {
+    let budget = LongKeyBudget::new(INDEX_BYTES_PER_DOCUMENT_MAX);
+    let long_keys = collection
+        .takes_long_keys(overlay.edition)
+        .then_some(&budget);
+    let keys = index.keys_within(document, edition, bytes_max, long_keys);
+    overlay.budget.charge_input(budget.spent());
+    keys
 }
 
 /// Ends the entry sooner if `index` has a large partial filter. Never fails the document.

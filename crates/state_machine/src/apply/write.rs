@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bson::{Bson, RawBson, RawDocument, RawDocumentBuf};
+use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::{Collation, DocumentError, Edition};
 use query_language::Context;
 use query_language::filter::Filter;
@@ -236,15 +236,14 @@ impl<'c> Selection<'c> {
         })
     }
 
-    /// `None` for a stale claim.
+    /// `None` if the statement is stale.
     fn candidates(
         &self,
         overlay: &mut Overlay<'_>,
         collection: &CollectionEntry,
     ) -> Result<Option<Candidates>, Stop> {
         let Some(claim) = self.claim else {
-            let filter = (&*self.filter_document, &self.filter);
-            return Candidates::resolve(collection, filter, &self.named, overlay.edition).map(Some);
+            return self.unordered_candidates(overlay, collection);
         };
         let keys = match claim.pick(overlay, collection, &self.filter, &self.named, self.context)? {
             Pick::Document(key) => vec![key],
@@ -256,6 +255,40 @@ impl<'c> Selection<'c> {
             filter_ids: Vec::new(),
             exhaustive: true,
         }))
+    }
+
+    /// `None` if the planner has to search, because the filter lists an `_id` that is stored in
+    /// another spelling. Taking that document here would bypass its lock.
+    fn unordered_candidates(
+        &self,
+        overlay: &Overlay<'_>,
+        collection: &CollectionEntry,
+    ) -> Result<Option<Candidates>, Stop> {
+        let edition = overlay.edition;
+        // The planner of a statement that lists its `_id`s does not know the collection's
+        // collation, and has not searched.
+        let plain;
+        let ids = match self.filter.exact_ids() {
+            None if self.named.is_empty() && collection.collation.is_some() => {
+                let context = if edition >= Edition::Third {
+                    self.context.clone().with_collation(None)
+                } else {
+                    Context::checking().in_edition(edition)
+                };
+                plain = Filter::parse_in(&self.filter_document, &context.without_random())?;
+                let ids = plain.exact_ids();
+                for id in ids.iter().flatten() {
+                    if let Some(key) = documents::key_of_equivalent(overlay, collection, *id)?
+                        && matching(overlay, &self.filter, &key)?.is_some()
+                    {
+                        return Ok(None);
+                    }
+                }
+                ids
+            }
+            ids => ids,
+        };
+        Candidates::resolve(collection, ids, &self.named, edition).map(Some)
     }
 }
 
@@ -271,25 +304,14 @@ struct Candidates {
 impl Candidates {
     fn resolve(
         collection: &CollectionEntry,
-        (document, filter): (&RawDocument, &Filter),
+        ids: Option<Vec<RawBsonRef<'_>>>,
         named: &[RawBson],
         edition: Edition,
     ) -> Result<Candidates, Stop> {
         let mut keys = named
             .iter()
-            .map(|id| documents::key_of(collection, id.as_raw_bson_ref()))
+            .map(|id| documents::key_of(collection, id.as_raw_bson_ref(), edition))
             .collect::<Result<Vec<_>, Stop>>()?;
-        // `_id`s are compared byte by byte, whatever the collection's collation: the planner of a
-        // statement that names them does not know it, and has not searched.
-        let plain;
-        let ids = match filter.exact_ids() {
-            None if named.is_empty() && collection.collation.is_some() => {
-                let context = Context::checking().in_edition(edition).without_random();
-                plain = Filter::parse_in(document, &context)?;
-                plain.exact_ids()
-            }
-            ids => ids,
-        };
         let Some(ids) = ids else {
             return Ok(Candidates {
                 exhaustive: false,
@@ -301,19 +323,19 @@ impl Candidates {
         if named.is_empty() && ids.len() > 1 {
             let possible = ids
                 .iter()
-                .filter(|id| documents::key_if_any(collection, **id).is_some());
+                .filter(|id| documents::key_if_any(collection, **id, edition).is_some());
             filter_ids.extend(possible.copied().map(RawBson::from));
         }
         let ids = ids.into_iter();
         let exact: Vec<Vec<u8>> = match edition {
             Edition::First => {
-                let keys = ids.map(|id| documents::key_of(collection, id));
+                let keys = ids.map(|id| documents::key_of(collection, id, edition));
                 keys.collect::<Result<_, Stop>>()?
             }
             // No document has an `_id` that is too long for a key: there is nothing to find, and
             // nothing wrong.
             Edition::Second | Edition::Third => ids
-                .filter_map(|id| documents::key_if_any(collection, id))
+                .filter_map(|id| documents::key_if_any(collection, id, edition))
                 .collect(),
         };
         if keys.is_empty() {

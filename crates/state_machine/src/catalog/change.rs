@@ -84,6 +84,7 @@ pub(crate) fn new_collection(
         options,
         indexes: vec![Arc::new(id_index)],
         has_write_journal: false,
+        has_long_keys: false,
         counters: Arc::new(CountersCell::default()),
         attached: Attachment::default(),
     }
@@ -103,6 +104,17 @@ impl CollectionEntry {
             None => changed.indexes.push(Arc::new(index)),
         }
         changed
+    }
+
+    /// This new collection with an `_id_` in its default collation, whose entries are kept under
+    /// `index_id`.
+    pub(crate) fn with_collated_id(mut self, index_id: u32) -> CollectionEntry {
+        let request = IndexRequest {
+            collation: self.collation.clone(),
+            ..IndexRequest::of_id()
+        };
+        self.indexes[0] = Arc::new(request.into_entry(index_id, IndexState::Ready));
+        self
     }
 
     /// This collection with other options.

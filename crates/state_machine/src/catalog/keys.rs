@@ -2,60 +2,68 @@
 
 use bson::{RawBsonRef, RawDocument};
 use document::collation::collated;
-use document::path::{KeyRules, Path, index_keys_by, index_tuples};
+use document::path::{KeyRules, LongKeyBudget, Path, index_keys_by, index_tuples};
 use document::{DocumentError, Edition, hashing, key_encoding};
 
 use super::{IndexEntry, IndexKind};
-use crate::limits::{INDEX_ENTRIES_PER_DOCUMENT_MAX, KEY_BYTES_MAX};
+use crate::limits::{INDEX_BYTES_PER_DOCUMENT_MAX, INDEX_ENTRIES_PER_DOCUMENT_MAX, KEY_BYTES_MAX};
 
 /// Encoded keys, sorted and without duplicates, and whether they make the index multikey.
 type Keys = Result<(Vec<Vec<u8>>, bool), DocumentError>;
 
 impl IndexEntry {
-    /// The encoded keys of `document`, sorted and without duplicates, and whether it makes the
-    /// index multikey. None where the index leaves the document out. One that is too long stands
-    /// for all: such a document is not in the index.
+    /// The encoded keys of `document` in full, sorted and without duplicates, and whether it makes
+    /// the index multikey. None where the index leaves the document out.
     ///
     /// For stored documents, whichever edition wrote them: the newest accepts all that the earlier
     /// ones did, with the same keys. A change to the keys themselves needs a new index version.
     pub fn keys(&self, document: &RawDocument) -> Keys {
-        self.keys_in(document, Edition::default())
+        let long_keys = LongKeyBudget::new(INDEX_BYTES_PER_DOCUMENT_MAX);
+        self.keys_within(document, Edition::default(), usize::MAX, Some(&long_keys))
     }
 
-    /// The same by the rules of `edition`, which may refuse more documents, but give none other
-    /// keys.
-    pub fn keys_in(&self, document: &RawDocument, edition: Edition) -> Keys {
-        self.keys_within(document, edition, usize::MAX)
-    }
-
-    /// The same in bounded memory: if the keys exceed `bytes_max`, the result may be any subset of them
-    /// that does so too.
+    /// The same by the rules of `edition`, and in bounded memory: if the keys exceed `bytes_max`, the
+    /// result may be any subset of them that does so too. Without a budget for long keys, the first
+    /// long one stands for all.
     pub(crate) fn keys_within(
         &self,
         document: &RawDocument,
         edition: Edition,
         bytes_max: usize,
+        long_keys: Option<&LongKeyBudget>,
     ) -> Keys {
         let left_out = |partial: &super::PartialFilter| !partial.holds(document);
         if self.partial.as_ref().is_some_and(left_out) {
             return Ok((Vec::new(), false));
         }
-        match &self.kind {
+        let keys = match &self.kind {
             IndexKind::Ordered => {
-                index_keys_by(document, &self.fields, &self.rules(edition, bytes_max))
+                let rules = KeyRules {
+                    long_keys,
+                    ..self.rules(edition, bytes_max)
+                };
+                index_keys_by(document, &self.fields, &rules)?
             }
-            IndexKind::Hashed { field } => self.keys_with_hash(document, *field, edition),
-            IndexKind::Wildcard(wildcard) => Ok(wildcard.keys(
+            IndexKind::Hashed { field } => self.keys_with_hash(document, *field, edition)?,
+            IndexKind::Wildcard(wildcard) => wildcard.keys(
                 document,
                 self.fields[0].1,
                 self.collation.as_ref(),
                 bytes_max,
-            )),
-            IndexKind::Text(text) => text.keys(self, document, bytes_max),
+                long_keys,
+            ),
+            IndexKind::Text(text) => text.keys(self, document, bytes_max, long_keys)?,
             IndexKind::WildcardPath { .. } => {
                 unreachable!("a view of an index for a plan; documents are indexed by the whole")
             }
+        };
+        if long_keys.is_some_and(LongKeyBudget::is_exceeded) {
+            return Err(DocumentError::bad_value(format!(
+                "one document may have at most {INDEX_BYTES_PER_DOCUMENT_MAX} bytes of index entries; index {} exceeds that",
+                self.name
+            )));
         }
+        Ok(keys)
     }
 
     /// What no index takes is not worked out to its end.
@@ -65,6 +73,7 @@ impl IndexEntry {
             collation: self.collation.as_ref(),
             edition,
             key_bytes_max: KEY_BYTES_MAX,
+            long_keys: None,
             keys_max: INDEX_ENTRIES_PER_DOCUMENT_MAX,
             total_bytes_max,
         }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bson::{RawBsonRef, RawDocument};
+use document::text::StopWords;
 use document::{DocumentError, Edition};
 
 use super::spec::{cannot_create, describe};
@@ -80,6 +81,14 @@ impl IndexKind {
                 ),
             )
             .into()),
+        }
+    }
+
+    /// The same kind with these stop words, if it has any. They are no part of the specification.
+    pub(super) fn with_stop_words(self, lists: StopWords) -> IndexKind {
+        match self {
+            IndexKind::Text(text) => IndexKind::Text(Arc::new(text.with_stop_words(lists))),
+            other => other,
         }
     }
 

@@ -3,7 +3,9 @@
 //! reader's catalog and data always agree.
 //!
 //! A database exists while it has a collection. Every collection has the index `_id_`, which is the
-//! order of the documents themselves and has no entries of its own.
+//! order of the documents themselves and has no entries of its own. The exception is a collection
+//! with a default collation, created in the third edition: its documents are still keyed by the
+//! bytes of their `_id`, and `_id_` is a unique, collated index with entries like any other.
 
 mod attachment;
 mod change;
@@ -30,9 +32,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use bson::RawDocumentBuf;
-use document::Collation;
 use document::key_encoding::Direction;
 use document::path::Path;
+use document::{Collation, Edition};
 use parking_lot::Mutex;
 
 pub use attachment::Attachment;
@@ -96,7 +98,7 @@ pub enum IndexState {
 /// One index.
 #[derive(Debug, Clone)]
 pub struct IndexEntry {
-    /// Never reused; 0 for `_id_`, which has no entries.
+    /// Never reused; 0 for an `_id_` that has no entries.
     pub id: u32,
     /// Unique within the collection.
     pub name: String,
@@ -130,10 +132,15 @@ pub struct IndexEntry {
 }
 
 impl IndexEntry {
-    /// Whether this is `_id_`: look in the documents themselves, by
+    /// Whether this is an `_id_` without entries: look in the documents themselves, by
     /// [`crate::keyspace::document_key`].
     pub fn is_id(&self) -> bool {
         self.id == 0
+    }
+
+    /// Whether this is `_id_`, with or without entries. It comes and goes with its collection.
+    pub fn is_primary_key(&self) -> bool {
+        self.name == "_id_"
     }
 
     /// Whether queries may use it at all (a hidden one only when nothing else decides).
@@ -155,13 +162,14 @@ pub struct CollectionEntry {
     pub options: RawDocumentBuf,
     /// The same, understood.
     pub rules: Arc<Rules>,
-    /// How strings are compared where a request does not say it; `None` by their bytes. `_id`s
-    /// always are.
+    /// How strings are compared where a request does not say it; `None` by their bytes.
     pub collation: Option<Collation>,
     /// `_id_` first, then in order of creation.
     pub indexes: Vec<Arc<IndexEntry>>,
     /// Whether a claim has ever started its write journal.
     pub(crate) has_write_journal: bool,
+    /// Whether an `_id` or index key was ever longer than earlier editions allow.
+    pub(crate) has_long_keys: bool,
     pub(crate) counters: Arc<CountersCell>,
     /// What readers on this member keep about its indexes as they are: empty again when one of them
     /// changes.
@@ -173,6 +181,12 @@ impl CollectionEntry {
     pub fn average_document_bytes(&self) -> usize {
         let counts = self.counters.get();
         (counts.bytes / counts.documents.max(1)) as usize
+    }
+
+    /// Whether an entry of `edition` may write long keys. Once the collection has one, entries of
+    /// earlier editions must maintain it; no member that would reject them can hold the collection.
+    pub(crate) fn takes_long_keys(&self, edition: Edition) -> bool {
+        edition >= Edition::Third || self.has_long_keys
     }
 
     /// The index of this name.

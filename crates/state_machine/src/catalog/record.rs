@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use document::text::StopWords;
 use storage_engine::{Engine, StorageFault};
 
 use super::spec::{parse_fields, reference_path};
@@ -26,6 +27,9 @@ const VERSION_OF_KINDS: u8 = 3;
 const VERSION_OF_SECOND_EDITION: u8 = 4;
 /// Ends with a flag: whether the collection has a write journal.
 const VERSION_OF_WRITE_JOURNALS: u8 = 5;
+/// A collection with long keys, a collated `_id_` or MongoDB's stop words. Each index ends with a
+/// flag for its stop words, and the record with one for long keys.
+const VERSION_OF_LONG_KEYS: u8 = 6;
 
 /// What this machine stored cannot be what was written.
 pub(crate) fn damaged(action: &'static str, detail: impl ToString) -> StorageFault {
@@ -46,9 +50,15 @@ pub(crate) fn encode_collection(collection: &CollectionEntry) -> Vec<u8> {
     output.count(collection.indexes.len());
     for index in &collection.indexes {
         encode_index(&mut output, index);
+        if version >= VERSION_OF_LONG_KEYS {
+            output.bool(has_mongo_stop_words(index));
+        }
     }
     if version >= VERSION_OF_WRITE_JOURNALS {
         output.bool(collection.has_write_journal);
+    }
+    if version >= VERSION_OF_LONG_KEYS {
+        output.bool(collection.has_long_keys);
     }
     output.bytes
 }
@@ -66,6 +76,7 @@ fn version_of(collection: &CollectionEntry) -> u8 {
     indexes
         .chain(options)
         .chain(journal)
+        .chain(collection.has_long_keys.then_some(VERSION_OF_LONG_KEYS))
         .max()
         .unwrap_or(VERSION)
 }
@@ -73,7 +84,9 @@ fn version_of(collection: &CollectionEntry) -> u8 {
 /// The oldest version whose programs keep `index` rightly.
 fn version_for(index: &IndexEntry) -> u8 {
     let is_unique_text = index.unique && matches!(index.kind, IndexKind::Text(_));
-    if is_unique_text || reference_path(&index.fields).is_some() {
+    if has_mongo_stop_words(index) || (index.is_primary_key() && !index.is_id()) {
+        VERSION_OF_LONG_KEYS
+    } else if is_unique_text || reference_path(&index.fields).is_some() {
         VERSION_OF_SECOND_EDITION
     } else if !index.kind.is_ordered() {
         VERSION_OF_KINDS
@@ -82,6 +95,10 @@ fn version_for(index: &IndexEntry) -> u8 {
     } else {
         VERSION
     }
+}
+
+fn has_mongo_stop_words(index: &IndexEntry) -> bool {
+    matches!(&index.kind, IndexKind::Text(text) if text.rules().stop_words() == StopWords::MongoEnglish)
 }
 
 fn encode_index(output: &mut Output, index: &IndexEntry) {
@@ -110,7 +127,7 @@ pub(crate) fn decode_collection(
 ) -> Result<CollectionEntry, DecodeError> {
     let mut input = Input::new(bytes);
     let version = input.u8("version")?;
-    if !(VERSION..=VERSION_OF_WRITE_JOURNALS).contains(&version) {
+    if !(VERSION..=VERSION_OF_LONG_KEYS).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     let namespace: Namespace = input.namespace()?;
@@ -118,9 +135,16 @@ pub(crate) fn decode_collection(
     let options = input.document("options")?.to_owned();
     let count = input.count(1, "indexes")?;
     let indexes = (0..count)
-        .map(|_| Ok(Arc::new(decode_index(&mut input)?)))
+        .map(|_| {
+            let mut index = decode_index(&mut input)?;
+            if version >= VERSION_OF_LONG_KEYS && input.bool("stop words")? {
+                index.kind = index.kind.with_stop_words(StopWords::MongoEnglish);
+            }
+            Ok(Arc::new(index))
+        })
         .collect::<Result<_, DecodeError>>()?;
     let has_write_journal = version >= VERSION_OF_WRITE_JOURNALS && input.bool("write journal")?;
+    let has_long_keys = version >= VERSION_OF_LONG_KEYS && input.bool("long keys")?;
     input.finish()?;
     Ok(CollectionEntry {
         id,
@@ -131,6 +155,7 @@ pub(crate) fn decode_collection(
         options,
         indexes,
         has_write_journal,
+        has_long_keys,
         counters: Arc::new(CountersCell::new(counts)),
         attached: Attachment::default(),
     })

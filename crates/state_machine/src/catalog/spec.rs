@@ -7,6 +7,7 @@ use bson::raw::{CString, cstr};
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::key_encoding::Direction;
 use document::path::Path;
+use document::text::StopWords;
 use document::{Collation, Edition};
 
 use super::{
@@ -142,7 +143,7 @@ pub(crate) fn parse_index_spec(
         }
     }
     let key = key.ok_or_else(|| missing("key", spec))?;
-    let kind = IndexKind::parse(&key, spec)?;
+    let kind = IndexKind::parse(&key, spec)?.with_stop_words(StopWords::of_new_index(edition));
     let key = match &kind {
         IndexKind::Text(text) => text.key().to_owned(),
         _ => key,
@@ -423,7 +424,7 @@ impl IndexRequest {
             ));
         }
         for index in &collection.indexes {
-            if index.is_id() {
+            if index.is_primary_key() {
                 continue;
             }
             let both_text = matches!(

@@ -12,8 +12,8 @@ use bson::raw::{CString, cstr};
 use bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
 use document::key_encoding;
-use document::path::{KeySet, Path, each_index_tuple};
-use document::text::{Language, TextRules, key_of};
+use document::path::{KeySet, LongKeyBudget, Path, each_index_tuple};
+use document::text::{Language, StopWords, TextRules, key_of};
 use document::{DocumentError, key_encoding::Direction};
 
 use super::spec::{cannot_create, describe};
@@ -139,6 +139,13 @@ impl TextIndex {
         }))
     }
 
+    pub(super) fn with_stop_words(&self, lists: StopWords) -> TextIndex {
+        TextIndex {
+            rules: Arc::new(TextRules::clone(&self.rules).with_stop_words(lists)),
+            ..self.clone()
+        }
+    }
+
     /// What is text.
     pub fn rules(&self) -> &Arc<TextRules> {
         &self.rules
@@ -167,6 +174,7 @@ impl TextIndex {
         index: &IndexEntry,
         document: &RawDocument,
         bytes_max: usize,
+        long_keys: Option<&LongKeyBudget>,
     ) -> Result<(Vec<Vec<u8>>, bool), DocumentError> {
         let terms = self.rules.terms(document)?;
         if terms.is_empty() {
@@ -177,7 +185,7 @@ impl TextIndex {
         let before = encoded(document, before)?;
         let behind = encoded(document, behind)?;
         // Every term would stand between them.
-        if before.len() + behind.len() > KEY_BYTES_MAX {
+        if long_keys.is_none() && before.len() + behind.len() > KEY_BYTES_MAX {
             return Ok((vec![[before, behind].concat()], true));
         }
         let mut keys = KeySet::new(bytes_max);
@@ -189,6 +197,10 @@ impl TextIndex {
                 key_encoding::encode((*score).into(), Direction::Ascending, &mut key);
             }
             key.extend_from_slice(&behind);
+            if key.len() > KEY_BYTES_MAX && long_keys.is_some_and(|budget| !budget.spend(key.len()))
+            {
+                break;
+            }
             keys.insert(key);
             if keys.is_full() {
                 break;

@@ -12,7 +12,7 @@ use bson::raw::{CString, cstr};
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
 use document::key_encoding::{self, Direction};
-use document::path::{KeySet, Path};
+use document::path::{KeySet, LongKeyBudget, Path};
 use document::{Collation, DocumentError};
 
 use super::spec::describe;
@@ -151,6 +151,7 @@ impl Wildcard {
         direction: Direction,
         collation: Option<&Collation>,
         bytes_max: usize,
+        long_keys: Option<&LongKeyBudget>,
     ) -> (Vec<Vec<u8>>, bool) {
         let mut found = KeyCollector {
             wildcard: self,
@@ -160,6 +161,7 @@ impl Wildcard {
             values: 0,
             multikey: false,
             path: String::new(),
+            long_keys,
             too_long: None,
         };
         found.fields(document);
@@ -233,7 +235,8 @@ struct KeyCollector<'w> {
     multikey: bool,
     /// Of the value that is looked at.
     path: String,
-    /// A key that no index takes: it ends the work, for every value below a long name has that name
+    long_keys: Option<&'w LongKeyBudget>,
+    /// A long key that does not fit: it ends the work, for every value below a long name has that name
     /// in its key.
     too_long: Option<Vec<u8>>,
 }
@@ -285,7 +288,8 @@ impl KeyCollector<'_> {
         let mut key = key_encoding::id_key(RawBsonRef::String(&self.path));
         let value = collated(self.collation, value);
         key_encoding::encode(value.as_ref(), self.direction, &mut key);
-        if key.len() > KEY_BYTES_MAX {
+        let fits = |budget: &LongKeyBudget| budget.spend(key.len());
+        if key.len() > KEY_BYTES_MAX && !self.long_keys.is_some_and(fits) {
             self.too_long = Some(key);
         } else {
             self.keys.insert(key);

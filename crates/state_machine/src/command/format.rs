@@ -4,7 +4,10 @@
 //! A cluster's *feature level* is the least of its members': it names the newest formats that all
 //! of them read.
 
+use bson::RawDocument;
 use document::Edition;
+use query_language::Context;
+use query_language::filter::Filter;
 
 use super::{Command, KnownCollection};
 use crate::catalog::option_versions;
@@ -96,6 +99,21 @@ fn format(version: u8) -> &'static Format {
     found.unwrap_or(&FORMATS[0])
 }
 
+/// The oldest version whose commands are applied under the rules of `edition`.
+fn first_version_of(edition: Edition) -> u8 {
+    let has_rules = |format: &&Format| format.edition == edition;
+    FORMATS.iter().find(has_rules).unwrap_or(NEWEST).version
+}
+
+/// Whether the validator has syntax that earlier editions reject, so that it would fail every write.
+fn has_validator_of_third_edition(options: &RawDocument) -> bool {
+    options.get_document("validator").is_ok_and(|validator| {
+        let parses_in =
+            |edition| Filter::parse_in(validator, &Context::checking().in_edition(edition)).is_ok();
+        !parses_in(Edition::Second) && parses_in(Edition::Third)
+    })
+}
+
 impl Command {
     /// The command's bytes for a cluster of this feature level: under the newest rules that every
     /// member knows.
@@ -121,11 +139,9 @@ impl Command {
     /// The version in which this is written under the rules of `edition`: the oldest that has these
     /// rules and can hold it.
     pub(super) fn version_in(&self, edition: Edition) -> u8 {
-        let has_rules = |format: &&Format| format.edition == edition;
-        let first = FORMATS.iter().find(has_rules).unwrap_or(NEWEST);
         self.oldest_version()
             .max(self.version_of_options())
-            .max(first.version)
+            .max(first_version_of(edition))
     }
 
     /// The oldest version whose readers know the command's collection options. An unknown option
@@ -144,6 +160,9 @@ impl Command {
                 .collect(),
             _ => Vec::new(),
         };
+        if options.iter().any(|it| has_validator_of_third_edition(it)) {
+            return first_version_of(Edition::Third);
+        }
         let versions = options.into_iter().flat_map(|it| option_versions(it));
         let versions = versions.map(|it| it.map_or(NEWEST.version, |known| known.command));
         versions.max().unwrap_or(1)

@@ -127,7 +127,9 @@ impl Snapshot {
         let keys = document
             .and_then(|document| index.keys(document).ok())
             .map_or(Vec::new(), |(keys, _)| keys);
-        let called_for = keys.iter().any(|fields| fields[..] == *parts.fields);
+        let called_for = keys
+            .iter()
+            .any(|fields| keyspace::shortened(fields) == parts.fields);
         Ok((!called_for).then(|| {
             let id = document.map_or(String::new(), id_of);
             format!("that does not match the document with _id {id}")

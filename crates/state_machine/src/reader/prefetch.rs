@@ -10,7 +10,6 @@ use crate::command::{
     CollectionChanges, Command, DocumentChange, KnownCollection, Operation, WriteCommand,
 };
 use crate::keyspace::{document_key, document_key_from_id_part};
-use crate::limits::KEY_BYTES_MAX;
 
 /// Keys of the documents that an encoded command names by their `_id`s; of those that are to be
 /// inserted, too: whether they are there already is looked up.
@@ -33,7 +32,6 @@ pub(super) fn keys(shared: &Shared, command: &[u8]) -> Vec<Vec<u8>> {
         }
         _ => {}
     }
-    keys.retain(|key| key.len() <= KEY_BYTES_MAX);
     keys
 }
 

@@ -98,9 +98,13 @@ impl Snapshot {
         for index in collection.ready_indexes() {
             if index.is_id() {
                 self.verify_documents(collection, &mut found, progress)?;
-            } else {
-                self.verify_index(collection, index, &mut found, progress)?;
+                continue;
             }
+            if index.is_primary_key() {
+                // Callers expect one pass per index.
+                self.verify_documents(collection, &mut found, &mut ScanProgress::default())?;
+            }
+            self.verify_index(collection, index, &mut found, progress)?;
         }
         Ok(Some(found))
     }

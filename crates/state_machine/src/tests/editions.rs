@@ -178,7 +178,7 @@ fn keys_that_no_index_takes_are_not_worked_out() {
         let mut host = Host::new();
         host.apply(&create_index(key, "i", doc! {}));
         let before = document::steps::taken().expect("tests count steps");
-        let result = host.one(insert(document));
+        let result = run(&mut host, Edition::Second, vec![insert(document)]).remove(0);
         let steps = document::steps::taken().expect("tests count steps") - before;
         let error = StatementResult::Failed(CommandError::KeyTooLong {
             namespace: places(),

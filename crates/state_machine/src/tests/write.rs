@@ -330,16 +330,7 @@ fn a_refused_document_leaves_nothing_behind() {
     host.one(insert(doc! { "_id": 2, "a": 2, "b": 1 }));
     assert_eq!(host.contents(), before);
     let long = "x".repeat(3000);
-    let result = host.one(insert(doc! { "_id": 3, "a": &long, "b": 3 }));
-    assert!(matches!(
-        result,
-        StatementResult::Failed(CommandError::KeyTooLong { .. })
-    ));
-    let result = host.one(insert(doc! { "_id": &long }));
-    assert!(matches!(
-        result,
-        StatementResult::Failed(CommandError::KeyTooLong { .. })
-    ));
+    host.one(insert(doc! { "_id": &long, "a": &long, "b": 1 }));
     assert_eq!(host.contents(), before);
 }
 

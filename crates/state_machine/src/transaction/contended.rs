@@ -6,6 +6,7 @@
 
 use bson::RawBson;
 use document::Edition;
+use document::collation::holds_strings;
 use query_language::filter::Filter;
 use storage_engine::StorageFault;
 
@@ -54,9 +55,13 @@ impl WriteCommand {
         let upsert = upsert.filter(|upsert| upsert.is_some());
         if multi && candidates.is_empty() && upsert.is_none() && self.terms.collations.is_empty() {
             let filter = Filter::parse_in(filter, &context).ok()?;
-            let mut ids = filter.exact_ids()?;
-            // An `_id` that is too long matches nothing in a filter, but is an error as a candidate.
-            ids.retain(|id| keyspace::document_key(0, *id).len() <= KEY_BYTES_MAX);
+            let ids = filter.exact_ids()?;
+            // These need a search: a collation may equate a string with others, and before the third
+            // edition a long `_id` is an error as a candidate.
+            let is_long = |id| keyspace::document_key(0, id).len() > KEY_BYTES_MAX;
+            if ids.iter().any(|id| holds_strings(*id) || is_long(*id)) {
+                return None;
+            }
             *candidates = ids.into_iter().map(RawBson::from).collect();
         }
         if candidates.len() < 2 {

@@ -306,7 +306,10 @@ fn document(bytes: &Slice) -> Option<RawDocumentBuf> {
 }
 
 fn created(collection: &CollectionEntry) -> KnownCollection {
-    let indexes = collection.indexes.iter().filter(|index| !index.is_id());
+    let indexes = collection
+        .indexes
+        .iter()
+        .filter(|index| !index.is_primary_key());
     KnownCollection::Created {
         options: collection.options.clone(),
         indexes: indexes.map(|index| index.spec.clone()).collect(),

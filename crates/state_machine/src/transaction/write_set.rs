@@ -4,7 +4,6 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bson::{RawBsonRef, RawDocumentBuf};
-use document::key_encoding;
 use query_language::filter::Filter;
 use query_language::update::{Update, UpdateContext};
 
@@ -202,22 +201,16 @@ fn changed(changes: &CollectionChanges) -> impl Iterator<Item = u64> {
         .filter_map(move |change| match change {
             DocumentChange::Insert(document) | DocumentChange::Replace(document) => {
                 let id = document.get("_id").ok().flatten()?;
-                Some(hashes.document(&encoded(id)))
+                Some(hashes.document(&keyspace::id_part_of(id)))
             }
             DocumentChange::Delete(id) => Some(hashes.document(id)),
         })
 }
 
-fn encoded(id: RawBsonRef<'_>) -> Vec<u8> {
-    let mut key = Vec::new();
-    key_encoding::encode(id, key_encoding::Direction::Ascending, &mut key);
-    key
-}
-
 pub(super) fn documents(write: &WriteCommand) -> Vec<u64> {
     let hashes = Hashes::of(&write.namespace);
     let mut documents = Vec::with_capacity(write.statements.len());
-    let mut add = |id: RawBsonRef<'_>| documents.push(hashes.document(&encoded(id)));
+    let mut add = |id: RawBsonRef<'_>| documents.push(hashes.document(&keyspace::id_part_of(id)));
     for (position, statement) in write.statements.iter().enumerate() {
         match &statement.operation {
             Operation::Insert { document } => {

@@ -1,11 +1,11 @@
-//! `$regexMatch $regexFind $regexFindAll`: regular expressions over a string, in linear time.
+//! `$regexMatch $regexFind $regexFindAll`: regular expressions over a string.
 
 use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef};
 use bson::{RawArrayBuf, RawDocumentBuf};
-use document::DocumentError;
 use document::raw::DocumentWriter;
+use document::{DocumentError, Edition};
 
 use super::named::{NamedParameters, Wording};
 use crate::expression::budget;
@@ -15,7 +15,7 @@ use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::{Computation, Value, is_nullish};
 use crate::interruption;
-use crate::pattern::Pattern;
+use crate::pattern::{Groups, Pattern};
 
 const REGEX: NamedParameters = NamedParameters {
     not_object: 51103,
@@ -42,6 +42,7 @@ struct Search {
     input: Expression,
     regex: Expression,
     options: Option<Expression>,
+    edition: Edition,
     /// Compiled once when pattern and options are constants.
     compiled: Option<Option<Pattern>>,
 }
@@ -84,6 +85,7 @@ fn parse(
         input: Expression::parse_in(arguments[0].expect("required"), scope)?,
         regex: Expression::parse_in(arguments[1].expect("required"), scope)?,
         options: options.transpose()?,
+        edition: scope.context().edition(),
         compiled: None,
     };
     let constant = |expression: &Expression| expression.as_constant().is_some();
@@ -140,7 +142,10 @@ impl Search {
             own_options
         };
         let compiled =
-            Pattern::compile_capturing(pattern, chosen).map_err(|error| match error.kind.code() {
+            Pattern::compile_capturing(pattern, chosen, self.edition).map_err(|error| match error
+                .kind
+                .code()
+            {
                 51091 => DocumentError::location(
                     51111,
                     format!("Invalid Regex in {name}: {}", error.message),
@@ -182,8 +187,8 @@ impl Compute for Search {
         let mut matches = pattern.captures(text);
         let mut position = Position::default();
         Ok(Some(match self.mode {
-            SearchMode::Whether => RawBson::Boolean(matches.next().is_some()),
-            SearchMode::First => match matches.next() {
+            SearchMode::Whether => RawBson::Boolean(matches.next().transpose()?.is_some()),
+            SearchMode::First => match matches.next().transpose()? {
                 Some(found) => RawBson::Document(shown(text, &found, &mut position)?),
                 None => RawBson::Null,
             },
@@ -191,7 +196,7 @@ impl Compute for Search {
                 let mut all = RawArrayBuf::new();
                 for found in matches {
                     interruption::count(pattern.groups())?;
-                    all.push(shown(text, &found, &mut position)?);
+                    all.push(shown(text, &found?, &mut position)?);
                     budget::check_bytes(all.as_bytes().len())?;
                 }
                 RawBson::Array(all)
@@ -221,11 +226,11 @@ impl Position {
 /// `{match, idx, captures}`; positions are code points.
 fn shown(
     text: &str,
-    found: &regex::bytes::Captures<'_>,
+    found: &Groups,
     position: &mut Position,
 ) -> Result<RawDocumentBuf, DocumentError> {
-    let part = |index: usize| found.get(index).and_then(|part| text.get(part.range()));
-    let begin = found.get(0).map_or(0, |whole| whole.start());
+    let part = |index: usize| found[index].clone().and_then(|part| text.get(part));
+    let begin = found[0].as_ref().map_or(0, |whole| whole.start);
     let position = position.advance(text, begin);
     let mut out = DocumentWriter::with_capacity(64);
     out.append("match", RawBsonRef::String(part(0).unwrap_or("")));

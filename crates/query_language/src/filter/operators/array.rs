@@ -35,7 +35,8 @@ pub(super) fn parse_elem_match(operand: &Operand<'_>) -> Result<Node, DocumentEr
     let RawBsonRef::Document(_) = operand.value else {
         return Err(DocumentError::bad_value("$elemMatch needs an Object"));
     };
-    let (condition, form) = parse::value_condition(operand.value, operand.collation)?;
+    let (condition, form) =
+        parse::value_condition(operand.value, operand.collation, operand.edition)?;
     Ok(Node::Test(
         operand.path.clone(),
         Box::new(ElemMatch { condition, form }),
@@ -61,12 +62,15 @@ pub(super) fn parse_all(operand: &Operand<'_>) -> Result<Node, DocumentError> {
                             value,
                             siblings: document,
                             collation: operand.collation,
+                            edition: operand.edition,
                         })?
                     }
                     _ => return Err(DocumentError::bad_value("no $ expressions in $all")),
                 }
             }
-            RawBsonRef::RegularExpression(_) => regular_expression(operand.path, value)?,
+            RawBsonRef::RegularExpression(_) => {
+                regular_expression(operand.path, value, operand.edition)?
+            }
             _ => {
                 let equality = comparison::equality(operand.path, value, operand.collation)?;
                 equalities.push(equality);

@@ -49,13 +49,14 @@ fn clauses(
 pub(super) fn parse_not(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     match operand.value {
         RawBsonRef::RegularExpression(_) => {
-            regular_expression(operand.path, operand.value).map(Node::not)
+            regular_expression(operand.path, operand.value, operand.edition).map(Node::not)
         }
         RawBsonRef::Document(conditions) if conditions.is_empty() => {
             Err(DocumentError::bad_value("$not cannot be empty"))
         }
         RawBsonRef::Document(conditions) => {
-            parse::field_operators(operand.path, conditions, operand.collation).map(Node::not)
+            parse::field_operators(operand.path, conditions, operand.collation, operand.edition)
+                .map(Node::not)
         }
         _ => Err(DocumentError::bad_value("$not needs a regex or a document")),
     }

@@ -47,6 +47,7 @@ pub(super) fn parse_in(operand: &Operand<'_>) -> Result<Node, DocumentError> {
                 patterns.push(Pattern::compile(
                     regex.pattern.as_str(),
                     regex.options.as_str(),
+                    operand.edition,
                 )?);
             }
             value => {

@@ -1,6 +1,7 @@
 //! `$regex` with `$options`, and regular expressions as values.
 
 use bson::raw::RawBsonRef;
+use document::Edition;
 use document::error::DocumentError;
 use document::path::{self, Path};
 
@@ -16,11 +17,12 @@ struct Matches(Pattern);
 pub(crate) fn regular_expression(
     path: &Path,
     value: RawBsonRef<'_>,
+    edition: Edition,
 ) -> Result<Node, DocumentError> {
     let RawBsonRef::RegularExpression(regex) = value else {
         return Err(DocumentError::bad_value("not a regex"));
     };
-    let pattern = Pattern::compile(regex.pattern.as_str(), regex.options.as_str())?;
+    let pattern = Pattern::compile(regex.pattern.as_str(), regex.options.as_str(), edition)?;
     Ok(Node::Test(path.clone(), Box::new(Matches(pattern))))
 }
 
@@ -41,7 +43,7 @@ pub(super) fn parse(operand: &Operand<'_>) -> Result<Node, DocumentError> {
         Some(RawBsonRef::String(options)) => options,
         Some(_) => return Err(DocumentError::bad_value("$options has to be a string")),
     };
-    let pattern = Pattern::compile(pattern, options)?;
+    let pattern = Pattern::compile(pattern, options, operand.edition)?;
     Ok(Node::Test(operand.path.clone(), Box::new(Matches(pattern))))
 }
 

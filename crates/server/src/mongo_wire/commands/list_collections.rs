@@ -49,7 +49,11 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         for (name, row) in own {
             let namespace = Namespace::new(request.database, name);
             let is_hidden = authorized_only && !visible.has_collection(&namespace);
-            if !is_hidden && filter.as_ref().is_none_or(|filter| filter.matches(&row)) {
+            if !is_hidden
+                && filter
+                    .as_ref()
+                    .map_or(Ok(true), |filter| filter.try_matches(&row))?
+            {
                 found.push(row);
             }
         }
@@ -58,7 +62,10 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             if authorized_only && !visible.has_collection(&collection.namespace) {
                 continue;
             }
-            if filter.as_ref().is_none_or(|filter| filter.matches(&row)) {
+            if filter
+                .as_ref()
+                .map_or(Ok(true), |filter| filter.try_matches(&row))?
+            {
                 found.push(row);
             }
         }

@@ -51,7 +51,10 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             }
             // The filter may ask for what is not shown.
             let whole = row(name, &size, false)?;
-            if filter.as_ref().is_none_or(|filter| filter.matches(&whole)) {
+            if filter
+                .as_ref()
+                .map_or(Ok(true), |filter| filter.try_matches(&whole))?
+            {
                 fields.push_document(&row(name, &size, name_only)?);
                 total += size.bytes;
             }

@@ -54,7 +54,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let specs = collection
             .ready_indexes()
             .map(|index| match storage_options::clustered_index(collection) {
-                Some(clustered) if index.is_id() => clustered,
+                Some(clustered) if index.is_primary_key() => clustered,
                 _ => shown(collection, index),
             })
             .collect();
@@ -65,7 +65,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 /// An index as it is listed. That of `_id` has the collation of its collection, as MongoDB shows it.
 pub(super) fn shown(collection: &CollectionEntry, index: &IndexEntry) -> RawDocumentBuf {
     let mut spec = index.spec.clone();
-    if spec.get_str("name").is_ok_and(|name| name == "_id_")
+    if index.is_id()
         && let Ok(collation) = collection.options.get_document("collation")
     {
         spec.append(cstr!("collation"), collation);

@@ -505,9 +505,8 @@ fn info<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
                 user.custom_data = None;
             }
             let mut shown = user.shown(credentials)?;
-            if filter
-                .as_ref()
-                .is_some_and(|filter| !filter.matches(&shown))
+            if let Some(filter) = &filter
+                && !filter.try_matches(&shown)?
             {
                 continue;
             }

@@ -334,7 +334,9 @@ fn rule<'s>(
             false => return Ok(None),
         },
         "pattern" => match value {
-            RawBsonRef::String(pattern) => Rule::Pattern(Pattern::compile(pattern, "")?),
+            RawBsonRef::String(pattern) => {
+                Rule::Pattern(Pattern::compile(pattern, "", place.edition)?)
+            }
             _ => return mismatch(keyword, "a string"),
         },
         "maximum" => Rule::Maximum {
@@ -483,7 +485,7 @@ fn properties(schema: &RawDocument, place: SchemaPlace) -> Result<Properties, Do
         .flat_map(raw::elements)
     {
         let schema = sub_schema("patternProperties", field.value(), place)?;
-        patterns.push((Pattern::compile(field.name, "")?, schema));
+        patterns.push((Pattern::compile(field.name, "", place.edition)?, schema));
     }
     let additional = match schema.get("additionalProperties").ok().flatten() {
         None | Some(RawBsonRef::Boolean(true)) => Some(Schema { rules: Vec::new() }),

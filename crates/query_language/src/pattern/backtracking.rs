@@ -1,0 +1,142 @@
+//! Patterns that need backtracking, on `fancy-regex`, in bounded and metered time.
+//!
+//! The library counts backtracks only, fixes their limit when a pattern is compiled, and does not
+//! report how many a search took. So [`super::rewrite`] makes every iteration of a repetition
+//! backtrack once, which bounds the work between two backtracks by the size of the pattern; and a
+//! search is tried with growing limits, each charged in advance. The attempts that are cut short add
+//! a third to the last one at most.
+
+use std::sync::OnceLock;
+
+use document::{DocumentError, work};
+use fancy_regex::{CompileError, Error, Regex, RegexBuilder, RuntimeError};
+
+use super::cost::Cost;
+use super::rewrite::Rewritten;
+use super::{Groups, PROGRAM_BYTES_MAX};
+use crate::interruption;
+
+/// The backtracks that each attempt may take.
+const LIMITS: [usize; 8] = [
+    1 << 7,
+    1 << 10,
+    1 << 12,
+    1 << 14,
+    1 << 16,
+    1 << 18,
+    1 << 20,
+    1 << 22,
+];
+/// Steps of one attempt, at most. All attempts together stay below [`work::BASE_STEPS`].
+const ATTEMPT_STEPS_MAX: usize = 1 << 23;
+/// Text that a back-reference compares in one step, with and without regard to case.
+const COMPARED_BYTES_PER_STEP: usize = 16 << 10;
+const FOLDED_BYTES_PER_STEP: usize = 1 << 10;
+
+/// A compiled pattern.
+#[derive(Debug, Clone)]
+pub(super) struct Backtracking {
+    source: String,
+    groups: usize,
+    /// One program for each of the [`LIMITS`], compiled when it is first needed.
+    programs: [OnceLock<Result<Regex, Error>>; LIMITS.len()],
+    cost: Cost,
+    back_references: usize,
+}
+
+impl Backtracking {
+    /// `flags` are any of `i m s`. Fails with the reason why the pattern is invalid.
+    pub fn new(rewritten: Rewritten, flags: &str, cost: Cost) -> Result<Backtracking, String> {
+        let mut pattern = Backtracking {
+            source: match flags {
+                "" => rewritten.text,
+                _ => format!("(?{flags}){}", rewritten.text),
+            },
+            groups: 0,
+            programs: Default::default(),
+            cost,
+            back_references: rewritten.back_references,
+        };
+        pattern.groups = pattern.program(0).map_err(explained)?.captures_len();
+        Ok(pattern)
+    }
+
+    /// Steps for compiling all programs. They do not depend on which ones a search has needed.
+    pub fn compile_steps(cost: Cost) -> usize {
+        LIMITS.len() * cost.compile_steps()
+    }
+
+    /// How many groups capture, the whole match included.
+    pub fn groups(&self) -> usize {
+        self.groups
+    }
+
+    /// The first match that starts at byte `start` or later.
+    pub fn find(&self, text: &str, start: usize) -> Result<Option<Groups>, DocumentError> {
+        let steps_per_backtrack = self.steps_per_backtrack(text.len());
+        for (attempt, limit) in LIMITS.into_iter().enumerate() {
+            let steps = limit.saturating_mul(steps_per_backtrack);
+            if steps > ATTEMPT_STEPS_MAX {
+                break;
+            }
+            work::charge_steps(steps)?;
+            interruption::count(steps)?;
+            let program = self
+                .program(attempt)
+                .expect("it compiled with another limit");
+            match program.captures_from_pos(text, start) {
+                Ok(found) => {
+                    return Ok(
+                        found.map(|found| found.iter().map(|group| Some(group?.range())).collect())
+                    );
+                }
+                Err(Error::RuntimeError(RuntimeError::BacktrackLimitExceeded)) => {}
+                // The stack is full, which a higher limit does not change.
+                Err(_) => break,
+            }
+        }
+        Err(limit_exceeded())
+    }
+
+    fn steps_per_backtrack(&self, text_bytes: usize) -> usize {
+        let compared_bytes = if self.cost.ignores_case() {
+            FOLDED_BYTES_PER_STEP
+        } else {
+            COMPARED_BYTES_PER_STEP
+        };
+        self.cost.backtrack_steps() + self.back_references * text_bytes / compared_bytes
+    }
+
+    fn program(&self, attempt: usize) -> Result<&Regex, &Error> {
+        let compile = || {
+            RegexBuilder::new(&self.source)
+                .backtrack_limit(LIMITS[attempt])
+                .delegate_size_limit(PROGRAM_BYTES_MAX)
+                .build()
+        };
+        self.programs[attempt].get_or_init(compile).as_ref()
+    }
+}
+
+/// MongoDB's code for a search that PCRE gave up.
+fn limit_exceeded() -> DocumentError {
+    DocumentError::location(
+        51156,
+        "Error occurred while executing the regular expression: match limit exceeded; simplify the pattern, \
+         or avoid look-around, back-references, atomic groups and possessive quantifiers on long strings",
+    )
+}
+
+fn explained(error: &Error) -> String {
+    match error {
+        // Its position is in the rewritten pattern.
+        Error::ParseError(_, error) => error.to_string(),
+        Error::CompileError(error) => match **error {
+            CompileError::LookBehindNotConst | CompileError::VariableLookBehindRequiresFeature => {
+                "lookbehind assertion is not fixed length".to_owned()
+            }
+            _ => error.to_string(),
+        },
+        other => other.to_string(),
+    }
+}

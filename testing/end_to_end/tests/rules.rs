@@ -184,7 +184,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
     ),
     (
         "query_language",
-        &["base64", "bson", "jiff", "libm", "num-bigint", "regex"],
+        &["base64", "bson", "fancy-regex", "jiff", "libm", "num-bigint", "regex"],
     ),
     (
         "write_ahead_log",
@@ -197,6 +197,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "thiserror",
             "parking_lot",
             "md-5",
+            "sha2",
             "crc32c",
             "lz4_flex",
         ],

@@ -112,5 +112,5 @@ impl<'a> OperationContext<'a> {
 /// What the expressions of a query may know: the time, and random numbers seeded by `unique`.
 pub fn query_context(now_ms: i64, unique: ObjectId) -> Context {
     let mix = |seed: u64, byte: &u8| seed << 5 ^ seed >> 59 ^ u64::from(*byte);
-    Context::at(now_ms, unique.bytes().iter().fold(0, mix))
+    Context::at(now_ms, unique.bytes().iter().fold(0, mix)).with_strict_syntax(true)
 }

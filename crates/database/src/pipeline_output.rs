@@ -136,7 +136,7 @@ fn parse_out(database: &str, value: bson::raw::RawBsonRef<'_>) -> Result<Namespa
     use bson::raw::RawBsonRef;
     let RawBsonRef::Document(given) = value else {
         return match value {
-            RawBsonRef::String(name) => checked(Namespace::new(database, name)),
+            RawBsonRef::String(name) => checked(Namespace::new(database, name), OUT),
             other => Err(Error::numbered(
                 16990,
                 format!(
@@ -147,35 +147,49 @@ fn parse_out(database: &str, value: bson::raw::RawBsonRef<'_>) -> Result<Namespa
         };
     };
     let (mut into, mut collection) = (database, None);
-    for element in given {
-        let (name, value) = element?;
-        match name.as_str() {
-            "db" => into = values::string("$out.db", value)?,
-            "coll" => collection = Some(values::string("$out.coll", value)?),
-            "timeseries" => return Err(values::not_supported("option 'timeseries' of $out").into()),
-            other => return Err(values::unknown_field("$out", other).into()),
+    for element in values::given(given, &["timeseries"]) {
+        match element? {
+            (name @ ("db" | "coll"), value) if values::is_absent(value) => {
+                return Err(values::missing_field("$out", name).into());
+            }
+            ("db", value) => into = values::string("$out.db", value)?,
+            ("coll", value) => collection = Some(values::string("$out.coll", value)?),
+            ("timeseries", _) => {
+                return Err(values::not_supported("option 'timeseries' of $out").into());
+            }
+            (other, _) => return Err(values::unknown_field("$out", other).into()),
         }
     }
     let collection = collection.ok_or_else(|| values::missing_field("$out", "coll"))?;
-    checked(Namespace::new(into, collection))
+    checked(Namespace::new(into, collection), OUT)
 }
 
+/// The error codes that a stage rejects its target with.
+#[derive(Clone, Copy)]
+struct TargetErrors {
+    /// The name contains `$`.
+    reserved_character: i32,
+    system_collection: i32,
+}
+
+const OUT: TargetErrors = TargetErrors {
+    reserved_character: 20,
+    system_collection: 17385,
+};
+
 /// A name that can be written to.
-fn checked(namespace: Namespace) -> Result<Namespace, Error> {
-    if namespace.collection.is_empty() {
-        return Err(CommandError::InvalidNamespace {
-            namespace,
-            reason: "the collection name is empty",
+fn checked(namespace: Namespace, errors: TargetErrors) -> Result<Namespace, Error> {
+    let code = match namespace.collection.as_str() {
+        "" => {
+            let reason = "the collection name is empty";
+            return Err(CommandError::InvalidNamespace { namespace, reason }.into());
         }
-        .into());
-    }
-    if namespace.collection.starts_with("system.") {
-        return Err(Error::numbered(
-            17385,
-            format!("Can't write the results of a pipeline to '{namespace}'"),
-        ));
-    }
-    Ok(namespace)
+        name if name.starts_with("system.") => errors.system_collection,
+        name if name.contains('$') => errors.reserved_character,
+        _ => return Ok(namespace),
+    };
+    let message = format!("Can't write the results of a pipeline to '{namespace}'");
+    Err(Error::numbered(code, message))
 }
 
 /// Writes what the other stages of a pipeline over `source` give, as of the snapshot that is handed

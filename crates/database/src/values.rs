@@ -114,6 +114,13 @@ pub fn boolean(field: &str, value: RawBsonRef<'_>) -> Result<bool, DocumentError
     }
 }
 
+/// A boolean, for the options that MongoDB accepts no number for.
+pub fn strict_boolean(field: &str, value: RawBsonRef<'_>) -> Result<bool, DocumentError> {
+    value
+        .as_bool()
+        .ok_or_else(|| wrong_type(field, value, "bool"))
+}
+
 /// A string or symbol.
 pub fn string<'a>(field: &str, value: RawBsonRef<'a>) -> Result<&'a str, DocumentError> {
     match value {

@@ -138,6 +138,8 @@ pub(crate) fn behind_view(
         }
         // A view compares as it says itself, whatever the collection behind it says.
         request.context = in_collation_of(state, &request.namespace, request.context);
+        // The view may have been defined by an earlier release.
+        request.context = request.context.with_strict_syntax(false);
         request.namespace = namespace;
         request.pipeline = pipeline;
     }

@@ -45,7 +45,7 @@ fn what_cannot_be_applied_is_never_proposed() {
         (in_member, 224),
         (
             statement(doc! {}, doc! { "$rename": { "a": "b\0c" } }),
-            16411,
+            9_867_600,
         ),
         (statement(doc! {}, doc! { "$set": { &deep: 1 } }), 15),
         (statement(doc! {}, doc! { "$unset": { &deep: 1 } }), 15),

@@ -10,7 +10,7 @@ use crate::interruption;
 const PATH_NAMES_MAX: usize = 200;
 
 /// What a path used outside of filters must look like.
-pub(crate) fn check_path(path: &str) -> Result<(), DocumentError> {
+pub fn check_path(path: &str) -> Result<(), DocumentError> {
     check_field_name(path)?;
     check_names(path)
 }
@@ -22,6 +22,18 @@ pub(crate) fn check_path_in(path: &str, edition: Edition) -> Result<(), Document
         Edition::First => check_names(path),
         Edition::Second | Edition::Third => check_path(path),
     }
+}
+
+/// Checks a single field name.
+pub(crate) fn check_name(name: &str) -> Result<(), DocumentError> {
+    let (code, problem) = match name {
+        "" => (15998, "be empty strings"),
+        _ if name.starts_with('$') => (16410, "start with '$'"),
+        _ if name.contains('.') => (16412, "contain '.'"),
+        _ => return Ok(()),
+    };
+    let message = format!("FieldPath field names may not {problem}.");
+    Err(DocumentError::location(code, message))
 }
 
 fn check_names(path: &str) -> Result<(), DocumentError> {

@@ -20,6 +20,7 @@
 mod accumulators;
 pub mod aggregation;
 mod assignments;
+pub mod coercion;
 pub mod context;
 pub mod expression;
 mod field_list;
@@ -42,4 +43,5 @@ pub mod update;
 mod vocabulary;
 
 pub use crate::context::{Comparison, Context};
+pub use crate::field_path::check_path;
 pub use crate::vocabulary::Vocabulary;

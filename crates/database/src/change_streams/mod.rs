@@ -52,7 +52,10 @@ pub fn options<'a>(pipeline: &[&'a RawDocument]) -> Result<Option<&'a RawDocumen
             ));
         }
         if name == STAGE {
-            return Ok(Some(values::document(STAGE, value)?));
+            let options = values::document(STAGE, value);
+            return options
+                .map(Some)
+                .map_err(|error| Error::numbered(6_188_500, error.message));
         }
     }
     Ok(None)

@@ -120,7 +120,7 @@ impl StreamOptions {
             match name {
                 "fullDocument" => options.full_document = full_document(value)?,
                 "fullDocumentBeforeChange" => options.before_change = before_change(value)?,
-                "showExpandedEvents" => options.is_expanded = values::boolean(name, value)?,
+                "showExpandedEvents" => options.is_expanded = values::strict_boolean(name, value)?,
                 "allChangesForCluster" if values::boolean(name, value)? => {
                     if !is_admin || collection.is_some() {
                         return Err(Error::invalid_options(
@@ -130,7 +130,7 @@ impl StreamOptions {
                     options.scope = Scope::Cluster;
                 }
                 "resumeAfter" | "startAfter" => {
-                    let token = Token::parse(values::document(name, value)?)?;
+                    let token = Token::parse(token_document(name, value)?)?;
                     if name == "resumeAfter" && token.is_invalidation {
                         return Err(ErrorKind::InvalidResumeToken("Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification: use 'startAfter'").into());
                     }
@@ -183,12 +183,33 @@ impl StreamOptions {
 const OPTIONAL: &[&str] = &[
     "fullDocument",
     "fullDocumentBeforeChange",
-    "showExpandedEvents",
     "allChangesForCluster",
     "resumeAfter",
     "startAfter",
     "startAtOperationTime",
 ];
+
+/// Tells a malformed resume token from one that another system issued.
+fn token_document<'a>(name: &str, value: RawBsonRef<'a>) -> Result<&'a RawDocument, Error> {
+    let token = values::document(name, value)?;
+    let is_hexadecimal = |data: &str| {
+        data.len().is_multiple_of(2) && data.bytes().all(|digit| digit.is_ascii_hexdigit())
+    };
+    let has_bad_type_bits = token
+        .get("_typeBits")?
+        .is_some_and(|bits| bits.as_binary().is_none());
+    let (code, problem) = match token.get_str("_data") {
+        Err(_) => (40647, "_data must be a string"),
+        Ok(_) if has_bad_type_bits => (40648, "_typeBits must be binary data"),
+        Ok("") => (40649, "_data is empty"),
+        Ok(data) if !is_hexadecimal(data) => (9, "_data is not hexadecimal"),
+        Ok(_) => return Ok(token),
+    };
+    Err(Error::numbered(
+        code,
+        format!("Bad resume token: {problem}"),
+    ))
+}
 
 fn full_document(value: RawBsonRef<'_>) -> Result<Image, Error> {
     match values::string("$changeStream.fullDocument", value)? {

@@ -3,15 +3,19 @@
 use bson::raw::{CString, RawBson, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 use document::path::Path;
-use document::validate::check_field_name;
 use document::{Collation, DocumentError};
 use query::write::{BulkStatement, StatementOutcome, UpdateStatement};
-use query_language::Context;
 use query_language::update::Update;
+use query_language::{Context, check_path};
 use state_machine::{CommandError, IndexEntry, Namespace, Snapshot};
 
-use super::{Effects, checked};
+use super::{Effects, TargetErrors, checked};
 use crate::{Error, Runtime, values};
+
+const MERGE: TargetErrors = TargetErrors {
+    reserved_character: 73,
+    system_collection: 31319,
+};
 
 #[derive(Clone, Copy, PartialEq)]
 enum WhenMatched {
@@ -56,25 +60,23 @@ impl Merge {
         };
         let given = match value {
             RawBsonRef::String(name) => {
-                merge.into = checked(Namespace::new(database, name))?;
+                merge.into = checked(Namespace::new(database, name), MERGE)?;
                 return Ok(merge);
             }
             RawBsonRef::Document(given) => given,
             other => {
-                return Err(Error::numbered(
-                    51182,
-                    format!(
-                        "$merge only supports a string or object argument, not {}",
-                        values::type_name(other)
-                    ),
-                ));
+                return Err(DocumentError::type_mismatch(format!(
+                    "$merge requires a string or object argument, but found {}",
+                    values::type_name(other)
+                ))
+                .into());
             }
         };
         let mut has_variables = false;
-        for element in given {
+        for element in values::given(given, &["let", "whenNotMatched"]) {
             let (name, value) = element?;
-            match name.as_str() {
-                "into" => merge.into = checked(target(database, value)?)?,
+            match name {
+                "into" => merge.into = checked(target(database, value)?, MERGE)?,
                 "on" => merge.on = fields(value)?,
                 "let" => {
                     let mut variables = values::document("$merge.let", value)?.to_owned();
@@ -127,12 +129,8 @@ impl Merge {
             RawBsonRef::String("keepExisting") => WhenMatched::Keep,
             RawBsonRef::String("merge") => WhenMatched::Merge,
             RawBsonRef::String("fail") => WhenMatched::Fail,
-            _ => {
-                return Err(DocumentError::bad_value(
-                    "Enumeration value for field '$merge.whenMatched' is not a valid value.",
-                )
-                .into());
-            }
+            RawBsonRef::String(other) => return Err(unknown_mode("whenMatched", other)),
+            other => return Err(wrong_type(51191, "whenMatched", "an array", other)),
         };
         Ok(())
     }
@@ -148,7 +146,7 @@ impl Merge {
         );
         if nothing {
             return Err(Error::numbered(
-                51189,
+                51181,
                 "Combination of $merge modes 'whenMatched' and 'whenNotMatched' is not supported",
             ));
         }
@@ -312,32 +310,58 @@ impl Merge {
 }
 
 fn when_not_matched(value: RawBsonRef<'_>) -> Result<WhenNotMatched, Error> {
-    match value {
-        RawBsonRef::String("insert") => Ok(WhenNotMatched::Insert),
-        RawBsonRef::String("discard") => Ok(WhenNotMatched::Discard),
-        RawBsonRef::String("fail") => Ok(WhenNotMatched::Fail),
-        _ => Err(DocumentError::bad_value(
-            "Enumeration value for field '$merge.whenNotMatched' is not a valid value.",
-        )
-        .into()),
+    match values::string("$merge.whenNotMatched", value)? {
+        "insert" => Ok(WhenNotMatched::Insert),
+        "discard" => Ok(WhenNotMatched::Discard),
+        "fail" => Ok(WhenNotMatched::Fail),
+        other => Err(unknown_mode("whenNotMatched", other)),
     }
 }
 
+fn unknown_mode(field: &str, mode: &str) -> Error {
+    let message = format!("Enumeration value '{mode}' for field '{field}' is not a valid value.");
+    DocumentError::bad_value(message).into()
+}
+
+/// The error for an option that is neither a string nor of its `other_type`.
+fn wrong_type(code: i32, field: &str, other_type: &str, found: RawBsonRef<'_>) -> Error {
+    let found = values::type_name(found);
+    Error::numbered(
+        code,
+        format!(
+            "$merge '{field}' field must be either a string or {other_type}, but found {found}"
+        ),
+    )
+}
+
 fn target(database: &str, value: RawBsonRef<'_>) -> Result<Namespace, Error> {
-    let RawBsonRef::Document(given) = value else {
-        return Ok(Namespace::new(
-            database,
-            values::string("$merge.into", value)?,
-        ));
+    let given = match value {
+        RawBsonRef::String("") => {
+            return Err(Error::numbered(
+                5_786_800,
+                "$merge 'into' field cannot be an empty string",
+            ));
+        }
+        RawBsonRef::String(name) => return Ok(Namespace::new(database, name)),
+        RawBsonRef::Document(given) => given,
+        other => return Err(wrong_type(51178, "into", "an object", other)),
     };
     let mut into = Namespace::new(database, "");
-    for element in given {
-        let (name, value) = element?;
-        match name.as_str() {
-            "db" => into.database = values::string("$merge.into.db", value)?.to_owned(),
-            "coll" => into.collection = values::string("$merge.into.coll", value)?.to_owned(),
-            other => return Err(values::unknown_field("$merge.into", other).into()),
+    for element in values::given(given, &["db", "coll"]) {
+        match element? {
+            ("db", RawBsonRef::String("")) => {}
+            ("db", value) => into.database = values::string("$merge.into.db", value)?.to_owned(),
+            ("coll", value) => {
+                into.collection = values::string("$merge.into.coll", value)?.to_owned()
+            }
+            (other, _) => return Err(values::unknown_field("$merge.into", other).into()),
         }
+    }
+    if into.collection.is_empty() {
+        return Err(Error::numbered(
+            5_786_801,
+            "$merge 'into' field must specify a 'coll' that is not empty, null or undefined",
+        ));
     }
     Ok(into)
 }
@@ -363,18 +387,10 @@ fn fields(value: RawBsonRef<'_>) -> Result<Vec<String>, Error> {
                 names.push(name.to_owned());
             }
         }
-        other => {
-            return Err(Error::numbered(
-                51186,
-                format!(
-                    "$merge 'on' field must be either a string or an array of strings, but found {}",
-                    values::type_name(other)
-                ),
-            ));
-        }
+        other => return Err(wrong_type(51186, "on", "an array of strings", other)),
     }
     for name in &names {
-        check_field_name(name)?;
+        check_path(name)?;
     }
     match names.is_empty() {
         true => Err(Error::numbered(

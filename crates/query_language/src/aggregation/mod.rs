@@ -24,4 +24,5 @@ pub use foreign_reads::{foreign_reads, reads_only_input};
 pub use leading::LeadingFind;
 pub use pipeline::{Pipeline, STAGES_MAX};
 pub use stage::CountShape;
+pub use stages::placement::needs_database;
 pub(crate) use stages::stage_names;

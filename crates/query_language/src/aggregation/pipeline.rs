@@ -48,7 +48,7 @@ impl Pipeline {
                     "Each element of the 'pipeline' array must be an object",
                 ));
             };
-            let stage = stages::parse(stage, &inner)?;
+            let stage = stages::parse(stage, position == 0, &inner)?;
             inner = stage.context_behind(inner, parsed.is_empty())?;
             if stage.makes_documents() && !parsed.is_empty() {
                 return Err(DocumentError::location(

@@ -38,6 +38,7 @@ pub struct Context {
     stop: Option<StopSignal>,
     /// Stages that what is parsed stands behind or in.
     stages_around: usize,
+    is_strict: bool,
 }
 
 /// Documents flowing between stages.
@@ -91,6 +92,18 @@ impl Context {
     pub fn in_edition(mut self, edition: Edition) -> Context {
         self.comparison = self.comparison.in_edition(edition);
         self
+    }
+
+    /// Whether to reject syntax that MongoDB rejects and earlier releases accepted. Off by default,
+    /// because log entries, validators, views and partial filters may contain such syntax.
+    pub fn with_strict_syntax(mut self, is_strict: bool) -> Context {
+        self.is_strict = is_strict;
+        self
+    }
+
+    /// See [`Context::with_strict_syntax`].
+    pub(crate) fn is_strict(&self) -> bool {
+        self.is_strict
     }
 
     /// The collation of comparisons; `None` compares bytes.

@@ -8,7 +8,7 @@ use document::{DocumentError, Edition, display, work};
 use super::scope::Scope;
 use super::tree::{Expression, Node, follow};
 use super::value::Value;
-use crate::field_path::check_path_in;
+use crate::field_path::{check_name, check_path_in};
 use crate::interruption;
 
 impl Expression {
@@ -60,6 +60,10 @@ fn folded(items: Vec<Expression>) -> Node {
 fn parse_object(document: &RawDocument, scope: &Scope<'_>) -> Result<Node, DocumentError> {
     let mut fields = Vec::new();
     for field in elements(document) {
+        let is_late_operator = !fields.is_empty() && field.name.starts_with('$');
+        if is_late_operator || field.name.is_empty() && scope.context().is_strict() {
+            check_name(field.name)?;
+        }
         if field.name.starts_with('$') {
             if elements(document).count() != 1 {
                 return Err(DocumentError::location(

@@ -1,11 +1,12 @@
 //! `$slice` and `$elemMatch` in projections of `find`: a part of an array.
 
 use bson::RawDocumentBuf;
-use bson::raw::{RawBsonRef, RawDocument};
+use bson::raw::RawBsonRef;
 use document::number::Numeric;
-use document::raw::{self, DocumentWriter, Element, elements};
+use document::raw::{self, DocumentWriter, Element};
 use document::{DocumentError, display};
 
+use crate::coercion;
 use crate::context::Context;
 use crate::filter::Filter;
 
@@ -22,66 +23,52 @@ pub(super) enum ArrayOperator {
     ElementMatch(Filter),
 }
 
-/// Parses `{$slice: ...}` or `{$elemMatch: ...}`; `None` for other documents.
-pub(super) fn parse(
-    specification: &RawDocument,
+/// Parses the argument of `$elemMatch` at `path`.
+pub(super) fn parse_element_match(
+    path: &str,
+    argument: RawBsonRef<'_>,
     context: &Context,
-) -> Result<Option<ArrayOperator>, DocumentError> {
-    let mut clauses = elements(specification);
-    let (Some(clause), None) = (clauses.next(), clauses.next()) else {
-        return Ok(None);
-    };
-    match clause.name {
-        "$slice" => parse_slice(clause.value()).map(Some),
-        "$elemMatch" => {
-            let mut writer = DocumentWriter::with_capacity(64);
-            let begun = writer.begin_document(MEMBER);
-            writer.append("$elemMatch", clause.value());
-            writer.end(begun);
-            // It compares as the query does, and knows nothing else.
-            let context = Context::none().with_collation(context.collation().cloned());
-            let filter = Filter::parse_in(&writer.finish(), &context)?;
-            filter.check_no_text()?;
-            Ok(Some(ArrayOperator::ElementMatch(filter)))
-        }
-        _ => Ok(None),
+) -> Result<ArrayOperator, DocumentError> {
+    if argument.as_document().is_none() {
+        let found = display::type_name(argument.element_type());
+        return Err(DocumentError::location(
+            31274,
+            format!("elemMatch: Invalid argument, object required, but got {found}"),
+        ));
     }
+    if path.contains('.') {
+        return Err(DocumentError::location(
+            31275,
+            "Cannot use $elemMatch projection on a nested field.",
+        ));
+    }
+    let mut writer = DocumentWriter::with_capacity(64);
+    let begun = writer.begin_document(MEMBER);
+    writer.append("$elemMatch", argument);
+    writer.end(begun);
+    // It compares as the query does, and knows nothing else.
+    let context = Context::none().with_collation(context.collation().cloned());
+    let filter = Filter::parse_in(&writer.finish(), &context)?;
+    filter.check_no_text()?;
+    Ok(ArrayOperator::ElementMatch(filter))
 }
 
-fn parse_slice(argument: RawBsonRef<'_>) -> Result<ArrayOperator, DocumentError> {
-    let number = |value: RawBsonRef<'_>| Numeric::of(value).map(|number| number.as_double() as i64);
-    if let Some(count) = number(argument) {
-        let magnitude = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-        return Ok(ArrayOperator::Slice {
-            skip: count.min(0),
-            limit: magnitude,
-        });
-    }
-    let RawBsonRef::Array(pair) = argument else {
-        return Err(DocumentError::location(
-            28667,
-            format!(
-                "Invalid $slice syntax. The given syntax {{ $slice: {} }} did not match the find() syntax because :: \
-                 Location31273: $slice only supports numbers and [skip, limit] arrays",
-                display::value(argument)
-            ),
-        ));
+/// Parses a count or `[skip, limit]`. `None` for any other argument, which belongs to the
+/// expression `$slice`.
+pub(super) fn parse_slice(argument: RawBsonRef<'_>) -> Option<ArrayOperator> {
+    let number = |value: RawBsonRef<'_>| Numeric::of(value).map(coercion::to_integer);
+    let (skip, limit) = match number(argument) {
+        Some(count) => (count.min(0), count),
+        None => match raw::members(argument.as_array()?)
+            .map(number)
+            .collect::<Vec<_>>()[..]
+        {
+            [Some(skip), Some(limit @ 1..)] => (skip, limit),
+            _ => return None,
+        },
     };
-    let numbers: Vec<Option<i64>> = raw::members(pair).map(number).collect();
-    match numbers[..] {
-        [Some(skip), Some(limit)] if limit > 0 => Ok(ArrayOperator::Slice {
-            skip,
-            limit: usize::try_from(limit).unwrap_or(usize::MAX),
-        }),
-        [Some(_), Some(_)] => Err(DocumentError::location(
-            31274,
-            "The limit of $slice must be positive",
-        )),
-        _ => Err(DocumentError::location(
-            31272,
-            "$slice array argument should be of form [skip, limit]",
-        )),
-    }
+    let limit = usize::try_from(limit.unsigned_abs()).unwrap_or(usize::MAX);
+    Some(ArrayOperator::Slice { skip, limit })
 }
 
 impl ArrayOperator {

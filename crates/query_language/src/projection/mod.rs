@@ -26,7 +26,7 @@ use crate::expression::Expression;
 use crate::field_list::FieldList;
 use crate::filter::Filter;
 use array_operators::ArrayOperator;
-pub(crate) use parse::{Dialect, PathSpecification, specified};
+pub(crate) use parse::{Dialect, PathSpecification, computed, specified};
 pub use top_level::TopLevelFields;
 
 /// A parsed projection.

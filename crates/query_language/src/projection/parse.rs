@@ -11,7 +11,7 @@ use super::array_operators::{self, ArrayOperator};
 use super::{Fields, Mode, Node, Projection};
 use crate::assignments::Assignments;
 use crate::context::Context;
-use crate::expression::Expression;
+use crate::expression::{Expression, operator_names};
 use crate::field_path::check_path;
 
 /// What a specification says of one path.
@@ -23,7 +23,7 @@ pub(crate) enum PathSpecification {
     Operator(ArrayOperatorSpecification),
     /// A literal or an expression.
     Computed(RawBson),
-    /// `$meta` of `find`, which says nothing of other fields.
+    /// `$meta`, which is allowed in both modes.
     Meta(RawBson),
 }
 
@@ -46,6 +46,17 @@ pub(crate) fn specified(
 ) -> Result<Vec<(String, PathSpecification)>, DocumentError> {
     let mut paths = Vec::new();
     flatten(specification, (dialect, context), "", &mut paths)?;
+    let is_exclusion = |(path, said): &(String, PathSpecification)| {
+        path != "_id" && matches!(said, PathSpecification::Exclude)
+    };
+    // Unlike in `find`, `$meta` alone makes `$project` an inclusion.
+    if dialect == Dialect::Pipeline && !paths.iter().any(is_exclusion) {
+        for (_, said) in &mut paths {
+            if let PathSpecification::Meta(expression) = said {
+                *said = PathSpecification::Computed(expression.clone());
+            }
+        }
+    }
     Ok(paths)
 }
 
@@ -61,13 +72,14 @@ fn flatten(
             prefix => format!("{prefix}.{}", field.name),
         };
         work::hold(path.len())?;
-        if let (Some(array), Dialect::Find) = (path.strip_suffix(".$"), dialect) {
+        if let Some(array) = path.strip_suffix(".$") {
+            check_positional(field.value(), dialect)?;
             check_path(array)?;
             let operator = ArrayOperatorSpecification(ArrayOperator::Positional);
             paths.push((array.to_owned(), PathSpecification::Operator(operator)));
             continue;
         }
-        if dialect == Dialect::Find && path.contains(".$.") {
+        if path.contains(".$.") {
             return Err(DocumentError::location(
                 31394,
                 "As of 4.4, it's illegal to specify positional operator in the middle of a path.Positional projection may \
@@ -88,13 +100,9 @@ fn flatten(
                         ),
                     ));
                 }
-                Some(first) if first.name.starts_with('$') => match dialect {
-                    Dialect::Find if first.name == "$meta" => {
-                        PathSpecification::Meta(raw::owned(value))
-                    }
-                    Dialect::Find => operator(nested, value, context)?,
-                    Dialect::Pipeline => PathSpecification::Computed(raw::owned(value)),
-                },
+                Some(first) if first.name.starts_with('$') => {
+                    operator(&path, nested, dialect, context)?
+                }
                 Some(_) => {
                     flatten(nested, (dialect, context), &path, paths)?;
                     continue;
@@ -111,16 +119,103 @@ fn flatten(
     Ok(())
 }
 
+fn check_positional(value: RawBsonRef<'_>, dialect: Dialect) -> Result<(), DocumentError> {
+    let (code, place) = match (value, Numeric::of(value).map(Numeric::is_zero)) {
+        (RawBsonRef::Document(_), _) => (31271, "with an expression or sub object"),
+        (RawBsonRef::Boolean(false), _) | (_, Some(true)) => (31395, "with exclusion"),
+        (RawBsonRef::Boolean(true), _) | (_, Some(false)) => match dialect {
+            Dialect::Find => return Ok(()),
+            Dialect::Pipeline => (31324, "in an aggregation projection"),
+        },
+        (_, None) => (31308, "with a literal"),
+    };
+    let message = format!("positional projection cannot be used {place}");
+    Err(DocumentError::location(code, message))
+}
+
+/// `{$operator: argument}` at `path`.
 fn operator(
+    path: &str,
     specification: &RawDocument,
-    value: RawBsonRef<'_>,
+    dialect: Dialect,
     context: &Context,
 ) -> Result<PathSpecification, DocumentError> {
-    Ok(match array_operators::parse(specification, context) {
-        Ok(Some(operator)) => PathSpecification::Operator(ArrayOperatorSpecification(operator)),
-        Ok(None) => PathSpecification::Computed(raw::owned(value)),
-        Err(error) => return Err(error),
+    let mut clauses = raw::elements(specification);
+    let (Some(clause), None) = (clauses.next(), clauses.next()) else {
+        return Err(DocumentError::location(
+            16410,
+            "FieldPath field names may not start with '$'. Consider using $getField or $setField.",
+        ));
+    };
+    let array_operator = match (clause.name, dialect) {
+        ("$slice", Dialect::Find) => array_operators::parse_slice(clause.value()),
+        ("$elemMatch", Dialect::Find) => Some(array_operators::parse_element_match(
+            path,
+            clause.value(),
+            context,
+        )?),
+        _ => None,
+    };
+    let expression = || raw::owned(RawBsonRef::Document(specification));
+    Ok(match array_operator {
+        Some(operator) => PathSpecification::Operator(ArrayOperatorSpecification(operator)),
+        None if clause.name == "$meta" => PathSpecification::Meta(expression()),
+        None => PathSpecification::Computed(expression()),
     })
+}
+
+/// Parses the expressions of the computed paths.
+pub(crate) fn computed(
+    paths: &[(String, PathSpecification)],
+    context: &Context,
+) -> Result<Assignments<Expression>, DocumentError> {
+    let mut computed = Assignments::new();
+    for (path, said) in paths {
+        if let PathSpecification::Computed(expression) | PathSpecification::Meta(expression) = said
+        {
+            let expression = expression.as_raw_bson_ref();
+            let parsed = Expression::parse(expression, context)
+                .map_err(|error| unknown_operator(expression).unwrap_or(error))?;
+            computed.insert(path, parsed)?;
+        }
+    }
+    Ok(computed)
+}
+
+/// An unknown operator has its own error code directly below a projected field.
+fn unknown_operator(expression: RawBsonRef<'_>) -> Option<DocumentError> {
+    let name = raw::elements(expression.as_document()?).next()?.name;
+    let is_known = name == "$elemMatch" || operator_names().contains(&name);
+    (!is_known).then(|| DocumentError::location(31325, format!("Unknown expression {name}")))
+}
+
+/// Whether there is a positional operator, which excludes a second one and `$elemMatch`.
+fn has_positional(paths: &[(String, PathSpecification)]) -> Result<bool, DocumentError> {
+    const CONFLICT: &str = "Cannot specify positional operator and $elemMatch.";
+    let (mut positional, mut element_match) = (false, false);
+    for (_, said) in paths {
+        let PathSpecification::Operator(ArrayOperatorSpecification(operator)) = said else {
+            continue;
+        };
+        match operator {
+            ArrayOperator::Positional if positional => {
+                return Err(DocumentError::location(
+                    31276,
+                    "Cannot specify more than one positional projection per query.",
+                ));
+            }
+            ArrayOperator::Positional if element_match => {
+                return Err(DocumentError::location(31256, CONFLICT));
+            }
+            ArrayOperator::ElementMatch(_) if positional => {
+                return Err(DocumentError::location(31255, CONFLICT));
+            }
+            ArrayOperator::Positional => positional = true,
+            ArrayOperator::ElementMatch(_) => element_match = true,
+            ArrayOperator::Slice { .. } => {}
+        }
+    }
+    Ok(positional)
 }
 
 /// The projection of `find`.
@@ -129,36 +224,10 @@ pub(super) fn projection(
     context: &Context,
 ) -> Result<Projection, DocumentError> {
     let paths = specified(specification, Dialect::Find, context)?;
-    let positional = paths.iter().filter(|(_, said)| {
-        matches!(said, PathSpecification::Operator(operator) if matches!(operator.0, ArrayOperator::Positional))
-    });
-    let positional = positional.count();
-    if positional > 1 {
-        return Err(DocumentError::location(
-            31276,
-            "Cannot specify more than one positional projection per query.",
-        ));
-    }
+    let positional = has_positional(&paths)?;
     let mut projection = Projection::from_specified(&paths)?;
-    let excludes = paths
-        .iter()
-        .any(|(path, said)| path != "_id" && matches!(said, PathSpecification::Exclude));
-    if positional == 1 && excludes {
-        return Err(DocumentError::location(
-            31395,
-            "positional projection cannot be used with exclusion",
-        ));
-    }
-    projection.positional = positional == 1;
-    let mut computed = Assignments::new();
-    for (path, said) in &paths {
-        if let PathSpecification::Computed(expression) | PathSpecification::Meta(expression) = said
-        {
-            let expression = Expression::parse(expression.as_raw_bson_ref(), context)?;
-            computed.insert(path, expression)?;
-        }
-    }
-    projection.computed = Arc::new(computed);
+    projection.positional = positional;
+    projection.computed = Arc::new(computed(&paths, context)?);
     Ok(projection)
 }
 
@@ -201,13 +270,23 @@ impl Projection {
 
 fn settle_mode(paths: &[(String, PathSpecification)]) -> Result<Mode, DocumentError> {
     let mut mode = None;
-    for (path, said) in paths.iter().filter(|(path, _)| path != "_id") {
+    for (path, said) in paths {
         let wanted = match said {
-            PathSpecification::Include => Mode::Inclusion,
-            PathSpecification::Exclude => Mode::Exclusion,
-            PathSpecification::Operator(_)
+            PathSpecification::Include | PathSpecification::Exclude if path == "_id" => continue,
+            PathSpecification::Computed(value) if mode == Some(Mode::Exclusion) => {
+                let is_operator = value.as_document().is_some();
+                return Err(DocumentError::location(
+                    if is_operator { 31252 } else { 31310 },
+                    "Cannot use an expression other than $meta in exclusion projection",
+                ));
+            }
+            PathSpecification::Include
             | PathSpecification::Computed(_)
-            | PathSpecification::Meta(_) => continue,
+            | PathSpecification::Operator(ArrayOperatorSpecification(ArrayOperator::Positional)) => {
+                Mode::Inclusion
+            }
+            PathSpecification::Exclude => Mode::Exclusion,
+            PathSpecification::Operator(_) | PathSpecification::Meta(_) => continue,
         };
         match mode {
             Some(Mode::Inclusion) if wanted == Mode::Exclusion => {
@@ -225,18 +304,6 @@ fn settle_mode(paths: &[(String, PathSpecification)]) -> Result<Mode, DocumentEr
             _ => mode = Some(wanted),
         }
     }
-    if paths
-        .iter()
-        .any(|(_, said)| matches!(said, PathSpecification::Computed(_)))
-    {
-        return match mode {
-            Some(Mode::Exclusion) => Err(DocumentError::location(
-                31252,
-                "Cannot use an expression other than $meta in exclusion projection",
-            )),
-            _ => Ok(Mode::Inclusion),
-        };
-    }
     let only_id = || match paths.iter().find(|(path, _)| path == "_id") {
         Some((_, PathSpecification::Include)) => Mode::Inclusion,
         _ => Mode::Exclusion,
@@ -244,9 +311,7 @@ fn settle_mode(paths: &[(String, PathSpecification)]) -> Result<Mode, DocumentEr
     let matches_elements = paths.iter().any(|(_, said)| {
         matches!(
             said,
-            PathSpecification::Operator(ArrayOperatorSpecification(
-                ArrayOperator::ElementMatch(_) | ArrayOperator::Positional
-            ))
+            PathSpecification::Operator(ArrayOperatorSpecification(ArrayOperator::ElementMatch(_)))
         )
     });
     Ok(match mode {

@@ -20,6 +20,7 @@ use document::path::{self, Path};
 use document::text::TextSearch;
 use document::{DocumentError, ErrorKind, display, raw, work};
 
+use crate::coercion;
 use crate::context::{Context, TextScores};
 use crate::field_path::check_path;
 pub use sorter::Sorter;
@@ -52,10 +53,16 @@ impl SortSpec {
     /// Parses the `sort` document; an empty one sorts by nothing. `{$natural: ±1}` is accepted
     /// alone.
     pub fn parse(specification: &RawDocument) -> Result<SortSpec, DocumentError> {
+        // These sorts run in apply, where earlier releases reject fractional directions.
+        let mut numbers = raw::elements(specification).filter_map(|it| Numeric::of(it.value()));
+        if numbers.any(|number| number.as_whole().is_none()) {
+            return Err(invalid_direction());
+        }
         SortSpec::parse_in(specification, &Context::none())
     }
 
-    /// The same where documents may have scores: `{field: {$meta: "textScore"}}`.
+    /// The same where documents may have scores: `{field: {$meta: "textScore"}}`. Fractional
+    /// directions are converted to integers.
     pub fn parse_in(
         specification: &RawDocument,
         context: &Context,
@@ -64,7 +71,7 @@ impl SortSpec {
         let mut fields: Vec<SortField> = Vec::new();
         let mut natural = None;
         for field in raw::elements(specification) {
-            let by_score = meta_of(field.value());
+            let by_score = meta_of(field.value(), context)?;
             if let Some(what) = by_score {
                 search = score_of(what, context)?;
             }
@@ -92,9 +99,10 @@ impl SortSpec {
                 by_score: by_score.is_some(),
             });
             if fields.len() > SORT_FIELDS_MAX {
-                return Err(DocumentError::bad_value(format!(
-                    "too many compound keys: a sort has at most {SORT_FIELDS_MAX}"
-                )));
+                return Err(DocumentError::location(
+                    13103,
+                    format!("too many compound keys: a sort has at most {SORT_FIELDS_MAX}"),
+                ));
             }
         }
         if natural.is_some() && !fields.is_empty() {
@@ -264,11 +272,20 @@ impl SortSpec {
 }
 
 /// What `{$meta: what}` names.
-fn meta_of(value: RawBsonRef<'_>) -> Option<RawBsonRef<'_>> {
-    match value {
-        RawBsonRef::Document(expression) => expression.get("$meta").ok().flatten(),
-        _ => None,
+fn meta_of<'a>(
+    value: RawBsonRef<'a>,
+    context: &Context,
+) -> Result<Option<RawBsonRef<'a>>, DocumentError> {
+    let Some(expression) = value.as_document() else {
+        return Ok(None);
+    };
+    let what = expression.get("$meta")?;
+    if what.is_some() && context.is_strict() && raw::elements(expression).nth(1).is_some() {
+        return Err(DocumentError::failed_to_parse(
+            "Cannot have additional keys in a $meta sort specification",
+        ));
     }
+    Ok(what)
 }
 
 /// The search whose score is meant; `None` where there is no text index to search.
@@ -276,11 +293,24 @@ fn score_of(
     what: RawBsonRef<'_>,
     context: &Context,
 ) -> Result<Option<Arc<TextSearch>>, DocumentError> {
-    if what != RawBsonRef::String("textScore") {
-        return Err(DocumentError::new(
-            ErrorKind::CommandNotSupported,
-            "Sorting by $meta is supported for \"textScore\" only",
-        ));
+    match what.as_str() {
+        Some("textScore") => {}
+        Some("geoNearDistance") => {
+            return Err(DocumentError::location(
+                40218,
+                "query requires $geoNear distance metadata, but it is not available",
+            ));
+        }
+        Some("randVal" | "searchScore" | "vectorSearchScore") => {
+            return Err(DocumentError::new(
+                ErrorKind::CommandNotSupported,
+                "Sorting by $meta is supported for \"textScore\" only",
+            ));
+        }
+        _ => {
+            let message = format!("Illegal $meta sort: {}", display::element("$meta", what));
+            return Err(DocumentError::location(31138, message));
+        }
     }
     match context.scores() {
         TextScores::Of(search) => Ok(Some(Arc::clone(search))),
@@ -315,14 +345,18 @@ fn parse_direction(name: &str, value: RawBsonRef<'_>) -> Result<Direction, Docum
             )
         })?,
     };
-    match number.as_whole() {
-        Some(1) => Ok(Direction::Ascending),
-        Some(-1) => Ok(Direction::Descending),
-        _ => Err(DocumentError::location(
-            15975,
-            "$sort key ordering must be 1 (for ascending) or -1 (for descending)",
-        )),
+    match coercion::to_integer(number) {
+        1 => Ok(Direction::Ascending),
+        -1 => Ok(Direction::Descending),
+        _ => Err(invalid_direction()),
     }
+}
+
+fn invalid_direction() -> DocumentError {
+    DocumentError::location(
+        15975,
+        "$sort key ordering must be 1 (for ascending) or -1 (for descending)",
+    )
 }
 
 enum PathEnd<'a> {

@@ -94,6 +94,7 @@ const CLUSTER_MONITOR: Actions = Actions::of(&[
     "getShardMap",
     "hostInfo",
     "inprog",
+    "listClusterCatalog",
     "listDatabases",
     "listSessions",
     "listShards",

@@ -67,6 +67,9 @@ fn insert_all(
         };
         work::charge(path.len())?;
         check_path(&path)?;
+        if let RawBsonRef::Document(nested) = field.value() {
+            check_nested(nested, context)?;
+        }
         if let RawBsonRef::Document(nested) = field.value()
             && raw::elements(nested)
                 .next()
@@ -76,6 +79,30 @@ fn insert_all(
             continue;
         }
         fields.insert(&path, Expression::parse(field.value(), context)?)?;
+    }
+    Ok(())
+}
+
+fn check_nested(nested: &RawDocument, context: &Context) -> Result<(), DocumentError> {
+    if !context.is_strict() {
+        return Ok(());
+    }
+    let has_siblings = raw::elements(nested).nth(1).is_some();
+    for name in raw::elements(nested).map(|field| field.name) {
+        if name.contains('.') {
+            let message = format!("cannot use dotted field name '{name}' in a sub object");
+            return Err(DocumentError::location(40183, message));
+        }
+        if has_siblings && name.starts_with('$') && !matches!(name, "$id" | "$ref" | "$db") {
+            return Err(DocumentError::location(
+                40181,
+                format!(
+                    "an expression specification must contain exactly one field, the name of the \
+                     expression, but found {}",
+                    display::document(nested)
+                ),
+            ));
+        }
     }
     Ok(())
 }

@@ -55,6 +55,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         ));
     }
     let output = options.document_or("output", 40244)?;
+    let output = output.filter(|output| !output.is_empty());
     let granularity = options.take("granularity").map(Granularity::parse);
     let granularity = granularity.transpose()?;
     options.finish(40245)?;

@@ -13,7 +13,7 @@ struct Count {
     field: String,
 }
 
-pub(super) fn parse(argument: RawBsonRef<'_>, _: &Context) -> Result<Stage, DocumentError> {
+pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
     let RawBsonRef::String(field) = argument else {
         return Err(DocumentError::location(
             40156,
@@ -32,6 +32,9 @@ pub(super) fn parse(argument: RawBsonRef<'_>, _: &Context) -> Result<Stage, Docu
     }
     if field.contains('.') {
         return refused(40160, "the count field cannot contain '.'");
+    }
+    if field == "_id" && context.is_strict() {
+        return refused(15948, "a group's _id may only be specified once");
     }
     Ok(Stage::Other(Box::new(Count {
         field: field.to_owned(),

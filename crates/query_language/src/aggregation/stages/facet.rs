@@ -5,21 +5,12 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
+use super::placement;
 use crate::aggregation::pipeline::Pipeline;
 use crate::aggregation::stage::{RunStage, Stage, blocking, text_not_first};
 use crate::context::{Context, DocumentStream};
+use crate::field_path::check_name;
 use crate::resources::{MEMORY_BYTES_MAX, QueryResources};
-
-/// Stages that look at more than their input, or write.
-const NOT_INSIDE: &[&str] = &[
-    "$collStats",
-    "$facet",
-    "$geoNear",
-    "$indexStats",
-    "$out",
-    "$merge",
-    "$planCacheStats",
-];
 
 #[derive(Debug)]
 struct Facet {
@@ -36,12 +27,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     }
     let mut facets = Vec::new();
     for facet in raw::elements(specification) {
-        if facet.name.starts_with('$') || facet.name.contains('.') || facet.name.is_empty() {
-            return Err(DocumentError::location(
-                16410,
-                "FieldPath field names may not start with '$' or contain '.'.",
-            ));
-        }
+        check_name(facet.name)?;
         let RawBsonRef::Array(stages) = facet.value() else {
             return Err(DocumentError::location(
                 40170,
@@ -53,7 +39,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
             ));
         };
         for stage in raw::members(stages) {
-            check_stage(stage)?;
+            placement::check_in_facet(stage)?;
         }
         let pipeline = Pipeline::parse(stages, context)?;
         if pipeline.begins_with_text() {
@@ -73,20 +59,6 @@ fn refused(argument: RawBsonRef<'_>) -> Result<Stage, DocumentError> {
             display::value(argument)
         ),
     ))
-}
-
-fn check_stage(stage: RawBsonRef<'_>) -> Result<(), DocumentError> {
-    let name = match stage {
-        RawBsonRef::Document(stage) => raw::elements(stage).next().map(|field| field.name),
-        _ => None,
-    };
-    match name {
-        Some(name) if NOT_INSIDE.contains(&name) => Err(DocumentError::location(
-            40600,
-            format!("{name} is not allowed to be used within a $facet stage"),
-        )),
-        _ => Ok(()),
-    }
 }
 
 impl RunStage for Facet {

@@ -64,8 +64,12 @@ pub(super) fn parse_lookup(
     let mut options = Options::of("$lookup", argument, 9)?;
     let from = options.text_or("from", 9)?.map(str::to_owned);
     let target_path = options.text_or("as", 9)?;
-    let local = options.text_or("localField", 9)?;
-    let foreign = options.text_or("foreignField", 9)?;
+    let local = options
+        .text_or("localField", 9)?
+        .filter(|path| !path.is_empty());
+    let foreign = options
+        .text_or("foreignField", 9)?
+        .filter(|path| !path.is_empty());
     let bound = options.document_or("let", 9)?;
     let stages = options.array("pipeline")?;
     options.finish(9)?;
@@ -76,6 +80,9 @@ pub(super) fn parse_lookup(
     let begins_with_documents = stages.as_ref().and_then(|stages| stages.first()).is_some_and(|s| {
         matches!(s, RawBsonRef::Document(stage) if raw::elements(stage).next().is_some_and(|f| f.name == "$documents"))
     });
+    if from.is_some() && begins_with_documents && context.is_strict() {
+        return Err(super::placement::needs_database("$documents"));
+    }
     if from.is_none() && !begins_with_documents {
         return failed("must specify 'from' field for a $lookup");
     }

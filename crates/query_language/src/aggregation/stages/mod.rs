@@ -16,6 +16,7 @@ mod matching;
 pub(super) mod nesting;
 mod options;
 mod other_collections;
+pub(super) mod placement;
 mod project;
 mod redact;
 mod replace_root;
@@ -75,7 +76,11 @@ pub(crate) fn stage_names() -> Vec<&'static str> {
 }
 
 /// Parses `{$stage: argument}`.
-pub(super) fn parse(stage: &RawDocument, context: &Context) -> Result<Stage, DocumentError> {
+pub(super) fn parse(
+    stage: &RawDocument,
+    is_first: bool,
+    context: &Context,
+) -> Result<Stage, DocumentError> {
     let mut fields = raw::elements(stage);
     let (Some(field), None) = (fields.next(), fields.next()) else {
         return Err(DocumentError::location(
@@ -86,12 +91,7 @@ pub(super) fn parse(stage: &RawDocument, context: &Context) -> Result<Stage, Doc
     let (_, parse) = REGISTRY
         .iter()
         .find(|(name, _)| *name == field.name)
-        .ok_or_else(|| {
-            DocumentError::location(
-                40324,
-                format!("Unrecognized pipeline stage name: '{}'", field.name),
-            )
-        })?;
+        .ok_or_else(|| placement::unknown(field.name, is_first))?;
     parse(field.value(), context)
 }
 

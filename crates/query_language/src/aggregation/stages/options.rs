@@ -40,6 +40,14 @@ impl<'a> Options<'a> {
         value.take()
     }
 
+    /// Treats a null value of this option as absent.
+    pub fn without_null(&mut self, name: &str) -> &mut Self {
+        let is_null =
+            |field: &(&str, Option<RawBsonRef<'_>>)| *field == (name, Some(RawBsonRef::Null));
+        self.fields.retain(|field| !is_null(field));
+        self
+    }
+
     pub fn require(&mut self, name: &str, code: i32) -> Result<RawBsonRef<'a>, DocumentError> {
         let stage = self.stage;
         self.take(name).ok_or_else(|| {

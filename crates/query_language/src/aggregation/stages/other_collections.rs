@@ -25,6 +25,11 @@ impl ForeignCollection {
     ) -> Result<Self, DocumentError> {
         let collections = collections(context, stage)?;
         if let Some(name) = &name {
+            let is_invalid = name.is_empty() || name.starts_with('.') || name.contains('\0');
+            if is_invalid && context.is_strict() {
+                let message = format!("invalid {stage} namespace: {name:?}");
+                return Err(DocumentError::new(ErrorKind::InvalidNamespace, message));
+            }
             collections.declare(name);
         }
         Ok(ForeignCollection { collections, name })

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::RawDocumentBuf;
-use bson::raw::{RawBson, RawBsonRef};
+use bson::raw::RawBsonRef;
 use document::DocumentError;
 use document::raw::DocumentWriter;
 
@@ -12,7 +12,7 @@ use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
 use crate::context::{Context, DocumentStream};
 use crate::expression::Expression;
-use crate::projection::{Dialect, PathSpecification, Projection, specified};
+use crate::projection::{Dialect, Projection, computed, specified};
 
 #[derive(Debug)]
 struct Project {
@@ -39,14 +39,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     }
     let paths = specified(specification, Dialect::Pipeline, context).map_err(invalid)?;
     let projection = Projection::from_specified(&paths).map_err(invalid)?;
-    let mut computed = Assignments::new();
-    for (path, said) in &paths {
-        if let PathSpecification::Computed(expression) = said {
-            let expression = Expression::parse(RawBson::as_raw_bson_ref(expression), context)
-                .map_err(invalid)?;
-            computed.insert(path, expression)?;
-        }
-    }
+    let computed = computed(&paths, context).map_err(invalid)?;
     Ok(Stage::Other(Box::new(Project {
         projection,
         computed: Arc::new(computed),

@@ -28,14 +28,20 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     for option in raw::elements(specification) {
         if option.name != "newRoot" {
             return Err(DocumentError::location(
-                40230,
-                format!("unrecognized option to $replaceRoot stage: {}", option.name),
+                40415,
+                format!(
+                    "BSON field '$replaceRoot.{}' is an unknown field.",
+                    option.name
+                ),
             ));
         }
         root = Some(option.value());
     }
     let root = root.ok_or_else(|| {
-        DocumentError::location(40231, "no newRoot specified for the $replaceRoot stage")
+        DocumentError::location(
+            40414,
+            "BSON field '$replaceRoot.newRoot' is missing but a required field",
+        )
     })?;
     parse_with(root, context)
 }

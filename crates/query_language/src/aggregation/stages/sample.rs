@@ -8,6 +8,7 @@ use document::{DocumentError, ErrorKind};
 
 use super::options::Options;
 use crate::aggregation::stage::{RunStage, Stage, blocking};
+use crate::coercion;
 use crate::context::{Context, DocumentStream, RandomSequence};
 use crate::resources::QueryResources;
 use crate::spill::DocumentSorter;
@@ -35,7 +36,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
             "size argument to $sample must be a number",
         ));
     };
-    let size = match usize::try_from(size.as_double() as i64) {
+    let size = match usize::try_from(coercion::to_integer(size)) {
         Ok(size @ 1..) => size,
         _ => {
             return Err(DocumentError::location(

@@ -1,7 +1,7 @@
 //! `$unset`: an exclusion by a path or a list of paths.
 
 use bson::raw::{RawBson, RawBsonRef};
-use document::{DocumentError, raw};
+use document::{DocumentError, Edition, raw};
 
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::context::{Context, DocumentStream};
@@ -38,8 +38,16 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
                 "$unset specification must be a string or an array containing only string values",
             ));
         };
-        check_path_in(&path, context.edition())?;
         paths.push((path, PathSpecification::Exclude));
+    }
+    if context.edition() > Edition::First && paths.iter().any(|(path, _)| path.contains('\0')) {
+        return Err(DocumentError::location(
+            9_527_900,
+            "illegal embedded NUL byte",
+        ));
+    }
+    for (path, _) in &paths {
+        check_path_in(path, context.edition())?;
     }
     let projection = Projection::from_specified(&paths).map_err(|error| {
         let message = format!("Invalid $unset :: caused by :: {}", error.message);

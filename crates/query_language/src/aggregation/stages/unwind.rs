@@ -54,6 +54,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, _: &Context) -> Result<Stage, Docu
     };
     let path = options
         .path
+        .filter(|path| !path.is_empty())
         .ok_or_else(|| DocumentError::location(28812, "no path specified to $unwind stage"))?;
     let path = path.strip_prefix('$').ok_or_else(|| {
         DocumentError::location(

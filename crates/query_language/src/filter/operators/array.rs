@@ -22,8 +22,7 @@ struct ElemMatch {
 }
 
 pub(super) fn parse_size(operand: &Operand<'_>) -> Result<Node, DocumentError> {
-    let refused =
-        |why: &str| DocumentError::failed_to_parse(format!("Failed to parse $size. {why}"));
+    let refused = |why: &str| DocumentError::bad_value(format!("Failed to parse $size. {why}"));
     let size = number::integer(operand.value).map_err(refused)?;
     if size < 0 {
         return Err(refused("Expected a non-negative number"));

@@ -17,7 +17,7 @@ use bson::raw::RawBsonRef;
 use document::error::DocumentError;
 
 use super::node::Node;
-use super::place::{Operand, Place};
+use super::place::{Level, Operand, Place};
 pub(super) use comparison::equality;
 pub(super) use regular_expression::regular_expression;
 
@@ -65,11 +65,14 @@ const TOP_LEVEL: &[(&str, ParseTopLevel)] = &[
     ("$or", logical::parse_or),
     ("$sampleRate", expression::parse_sample_rate),
     ("$text", text::parse),
-    ("$where", |_, _| {
-        refused(
+    ("$where", |_, place| match place.level {
+        Level::Document => refused(
             "$where",
             "server-side JavaScript is not available; use $expr",
-        )
+        ),
+        Level::Member => Err(DocumentError::bad_value(
+            "$where can only be applied to the top-level document",
+        )),
     }),
 ];
 

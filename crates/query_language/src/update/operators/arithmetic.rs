@@ -2,7 +2,7 @@
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::number::{IntegerOverflow, Numeric};
-use document::{DocumentError, display};
+use document::{DocumentError, Edition, display};
 
 use crate::context::Comparison;
 use crate::math::Math;
@@ -92,6 +92,11 @@ impl Operator for Arithmetic {
             Operation::Increment => current.add(self.operand),
             Operation::Multiply => current.multiply(self.operand),
         };
+        // A result of the same type and value leaves `-0.0`, or a decimal's trailing zeros, as is.
+        if target.edition >= Edition::Third && result.is_ok_and(|result| is_same(result, existing))
+        {
+            return Ok(Change::Keep);
+        }
         result
             .map(|number| Change::Owned(Math::of(target.edition).canonical(number.into())))
             .map_err(|IntegerOverflow| {
@@ -116,6 +121,16 @@ impl Operator for Arithmetic {
             },
         };
         Ok(Change::Owned(RawBson::from(value)))
+    }
+}
+
+fn is_same(result: Numeric, existing: RawBsonRef<'_>) -> bool {
+    match (result, existing) {
+        (Numeric::Double(result), RawBsonRef::Double(existing)) => result == existing,
+        (Numeric::Decimal(document::order::Decimal::Finite { .. }), RawBsonRef::Decimal128(_)) => {
+            document::order::compare(RawBson::from(result).as_raw_bson_ref(), existing).is_eq()
+        }
+        _ => false,
     }
 }
 

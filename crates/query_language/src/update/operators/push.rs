@@ -188,7 +188,8 @@ impl By {
                     "The $sort pattern is empty when it should be a set of fields.",
                 ));
             }
-            let fields = SortSpec::parse(fields)?;
+            let fields =
+                SortSpec::parse(fields).map_err(|error| DocumentError::bad_value(error.message))?;
             let fields = fields.fields().iter();
             let paths = fields.map(|field| (Path::parse(field.path.as_str()), field.direction));
             return Ok(By::Fields(paths.collect()));

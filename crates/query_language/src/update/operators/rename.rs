@@ -56,7 +56,8 @@ pub(super) fn parse(
     }
     // The one path of an update that comes as a string: a field's name in BSON has no zero byte.
     if comparison.edition() > Edition::First {
-        validate::check_field_name(destination)?;
+        validate::check_field_name(destination)
+            .map_err(|error| DocumentError::location(9_867_600, error.message))?;
     }
     changes.push(PathChange::new(path, Unset));
     changes.push(PathChange::new(

@@ -2,11 +2,12 @@
 //! indexes are estimates, the same as `cstore status` shows.
 
 use bson::RawDocumentBuf;
-use bson::raw::RawDocument;
-use database::{values, wall_ms};
+use bson::raw::RawBsonRef;
+use database::wall_ms;
 use document::raw::DocumentWriter;
 use state_machine::{CommandError, Namespace, Snapshot};
 
+use super::collection_stats_options::Sections;
 use super::count::write_count;
 use super::member_collection_stats::{self, scale};
 use super::{Command, CommandFuture};
@@ -15,7 +16,7 @@ use crate::failure::Failure;
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::request::{Fields, unknown_field};
+use crate::request::Fields;
 use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -57,77 +58,54 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 /// The stage's one document.
 pub(super) async fn row(
     invocation: &Invocation<'_>,
-    options: &RawDocument,
+    options: RawBsonRef<'_>,
 ) -> Result<RawDocumentBuf, Failure> {
-    if let Some(row) = member_collection_stats::of_stage(invocation, options)? {
+    let sections = Sections::parse(options)?;
+    if let Some(row) = member_collection_stats::of_stage(invocation, &sections)? {
         return Ok(row);
     }
     let request = &invocation.request;
     let namespace = Namespace::new(request.database, request.collection()?);
     let snapshot = read_point::snapshot(invocation).await?;
-    let Some(collection) = snapshot.collection(&namespace) else {
-        return Err(CommandError::NamespaceNotFound { namespace }.into());
-    };
     let mut fields = DocumentWriter::new();
     fields.string("ns", &namespace.to_string());
     fields.string("host", &invocation.server.settings.advertise);
     fields.date("localTime", wall_ms());
-    for element in options {
-        let (option, value) = element?;
-        let (option, value) = (option.as_str(), values::document(option.as_str(), value)?);
-        // A view holds nothing, but it is read.
-        if collection.is_view() && option != "latencyStats" {
-            return Err(CommandError::NotOnView { namespace }.into());
-        }
-        match option {
-            "storageStats" => {
-                let scale = scale(value.get("scale")?)?;
-                fields.open_document("storageStats");
-                long(true, || {
-                    write_storage(&snapshot, &namespace, scale, &mut fields)
-                })?;
-                fields.close();
-            }
-            "count" => {
-                let counts = snapshot.counts(&namespace).unwrap_or_default();
-                write_count(&mut fields, "count", counts.documents);
-            }
-            "latencyStats" => write_latencies(invocation, &namespace, value, &mut fields)?,
-            "queryExecStats" => {
-                let scans = i64::try_from(query::collection_scans(collection)).unwrap_or(i64::MAX);
-                fields.open_document("queryExecStats");
-                fields.open_document("collectionScans");
-                fields.i64("total", scans);
-                // There are no tailable cursors.
-                fields.i64("nonTailable", scans);
-                fields.close();
-                fields.close();
-            }
-            other => return Err(unknown_field("$collStats", other)),
-        }
+    if let Some(histograms) = sections.latencies {
+        let latencies = &invocation.server.diagnostics.latencies;
+        let known = latencies.of(&namespace.database, &namespace.collection);
+        fields.open_document("latencyStats");
+        known.unwrap_or_default().write_to(&mut fields, histograms);
+        fields.close();
+    }
+    let collection = match snapshot.collection(&namespace) {
+        _ if !sections.need_collection() => return Ok(fields.finish()),
+        None => return Err(CommandError::NamespaceNotFound { namespace }.into()),
+        Some(view) if view.is_view() => return Err(CommandError::NotOnView { namespace }.into()),
+        Some(collection) => collection,
+    };
+    if let Some(scale) = sections.storage {
+        fields.open_document("storageStats");
+        long(true, || {
+            write_storage(&snapshot, &namespace, scale, &mut fields)
+        })?;
+        fields.close();
+    }
+    if sections.count {
+        let counts = snapshot.counts(&namespace).unwrap_or_default();
+        write_count(&mut fields, "count", counts.documents);
+    }
+    if sections.scans {
+        let scans = i64::try_from(query::collection_scans(collection)).unwrap_or(i64::MAX);
+        fields.open_document("queryExecStats");
+        fields.open_document("collectionScans");
+        fields.i64("total", scans);
+        // There are no tailable cursors.
+        fields.i64("nonTailable", scans);
+        fields.close();
+        fields.close();
     }
     Ok(fields.finish())
-}
-
-fn write_latencies(
-    invocation: &Invocation<'_>,
-    namespace: &Namespace,
-    options: &RawDocument,
-    fields: &mut DocumentWriter,
-) -> Result<(), Failure> {
-    let mut with_classes = false;
-    for element in values::given(options, &["histograms"]) {
-        match element? {
-            ("histograms", value) => with_classes = values::boolean("histograms", value)?,
-            (other, _) => return Err(unknown_field("$collStats.latencyStats", other)),
-        }
-    }
-    let latencies = &invocation.server.diagnostics.latencies;
-    let known = latencies.of(&namespace.database, &namespace.collection);
-    fields.open_document("latencyStats");
-    known.unwrap_or_default().write_to(fields, with_classes);
-    fields.close();
-    Ok(())
 }
 
 fn write_storage(

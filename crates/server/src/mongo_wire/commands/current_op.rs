@@ -116,14 +116,20 @@ pub(super) fn rows(
     };
     for element in values::document("$currentOp", options)? {
         let (name, value) = element?;
-        let given = values::boolean(name.as_str(), value)?;
+        let given = || values::strict_boolean(name.as_str(), value);
         match name.as_str() {
-            "idleConnections" => wanted.connections = given,
-            "idleSessions" => wanted.sessions = given,
-            "allUsers" => wanted.others |= given,
+            "idleConnections" => wanted.connections = given()?,
+            "idleSessions" => wanted.sessions = given()?,
+            "allUsers" => wanted.others |= given()?,
             // Every row is of this member, and every long command is cut.
-            "localOps" | "truncateOps" => {}
-            "idleCursors" | "backtrace" if !given => {}
+            "localOps" | "truncateOps" => _ = given()?,
+            "idleCursors" | "backtrace" | "targetAllNodes" if !given()? => {}
+            "targetAllNodes" => {
+                return Err(Failure::new(
+                    Code::FailedToParse,
+                    "$currentOp supports targetAllNodes parameter only for sharded clusters",
+                ));
+            }
             option @ ("idleCursors" | "backtrace") => {
                 return Err(Failure::not_supported(format!(
                     "option '{option}' of $currentOp"

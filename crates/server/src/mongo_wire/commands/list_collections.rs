@@ -3,12 +3,13 @@
 use bson::RawDocumentBuf;
 use document::raw::DocumentWriter;
 use query_language::filter::Filter;
-use state_machine::{CollectionEntry, Namespace};
+use state_machine::{CollectionEntry, Namespace, Snapshot};
 
 use super::{Command, Prepared, list_indexes, storage_options};
 use crate::command_entry::Access;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::server::Server;
 use crate::mongo_wire::{batches, member_collections, read_point, system_version};
 use crate::request::Fields;
 use crate::security::{DATABASE, Need, Visible, actions};
@@ -42,28 +43,39 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let snapshot = read_point::snapshot(invocation).await?;
         let visible = Visible::to(invocation.subject())?;
         let mut found = Vec::new();
-        let mut own = member_collections::rows(invocation.server, request.database, name_only)?;
-        if request.database == DATABASE && system_version::exists(&snapshot) {
-            own.push((system_version::NAME, system_version::row(name_only)));
-        }
-        for (name, row) in own {
+        for (name, row) in rows(invocation.server, &snapshot, request.database, name_only)? {
             let namespace = Namespace::new(request.database, name);
             let is_hidden = authorized_only && !visible.has_collection(&namespace);
-            if !is_hidden && filter.as_ref().is_none_or(|filter| filter.matches(&row)) {
-                found.push(row);
-            }
-        }
-        for collection in snapshot.catalog().collections_of(request.database) {
-            let row = row(collection, name_only)?;
-            if authorized_only && !visible.has_collection(&collection.namespace) {
-                continue;
-            }
-            if filter.as_ref().is_none_or(|filter| filter.matches(&row)) {
+            if !is_hidden
+                && filter
+                    .as_ref()
+                    .map_or(Ok(true), |filter| filter.try_matches(&row))?
+            {
                 found.push(row);
             }
         }
         batches::of_documents(invocation, "$cmd.listCollections", found)
     }))
+}
+
+/// The names and rows of a database's collections and views.
+pub(super) fn rows<'a>(
+    server: &Server,
+    snapshot: &'a Snapshot,
+    database: &'a str,
+    name_only: bool,
+) -> Result<Vec<(&'a str, RawDocumentBuf)>, Failure> {
+    let mut rows = member_collections::rows(server, database, name_only)?;
+    if database == DATABASE && system_version::exists(snapshot) {
+        rows.push((system_version::NAME, system_version::row(name_only)));
+    }
+    for collection in snapshot.catalog().collections_of(database) {
+        rows.push((
+            &collection.namespace.collection,
+            row(collection, name_only)?,
+        ));
+    }
+    Ok(rows)
 }
 
 fn row(collection: &CollectionEntry, name_only: bool) -> Result<RawDocumentBuf, Failure> {

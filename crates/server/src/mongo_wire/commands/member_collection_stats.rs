@@ -1,10 +1,11 @@
 //! `collStats` and `$collStats` of what a member has for itself.
 
 use bson::RawDocumentBuf;
-use bson::raw::{RawBsonRef, RawDocument};
+use bson::raw::RawBsonRef;
 use database::{values, wall_ms};
 use document::raw::DocumentWriter;
 
+use super::collection_stats_options::Sections;
 use super::count::write_count;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
@@ -33,7 +34,7 @@ pub(super) fn of_command(invocation: &Invocation<'_>) -> Result<Option<DocumentW
 /// The document of the stage; `None` if the collection is none of them.
 pub(super) fn of_stage(
     invocation: &Invocation<'_>,
-    options: &RawDocument,
+    sections: &Sections,
 ) -> Result<Option<RawDocumentBuf>, Failure> {
     let Some(size) = size(invocation)? else {
         return Ok(None);
@@ -42,26 +43,18 @@ pub(super) fn of_stage(
     write_name(invocation, &mut fields)?;
     fields.string("host", &invocation.server.settings.advertise);
     fields.date("localTime", wall_ms());
-    for element in options {
-        let (option, value) = element?;
-        let value = values::document(option.as_str(), value)?;
-        match option.as_str() {
-            "storageStats" => {
-                fields.open_document("storageStats");
-                write(&size, scale(value.get("scale")?)?, &mut fields);
-                fields.close();
-            }
-            "count" => {
-                if let Some(documents) = size.documents {
-                    write_count(&mut fields, "count", documents);
-                }
-            }
-            other => {
-                return Err(Failure::not_supported(format!(
-                    "'{other}' of $collStats on a member-local collection"
-                )));
-            }
-        }
+    if sections.latencies.is_some() || sections.scans {
+        return Err(Failure::not_supported(
+            "'latencyStats' or 'queryExecStats' of $collStats on a member-local collection",
+        ));
+    }
+    if let Some(scale) = sections.storage {
+        fields.open_document("storageStats");
+        write(&size, scale, &mut fields);
+        fields.close();
+    }
+    if let Some(documents) = size.documents.filter(|_| sections.count) {
+        write_count(&mut fields, "count", documents);
     }
     Ok(Some(fields.finish()))
 }

@@ -11,6 +11,7 @@ mod bulk_write;
 mod coll_mod;
 mod collection_options;
 mod collection_stats;
+mod collection_stats_options;
 mod compact;
 mod configure_fail_point;
 mod conn_pool_stats;

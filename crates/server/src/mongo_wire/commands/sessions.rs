@@ -158,9 +158,9 @@ fn end_matching(server: &Server, patterns: &[Pattern]) {
 }
 
 /// How MongoDB identifies the user of a session: the SHA-256 of `user@db`, or of nothing.
-type Uid = [u8; 32];
+pub(super) type Uid = [u8; 32];
 
-fn uid_of(login: Option<&Login>) -> Uid {
+pub(super) fn uid_of(login: Option<&Login>) -> Uid {
     Sha256::digest(
         login
             .map(|login| login.name.to_string())

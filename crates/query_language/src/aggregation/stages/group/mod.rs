@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use bson::{Bson, RawDocumentBuf};
+use document::number::Numeric;
 use document::raw::{self, DocumentWriter};
 use document::value_order::ValueOrder;
 use document::{DocumentError, ErrorKind};
@@ -66,6 +67,28 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     )?)))
 }
 
+/// `{_id: {a: 1}}` looks like a projection, but would put all documents into one group.
+fn check_id(id: RawBsonRef<'_>) -> Result<(), DocumentError> {
+    let fields = id.as_document().into_iter().flat_map(raw::elements);
+    for field in fields.take_while(|field| !field.name.starts_with('$')) {
+        if field.value().as_bool().is_some() || Numeric::of(field.value()).is_some() {
+            return Err(DocumentError::location(
+                17390,
+                "$group does not support inclusion-style expressions",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// `$group` has one error code for every invalid `n`, unlike expressions and window functions.
+fn as_group_error(error: DocumentError) -> DocumentError {
+    match error.kind.code() {
+        5_787_902 | 5_787_903 | 5_787_908 => DocumentError::location(7_548_606, error.message),
+        _ => error,
+    }
+}
+
 impl Group {
     pub fn parse(specification: &RawDocument, context: &Context) -> Result<Group, DocumentError> {
         Group::read(None, specification, context)
@@ -96,6 +119,9 @@ impl Group {
                         15948,
                         "a group's _id may only be specified once",
                     ));
+                }
+                if context.is_strict() {
+                    check_id(field.value())?;
                 }
                 let expression = Expression::parse(field.value(), context)?;
                 id = Some(Input::new(expression, &mut names));
@@ -221,7 +247,7 @@ impl Inner {
         let accumulators = self
             .fields
             .iter()
-            .map(|field| field.specification.start(id));
+            .map(|field| field.specification.start(id).map_err(as_group_error));
         Ok(Entry {
             id: raw::owned(id),
             accumulators: accumulators.collect::<Result<_, _>>()?,

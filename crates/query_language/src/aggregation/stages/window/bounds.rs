@@ -46,6 +46,9 @@ impl Bounds {
             match field.name {
                 "documents" => documents = Some(ends(field.value(), true, context)?),
                 "range" => range = Some(ends(field.value(), false, context)?),
+                "unit" if field.value().as_str().is_none() => {
+                    return fail("'unit' must be a string");
+                }
                 "unit" => unit = Some(TimeUnit::of(field.value())?),
                 unknown => {
                     return fail(format!(

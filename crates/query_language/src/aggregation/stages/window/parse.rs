@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
+use bson::rawdoc;
+use document::key_encoding::Direction;
 use document::number::Numeric;
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
@@ -19,6 +21,8 @@ use crate::expression::{Expression, Scope, TimeUnit};
 use crate::field_path::check_path;
 use crate::sort::SortSpec;
 
+const RANKS: [&str; 3] = ["$rank", "$denseRank", "$documentNumber"];
+
 fn fail<T>(message: impl Into<String>) -> Result<T, DocumentError> {
     Err(DocumentError::failed_to_parse(message))
 }
@@ -26,7 +30,7 @@ fn fail<T>(message: impl Into<String>) -> Result<T, DocumentError> {
 pub(crate) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
     let mut options = Options::of("$setWindowFields", argument, 9)?;
     let partition_by = options.take("partitionBy");
-    let sort = options.document("sortBy")?;
+    let sort = options.without_null("sortBy").document("sortBy")?;
     let output = options.document("output")?;
     options.finish(40415)?;
     let Some(output) = output else {
@@ -78,6 +82,13 @@ fn parse_function(
                 window = Some(Bounds::parse(bounds, context)?);
             }
             ("window", _) => return fail("'window' field must be an object"),
+            _ if function
+                .as_ref()
+                .is_some_and(|(name, _): &(String, _)| RANKS.contains(&&**name)) =>
+            {
+                let message = "Rank style window functions take no other arguments";
+                return Err(DocumentError::location(5_371_601, message));
+            }
             (name, _) if function.is_some() => {
                 return fail(format!(
                     "Cannot specify two functions in window function spec: {name}"
@@ -98,6 +109,12 @@ fn parse_function(
             5_339_902,
             "Range-based bounds require sortBy a single field",
         ));
+    }
+    let is_descending =
+        sort.is_some_and(|sort| sort.fields()[0].direction == Direction::Descending);
+    if matches!(bounds, Bounds::Range { .. }) && is_descending && context.is_strict() {
+        let message = "Range-based bounds require an ascending sortBy";
+        return Err(DocumentError::location(8_947_401, message));
     }
     if bounds.needs_sort() && sort.is_none() {
         return Err(DocumentError::location(
@@ -132,7 +149,7 @@ fn of_name(
         )),
     };
     match name {
-        "$rank" | "$denseRank" | "$documentNumber" => {
+        _ if RANKS.contains(&name) => {
             let refused = match argument {
                 _ if window.is_some() => Some((5_371_601, "does not accept a 'window' field")),
                 _ if sort.is_none() => Some((
@@ -146,7 +163,7 @@ fn of_name(
                 return Err(DocumentError::location(code, format!("{name} {reason}")));
             }
             if name != "$documentNumber" {
-                one_field()?;
+                one_field().map_err(|error| DocumentError::location(5_371_602, error.message))?;
             }
             Ok(match name {
                 "$documentNumber" => Function::DocumentNumber,
@@ -177,16 +194,25 @@ fn of_name(
             moving_average(argument, context)
         }
         "$covariancePop" | "$covarianceSamp" => {
-            let operands: Vec<RawBsonRef<'_>> = match argument {
-                RawBsonRef::Array(array) => raw::members(array).collect(),
-                _ => Vec::new(),
-            };
-            let [x, y] = operands[..] else {
-                return fail(format!("{name} expects an array of two expressions"));
+            let operands: Vec<_> = argument
+                .as_array()
+                .into_iter()
+                .flat_map(raw::members)
+                .collect();
+            let (x, y) = match operands[..] {
+                [x, y] => (
+                    Expression::parse(x, context)?,
+                    Expression::parse(y, context)?,
+                ),
+                // Any expression is allowed, and values that are not pairs are ignored.
+                _ => (
+                    pair_member(argument, 0, context)?,
+                    pair_member(argument, 1, context)?,
+                ),
             };
             Ok(Function::Covariance {
-                x: Expression::parse(x, context)?,
-                y: Expression::parse(y, context)?,
+                x,
+                y,
                 sample: name == "$covarianceSamp",
                 bounds,
             })
@@ -205,7 +231,12 @@ fn of_name(
         "$mergeObjects" | "$accumulator" => fail(format!("Unrecognized window function, {name}")),
         _ => {
             let mut clause = DocumentWriter::with_capacity(64);
-            clause.append(name, argument);
+            // Unlike in `$group`, an array here is the array expression, not a list of operands.
+            let operands = argument.as_array().map(|_| raw::array_of([argument]));
+            clause.append(
+                name,
+                operands.as_deref().map_or(argument, RawBsonRef::Array),
+            );
             let clause = clause.finish();
             let clause: &RawDocument = &clause;
             let parsed = AccumulatedField::parse(
@@ -221,6 +252,23 @@ fn of_name(
             }
         }
     }
+}
+
+/// The element at `index` if `pair` evaluates to an array of two, and otherwise null.
+fn pair_member(
+    pair: RawBsonRef<'_>,
+    index: i32,
+    context: &Context,
+) -> Result<Expression, DocumentError> {
+    let member = rawdoc! { "$let": {
+        "vars": { "pair": raw::owned(pair) },
+        "in": { "$cond": [
+            { "$and": [{ "$isArray": "$$pair" }, { "$eq": [{ "$size": "$$pair" }, 2] }] },
+            { "$arrayElemAt": ["$$pair", index] },
+            null,
+        ] },
+    } };
+    Expression::parse(RawBsonRef::Document(&member), context)
 }
 
 fn shift(argument: RawBsonRef<'_>, context: &Context) -> Result<Function, DocumentError> {

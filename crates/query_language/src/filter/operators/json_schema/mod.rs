@@ -1,16 +1,18 @@
 //! `$jsonSchema`: JSON Schema draft 4 as MongoDB has it, with `bsonType`, without `$ref`, `format`
 //! and `default`.
 
+mod bound;
 mod encryption;
 mod equality;
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use bson::spec::ElementType;
 use document::error::DocumentError;
 use document::number::Numeric;
-use document::order::{self, Decimal};
+use document::order::Decimal;
 use document::types::element_types;
 use document::{Edition, ErrorKind, display, raw, work};
 
@@ -18,6 +20,7 @@ use crate::field_list::FieldList;
 use crate::filter::node::{Condition, Node};
 use crate::filter::place::{Level, Place};
 use crate::pattern::Pattern;
+use bound::Bound;
 use encryption::EncryptionRule;
 
 /// How deep schemas may nest.
@@ -30,6 +33,7 @@ const NAMES_MANY: usize = 16;
 struct SchemaPlace {
     depth: usize,
     edition: Edition,
+    is_strict: bool,
 }
 
 impl SchemaPlace {
@@ -74,14 +78,7 @@ enum Rule {
         most: usize,
     },
     Pattern(Pattern),
-    Maximum {
-        bound: RawBson,
-        exclusive: bool,
-    },
-    Minimum {
-        bound: RawBson,
-        exclusive: bool,
-    },
+    Bound(Bound),
     MultipleOf(RawBson),
     AllOf(Vec<Schema>),
     AnyOf(Vec<Schema>),
@@ -117,6 +114,7 @@ pub(super) fn parse(value: RawBsonRef<'_>, place: Place<'_>) -> Result<Node, Doc
     let place = SchemaPlace {
         depth: 0,
         edition: place.context.edition(),
+        is_strict: place.context.is_strict(),
     };
     Ok(Node::Custom(Box::new(Schema::parse(schema, place)?)))
 }
@@ -262,7 +260,7 @@ fn types(keyword: &str, value: RawBsonRef<'_>) -> Result<BTreeSet<u8>, DocumentE
         };
         let json = ["array", "boolean", "null", "number", "object", "string"];
         let found = match (keyword, text) {
-            ("type", "integer") => {
+            (_, "integer") => {
                 return Err(DocumentError::failed_to_parse(
                     "$jsonSchema type 'integer' is not currently supported.",
                 ));
@@ -337,14 +335,18 @@ fn rule<'s>(
             RawBsonRef::String(pattern) => Rule::Pattern(Pattern::compile(pattern, "")?),
             _ => return mismatch(keyword, "a string"),
         },
-        "maximum" => Rule::Maximum {
-            bound: number(value)?,
-            exclusive: boolean("exclusiveMaximum", get("exclusiveMaximum"))?,
-        },
-        "minimum" => Rule::Minimum {
-            bound: number(value)?,
-            exclusive: boolean("exclusiveMinimum", get("exclusiveMinimum"))?,
-        },
+        "maximum" | "minimum" => {
+            let (within, flag) = match keyword {
+                "maximum" => (Ordering::Less, "exclusiveMaximum"),
+                _ => (Ordering::Greater, "exclusiveMinimum"),
+            };
+            Rule::Bound(Bound {
+                limit: number(value)?,
+                within,
+                exclusive: boolean(flag, get(flag))?,
+                edition: place.edition,
+            })
+        }
         "exclusiveMaximum" | "exclusiveMinimum" => {
             let needs = if keyword == "exclusiveMaximum" {
                 "maximum"
@@ -373,6 +375,15 @@ fn rule<'s>(
         "not" => Rule::Not(Box::new(sub_schema(keyword, value, place)?)),
         "dependencies" => dependencies(value, place)?,
         "items" => items(value, get("additionalItems"), place)?,
+        // Without an array of `items` it has no effect, and nothing else validates it.
+        "additionalItems"
+            if place.is_strict
+                && value.as_bool().is_none()
+                && get("items").and_then(RawBsonRef::as_array).is_none() =>
+        {
+            sub_schema(keyword, value, place)?;
+            return Ok(None);
+        }
         "additionalItems" | "properties" | "patternProperties" | "additionalProperties" => {
             return Ok(None);
         }
@@ -610,14 +621,7 @@ impl Rule {
 
     fn accepts_number(&self, value: RawBsonRef<'_>) -> bool {
         match self {
-            Rule::Maximum { bound, exclusive } => {
-                let ordering = order::compare(value, bound.as_raw_bson_ref());
-                ordering.is_lt() || !exclusive && ordering.is_eq()
-            }
-            Rule::Minimum { bound, exclusive } => {
-                let ordering = order::compare(value, bound.as_raw_bson_ref());
-                ordering.is_gt() || !exclusive && ordering.is_eq()
-            }
+            Rule::Bound(bound) => bound.accepts(value),
             Rule::MultipleOf(bound) => {
                 let number = |value| Numeric::of(value).map(Numeric::as_decimal);
                 let (Some(number), Some(divisor)) =

@@ -5,11 +5,10 @@ use bson::raw::RawBsonRef;
 use database::wall_ms;
 use document::raw::DocumentWriter;
 use query::IndexUsage;
-use state_machine::{IndexEntry, Namespace};
+use state_machine::IndexEntry;
 
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::mongo_wire::read_point;
 
 /// A row for each index, those that are being built too; none for a collection that does not exist.
 pub(super) async fn rows(
@@ -25,19 +24,7 @@ pub(super) async fn rows(
             ));
         }
     }
-    let request = &invocation.request;
-    let RawBsonRef::String(_) = request.target else {
-        return Err(Failure::new(
-            Code::InvalidNamespace,
-            "{aggregate: 1} is not valid for '$indexStats'; a collection is required.",
-        ));
-    };
-    let namespace = Namespace::new(request.database, request.collection()?);
-    let snapshot = read_point::snapshot(invocation).await?;
-    if snapshot.catalog().is_view(&namespace) {
-        // The stages of a view come before those of the question.
-        return Err(super::not_first("$indexStats"));
-    }
+    let (snapshot, namespace) = super::described(invocation, "$indexStats").await?;
     let Some(collection) = snapshot.collection(&namespace) else {
         return Ok(Vec::new());
     };

@@ -1,6 +1,8 @@
 //! `aggregate`.
 
+mod cluster_catalog;
 mod index_stats;
+mod local_sessions;
 mod plan_cache_stats;
 mod sources;
 
@@ -266,6 +268,27 @@ pub(super) fn explained(
     Ok((ExplainedCommand::Aggregate(aggregate, shown), need))
 }
 
+/// The collection that a first stage such as `$indexStats` describes. On a view, the view's own
+/// stages come first.
+async fn described(
+    invocation: &Invocation<'_>,
+    stage: &str,
+) -> Result<(Snapshot, Namespace), Failure> {
+    let request = &invocation.request;
+    if request.target.as_str().is_none() {
+        return Err(Failure::new(
+            Code::InvalidNamespace,
+            format!("{{aggregate: 1}} is not valid for '{stage}'; a collection is required."),
+        ));
+    }
+    let namespace = Namespace::new(request.database, request.collection()?);
+    let snapshot = read_point::snapshot(invocation).await?;
+    if snapshot.catalog().is_view(&namespace) {
+        return Err(not_first(stage));
+    }
+    Ok((snapshot, namespace))
+}
+
 /// Code 40602.
 fn not_first(stage: &str) -> Failure {
     Failure::new(
@@ -317,6 +340,14 @@ fn parse(
         // A pipeline without a collection begins with a stage that makes documents; those are
         // `sources`'.
         _ => {
+            // As in MongoDB, a malformed stage is reported first and a misplaced one last.
+            let stages: RawArrayBuf = stages.iter().copied().collect();
+            let context = context(request)?;
+            if let Err(error) = batches::long(true, || foreign_reads(&stages, &context))
+                && error.kind.code() != 40602
+            {
+                return Err(error.into());
+            }
             return Err(Failure::new(
                 Code::InvalidNamespace,
                 "{aggregate: 1} is not valid for this pipeline; name a collection",

@@ -4,11 +4,9 @@ use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;
 use database::values;
 use document::raw::DocumentWriter;
-use state_machine::Namespace;
 
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::mongo_wire::read_point;
 
 /// A row for each entry.
 pub(super) async fn rows(
@@ -16,19 +14,7 @@ pub(super) async fn rows(
     options: RawBsonRef<'_>,
 ) -> Result<Vec<RawDocumentBuf>, Failure> {
     check(options)?;
-    let request = &invocation.request;
-    let RawBsonRef::String(_) = request.target else {
-        return Err(Failure::new(
-            Code::InvalidNamespace,
-            "{aggregate: 1} is not valid for '$planCacheStats'; a collection is required.",
-        ));
-    };
-    let namespace = Namespace::new(request.database, request.collection()?);
-    let snapshot = read_point::snapshot(invocation).await?;
-    if snapshot.catalog().is_view(&namespace) {
-        // The stages of a view come before those of the question.
-        return Err(super::not_first("$planCacheStats"));
-    }
+    let (snapshot, namespace) = super::described(invocation, "$planCacheStats").await?;
     let Some(plans) = query::cached_plans(&snapshot, &namespace)? else {
         return Err(Failure::new(
             Code::Location(50933),
@@ -57,6 +43,12 @@ fn check(options: RawBsonRef<'_>) -> Result<(), Failure> {
             ),
         ));
     };
+    if options.iter().nth(1).is_some() {
+        return Err(Failure::new(
+            Code::FailedToParse,
+            "$planCacheStats parameters object may contain at most one field",
+        ));
+    }
     for option in options {
         match option? {
             (name, RawBsonRef::Boolean(false)) if name == "allHosts" => {}
@@ -64,6 +56,12 @@ fn check(options: RawBsonRef<'_>) -> Result<(), Failure> {
                 return Err(Failure::new(
                     Code::Location(4503200),
                     "$planCacheStats stage supports allHosts parameter only for sharded clusters",
+                ));
+            }
+            (name, _) if name == "allHosts" => {
+                return Err(Failure::new(
+                    Code::Location(13111),
+                    "'allHosts' must be a boolean",
                 ));
             }
             (name, _) => {

@@ -4,12 +4,12 @@
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawArrayBuf, RawDocumentBuf};
 use database::cursors::Rows;
-use database::{values, wall_ms};
-use document::raw::DocumentWriter;
+use database::{ReadLevel, values};
+use document::raw::{self, Element};
 use query::{QueryError, Row};
-use query_language::aggregation::Pipeline;
+use query_language::aggregation::{Pipeline, needs_database};
 
-use super::{index_stats, plan_cache_stats};
+use super::{cluster_catalog, index_stats, local_sessions, plan_cache_stats};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::commands::{collection_stats, current_op, unsupported};
 use crate::mongo_wire::invocation::Invocation;
@@ -24,14 +24,80 @@ pub(super) struct SourcePipeline<'a> {
     rest: RawArrayBuf,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Source {
     CollStats,
     IndexStats,
     PlanCacheStats,
+    SearchIndexes,
+    ClusterCatalog,
     CurrentOp,
     LocalSessions,
-    SearchIndexes,
+    QuerySettings,
+}
+
+impl Source {
+    fn named(stage: &str) -> Option<Source> {
+        Some(match stage {
+            "$collStats" => Source::CollStats,
+            "$indexStats" => Source::IndexStats,
+            "$planCacheStats" => Source::PlanCacheStats,
+            "$listSearchIndexes" => Source::SearchIndexes,
+            "$listClusterCatalog" => Source::ClusterCatalog,
+            "$currentOp" => Source::CurrentOp,
+            "$listLocalSessions" => Source::LocalSessions,
+            "$querySettings" => Source::QuerySettings,
+            _ => return None,
+        })
+    }
+
+    /// Checks the command's target, API version, transaction and read concern.
+    fn check_request(
+        self,
+        stage: &Element<'_>,
+        invocation: &Invocation<'_>,
+    ) -> Result<(), Failure> {
+        use Source::{ClusterCatalog, CurrentOp, LocalSessions, PlanCacheStats, QuerySettings};
+        let request = &invocation.request;
+        let mut options = stage
+            .value()
+            .as_document()
+            .into_iter()
+            .flat_map(raw::elements);
+        let is_stable = self == Source::CollStats && options.all(|option| option.name == "count");
+        let stage = stage.name;
+        if !is_stable && request.options.api_strict {
+            return Err(Failure::new(
+                Code::APIStrictError,
+                format!("stage {stage} is not allowed with 'apiStrict: true' in API Version 1"),
+            ));
+        }
+        // `$currentOp` has a stricter check of its own.
+        let is_about_server = matches!(self, ClusterCatalog | LocalSessions | QuerySettings);
+        if is_about_server && request.target.as_str().is_some() {
+            return Err(needs_database(stage).into());
+        }
+        if invocation.context.transaction.is_some() {
+            return Err(Failure::new(
+                Code::OperationNotSupportedInTransaction,
+                format!("Stage not supported inside of a multi-document transaction: {stage}"),
+            ));
+        }
+        let level = invocation.context.read_concern.level;
+        if matches!(
+            self,
+            ClusterCatalog | CurrentOp | LocalSessions | PlanCacheStats
+        ) && level.is_some_and(|level| level != ReadLevel::Local)
+        {
+            return Err(Failure::new(
+                Code::InvalidOptions,
+                format!(
+                    "Aggregation stage {stage} cannot run with a readConcern other than 'local'"
+                ),
+            ));
+        }
+        Ok(())
+    }
 }
 
 impl<'a> SourcePipeline<'a> {
@@ -40,26 +106,26 @@ impl<'a> SourcePipeline<'a> {
         invocation: &Invocation<'_>,
         pipeline: &[&'a RawDocument],
     ) -> Result<Option<Self>, Failure> {
-        check_places(pipeline)?;
-        let Some(first) = pipeline.first().and_then(|stage| stage.iter().next()) else {
+        let Some((first, rest)) = pipeline.split_first() else {
             return Ok(None);
         };
-        let (stage, options) = first?;
-        check_api(invocation, stage.as_str())?;
-        let source = match stage.as_str() {
-            "$collStats" => Source::CollStats,
-            "$indexStats" => Source::IndexStats,
-            "$planCacheStats" => Source::PlanCacheStats,
-            "$currentOp" => Source::CurrentOp,
-            "$listLocalSessions" => Source::LocalSessions,
-            "$listSearchIndexes" => Source::SearchIndexes,
-            _ => return Ok(None),
+        let mut fields = raw::elements(first);
+        // The parser of ordinary stages rejects a stage with several fields.
+        let (Some(stage), None) = (fields.next(), fields.next()) else {
+            return Ok(None);
         };
-        let rest = pipeline[1..].iter().copied().collect();
+        let Some(source) = Source::named(stage.name) else {
+            return Ok(None);
+        };
+        source.check_request(&stage, invocation)?;
+        let mut names = rest.iter().filter_map(|stage| raw::elements(stage).next());
+        if let Some(second) = names.find(|stage| Source::named(stage.name).is_some()) {
+            return Err(super::not_first(second.name));
+        }
         Ok(Some(SourcePipeline {
             source,
-            options,
-            rest,
+            options: stage.value(),
+            rest: rest.iter().copied().collect(),
         }))
     }
 
@@ -71,8 +137,9 @@ impl<'a> SourcePipeline<'a> {
             Source::IndexStats => on_collection(actions!("indexStats")),
             Source::PlanCacheStats => on_collection(actions!("planCacheRead")),
             Source::SearchIndexes => on_collection(actions!("listSearchIndexes")),
+            Source::ClusterCatalog => cluster_catalog::need(request.database),
             // These stages restrict their rows to what the user may see.
-            Source::CurrentOp | Source::LocalSessions => Need::LOGIN,
+            Source::CurrentOp | Source::LocalSessions | Source::QuerySettings => Need::LOGIN,
         };
         let rest = super::foreign_need(
             invocation.server,
@@ -86,14 +153,13 @@ impl<'a> SourcePipeline<'a> {
     pub(super) async fn open(self, invocation: &Invocation<'_>) -> Result<Rows, Failure> {
         let options = self.options;
         let documents = match self.source {
-            Source::CollStats => {
-                let options = values::document("$collStats", options)?;
-                vec![collection_stats::row(invocation, options).await?]
-            }
+            Source::CollStats => vec![collection_stats::row(invocation, options).await?],
             Source::IndexStats => index_stats::rows(invocation, options).await?,
             Source::PlanCacheStats => plan_cache_stats::rows(invocation, options).await?,
             Source::CurrentOp => current_op::rows(invocation, options)?,
-            Source::LocalSessions => local_sessions(invocation, options)?,
+            Source::LocalSessions => local_sessions::rows(invocation, options)?,
+            Source::ClusterCatalog => cluster_catalog::rows(invocation, options).await?,
+            Source::QuerySettings => query_settings(options)?,
             Source::SearchIndexes => return Err(unsupported::search_not_enabled()),
         };
         let rest = Pipeline::parse(&self.rest, &context(&invocation.request)?)?;
@@ -104,75 +170,15 @@ impl<'a> SourcePipeline<'a> {
     }
 }
 
-/// What can only come first.
-const FIRST_ONLY: [&str; 5] = [
-    "$collStats",
-    "$currentOp",
-    "$indexStats",
-    "$listLocalSessions",
-    "$planCacheStats",
-];
-
-/// Stages about the server are no part of the stable API, for clients that want nothing else.
-fn check_api(invocation: &Invocation<'_>, stage: &str) -> Result<(), Failure> {
-    let about_server = ["$currentOp", "$indexStats", "$listLocalSessions"].contains(&stage);
-    if about_server && invocation.request.options.api_strict {
-        return Err(Failure::new(
-            Code::APIStrictError,
-            format!("stage {stage} is not allowed with 'apiStrict: true' in API Version 1"),
-        ));
-    }
-    Ok(())
-}
-
-fn check_places(pipeline: &[&RawDocument]) -> Result<(), Failure> {
-    for stage in pipeline.iter().skip(1) {
-        if let Some(Ok((name, _))) = stage.iter().next()
-            && FIRST_ONLY.contains(&name.as_str())
-        {
-            return Err(super::not_first(name.as_str()));
+/// There are no query settings, because `setQuerySettings` is not supported.
+fn query_settings(options: RawBsonRef<'_>) -> Result<Vec<RawDocumentBuf>, Failure> {
+    let options = values::document("$querySettings", options)
+        .map_err(|error| Failure::new(Code::Location(7_746_800), error.message))?;
+    for option in raw::elements(options) {
+        if option.name != "showDebugQueryShape" {
+            return Err(unknown_field("$querySettings", option.name));
         }
+        values::strict_boolean(option.name, option.value())?;
     }
-    Ok(())
-}
-
-/// A stage about the server itself is asked of the database, not of a collection.
-fn require_database(invocation: &Invocation<'_>, stage: &str) -> Result<(), Failure> {
-    match invocation.request.target {
-        RawBsonRef::String(_) => Err(Failure::new(
-            Code::InvalidNamespace,
-            format!(
-                "{stage} must be run against the database with {{aggregate: 1}}, not a collection"
-            ),
-        )),
-        _ => Ok(()),
-    }
-}
-
-/// The session that asks, if it has one. Sessions are replicated state; none is local to a member.
-fn local_sessions(
-    invocation: &Invocation<'_>,
-    options: RawBsonRef<'_>,
-) -> Result<Vec<RawDocumentBuf>, Failure> {
-    require_database(invocation, "$listLocalSessions")?;
-    for element in values::document("$listLocalSessions", options)? {
-        match element?.0.as_str() {
-            "allUsers" => {}
-            other => return Err(unknown_field("$listLocalSessions", other)),
-        }
-    }
-    // By the name that the client gave it.
-    let given = invocation.request.document("lsid")?;
-    let Some(RawBsonRef::Binary(id)) = given.and_then(|lsid| lsid.get("id").ok().flatten()) else {
-        return Ok(Vec::new());
-    };
-    let Ok(id) = <[u8; 16]>::try_from(id.bytes) else {
-        return Ok(Vec::new());
-    };
-    let mut row = DocumentWriter::new();
-    row.open_document("_id");
-    row.uuid("id", &id);
-    row.close();
-    row.date("lastUse", wall_ms());
-    Ok(vec![row.finish()])
+    Ok(Vec::new())
 }

@@ -1,0 +1,97 @@
+//! Where stages may stand. Some stages are run by the server, not by a [`Pipeline`], and only at
+//! the start or end of a command's own pipeline; anywhere else they get MongoDB's error.
+//!
+//! [`Pipeline`]: crate::aggregation::Pipeline
+
+use bson::raw::RawBsonRef;
+use document::{DocumentError, ErrorKind, raw};
+
+/// First stages that describe a collection.
+const ABOUT_COLLECTION: &[&str] = &["$collStats", "$indexStats", "$planCacheStats"];
+
+/// First stages that need `{aggregate: 1}`.
+const ABOUT_SERVER: &[&str] = &[
+    "$currentOp",
+    "$listClusterCatalog",
+    "$listLocalSessions",
+    "$querySettings",
+];
+
+/// Other stages that `$facet` rejects.
+const NOT_IN_FACET: &[&str] = &[
+    "$changeStream",
+    "$changeStreamSplitLargeEvent",
+    "$geoNear",
+    "$merge",
+    "$out",
+];
+
+/// The error for a name that is not in the registry. `is_first` is its position in its own
+/// pipeline.
+pub(super) fn unknown(name: &str, is_first: bool) -> DocumentError {
+    if !is_first && (ABOUT_COLLECTION.contains(&name) || ABOUT_SERVER.contains(&name)) {
+        let message = format!("{name} is only valid as the first stage in a pipeline");
+        return DocumentError::location(40602, message);
+    }
+    if ABOUT_SERVER.contains(&name) {
+        return needs_database(name);
+    }
+    if ABOUT_COLLECTION.contains(&name) {
+        let message = format!("{name} is supported only at the start of an aggregate command");
+        return DocumentError::new(ErrorKind::CommandNotSupported, message);
+    }
+    DocumentError::location(40324, format!("Unrecognized pipeline stage name: '{name}'"))
+}
+
+/// The error for a stage that needs `{aggregate: 1}` and was given a collection.
+pub fn needs_database(name: &str) -> DocumentError {
+    DocumentError::location(
+        if name == "$listClusterCatalog" {
+            9_621_301
+        } else {
+            73
+        },
+        format!("{name} must be run against the database with {{aggregate: 1}}, not a collection"),
+    )
+}
+
+/// Checks a stage that stands directly in `$facet`.
+pub(super) fn check_in_facet(stage: RawBsonRef<'_>) -> Result<(), DocumentError> {
+    let Some(stage) = stage.as_document() else {
+        let message = "elements of arrays in $facet spec must be non-empty objects";
+        return Err(DocumentError::location(40171, message));
+    };
+    match raw::elements(stage).next() {
+        Some(stage) if stage.name == "$facet" => Err(not_in_facet(stage.name)),
+        Some(stage) => check_below_facet(stage.name, stage.value()),
+        None => Ok(()),
+    }
+}
+
+/// Recursion is bounded by the nesting of requests.
+fn check_below_facet(name: &str, argument: RawBsonRef<'_>) -> Result<(), DocumentError> {
+    if name == "$listClusterCatalog" {
+        return Err(needs_database(name));
+    }
+    if [ABOUT_COLLECTION, ABOUT_SERVER, NOT_IN_FACET]
+        .iter()
+        .any(|names| names.contains(&name))
+    {
+        return Err(not_in_facet(name));
+    }
+    if !matches!(name, "$lookup" | "$unionWith") {
+        return Ok(());
+    }
+    let pipeline = argument
+        .as_document()
+        .and_then(|it| it.get_array("pipeline").ok());
+    let stages = pipeline.into_iter().flat_map(raw::members);
+    stages
+        .filter_map(|stage| raw::elements(stage.as_document()?).next())
+        .try_for_each(|stage| check_below_facet(stage.name, stage.value()))
+}
+
+fn not_in_facet(name: &str) -> DocumentError {
+    let message = format!("{name} is not allowed to be used within a $facet stage");
+    DocumentError::location(40600, message)
+}

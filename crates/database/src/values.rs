@@ -1,6 +1,8 @@
 //! Reading option values as leniently as MongoDB does, and refusing them in its words.
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
+use document::number::Numeric;
+use document::number::decimal::{self, Rounding};
 use document::raw::DocumentWriter;
 use document::{DocumentError, ErrorKind};
 
@@ -31,7 +33,8 @@ pub fn type_name(value: RawBsonRef<'_>) -> &'static str {
     }
 }
 
-fn wrong_type(field: &str, value: RawBsonRef<'_>, expected: &str) -> DocumentError {
+/// The error for a value that is not of the `expected` type.
+pub fn wrong_type(field: &str, value: RawBsonRef<'_>, expected: &str) -> DocumentError {
     DocumentError::type_mismatch(format!(
         "BSON field '{field}' is the wrong type '{}', expected type '{expected}'",
         type_name(value)
@@ -56,62 +59,73 @@ pub fn given<'a>(
     })
 }
 
-/// A whole number of any numeric type.
-pub fn integer(field: &str, value: RawBsonRef<'_>) -> Result<i64, DocumentError> {
-    match value {
-        RawBsonRef::Int32(number) => Ok(i64::from(number)),
-        RawBsonRef::Int64(number) => Ok(number),
-        RawBsonRef::Double(number) if number.fract() == 0.0 && number.abs() < 9.0e18 => {
-            Ok(number as i64)
-        }
-        RawBsonRef::Double(_) => Err(DocumentError::bad_value(format!(
-            "BSON field '{field}' must be a whole number"
-        ))),
-        RawBsonRef::Decimal128(number) => number.to_string().parse().map_err(|_| {
-            DocumentError::bad_value(format!("BSON field '{field}' must be a whole number"))
-        }),
-        other => Err(DocumentError::type_mismatch(format!(
+/// A number of any type.
+pub fn number(field: &str, value: RawBsonRef<'_>) -> Result<Numeric, DocumentError> {
+    Numeric::of(value).ok_or_else(|| {
+        DocumentError::type_mismatch(format!(
             "BSON field '{field}' is the wrong type '{}', expected types '[long, int, decimal, double]'",
-            type_name(other)
-        ))),
-    }
-}
-
-/// A whole number that is not negative.
-pub fn count(field: &str, value: RawBsonRef<'_>) -> Result<u64, DocumentError> {
-    let number = integer(field, value)?;
-    u64::try_from(number).map_err(|_| {
-        DocumentError::location(
-            51024,
-            format!("BSON field '{field}' value must be >= 0, actual value '{number}'"),
-        )
+            type_name(value)
+        ))
     })
 }
 
-/// A whole number that is greater than 0.
+/// A whole number of any numeric type.
+pub fn integer(field: &str, value: RawBsonRef<'_>) -> Result<i64, DocumentError> {
+    number(field, value)?.as_whole().ok_or_else(|| {
+        DocumentError::bad_value(format!("BSON field '{field}' must be a whole number"))
+    })
+}
+
+/// Any number, converted as MongoDB converts most options: a double is truncated, a decimal is
+/// rounded half to even, NaN is 0, and the result saturates.
+pub fn coerced(field: &str, value: RawBsonRef<'_>) -> Result<i64, DocumentError> {
+    let number = match number(field, value)? {
+        Numeric::Decimal(exact) => {
+            Numeric::Decimal(decimal::round_to(exact, 0, Rounding::HalfEven))
+        }
+        other => other,
+    };
+    Ok(number.as_whole().unwrap_or(number.as_double() as i64))
+}
+
+/// A [`coerced`] number that is not negative.
+pub fn count(field: &str, value: RawBsonRef<'_>) -> Result<u64, DocumentError> {
+    at_least(0, field, value)
+}
+
+/// A [`coerced`] number that is greater than 0.
 pub fn positive(field: &str, value: RawBsonRef<'_>) -> Result<u64, DocumentError> {
-    match integer(field, value)? {
-        number @ 1.. => Ok(number.unsigned_abs()),
-        number => Err(DocumentError::location(
-            51024,
-            format!("BSON field '{field}' value must be > 0, actual value '{number}'"),
-        )),
+    at_least(1, field, value)
+}
+
+fn at_least(min: i64, field: &str, value: RawBsonRef<'_>) -> Result<u64, DocumentError> {
+    let number = coerced(field, value)?;
+    if number < min {
+        return Err(DocumentError::bad_value(format!(
+            "BSON field '{field}' value must be >= {min}, actual value '{number}'"
+        )));
     }
+    Ok(number.unsigned_abs())
 }
 
 /// A boolean, or a number standing for one.
 pub fn boolean(field: &str, value: RawBsonRef<'_>) -> Result<bool, DocumentError> {
-    match value {
-        RawBsonRef::Boolean(value) => Ok(value),
-        RawBsonRef::Int32(number) => Ok(number != 0),
-        RawBsonRef::Int64(number) => Ok(number != 0),
-        RawBsonRef::Double(number) => Ok(number != 0.0),
-        RawBsonRef::Null | RawBsonRef::Undefined => Ok(false),
-        other => Err(DocumentError::type_mismatch(format!(
+    match (value, Numeric::of(value)) {
+        (RawBsonRef::Boolean(value), _) => Ok(value),
+        (RawBsonRef::Null | RawBsonRef::Undefined, _) => Ok(false),
+        (_, Some(number)) => Ok(!number.is_zero()),
+        (other, None) => Err(DocumentError::type_mismatch(format!(
             "BSON field '{field}' is the wrong type '{}', expected types '[bool, long, int, decimal, double]'",
             type_name(other)
         ))),
     }
+}
+
+/// A boolean, for the options that MongoDB accepts no number for.
+pub fn strict_boolean(field: &str, value: RawBsonRef<'_>) -> Result<bool, DocumentError> {
+    value
+        .as_bool()
+        .ok_or_else(|| wrong_type(field, value, "bool"))
 }
 
 /// A string or symbol.

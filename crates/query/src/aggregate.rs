@@ -138,6 +138,12 @@ pub(crate) fn behind_view(
         }
         // A view compares as it says itself, whatever the collection behind it says.
         request.context = in_collation_of(state, &request.namespace, request.context);
+        let view = state.catalog().collection(&request.namespace);
+        // Another collation would change which documents the view's own stages select.
+        if request.context.collation() != view.and_then(|view| view.collation.as_ref()) {
+            let message = "Cannot override a view's default collation";
+            return Err(DocumentError::location(167, message).into());
+        }
         request.namespace = namespace;
         request.pipeline = pipeline;
     }

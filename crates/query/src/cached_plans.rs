@@ -1,10 +1,13 @@
-//! The plan cache of a collection, shown and cleared.
+//! The plan cache and the index filters of a collection, as commands show and change them.
 
-use bson::{Document, doc};
+use bson::raw::cstr;
+use bson::{Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
+use document::order;
 use state_machine::catalog::CollectionEntry;
 use state_machine::{Namespace, ReadableState};
 
 use crate::find::{ParsedFind, parse_find};
+use crate::planner::index_filters::{AllowedIndexes, IndexFilters};
 use crate::planner::plan_cache::{CachedPlan, PlanCache};
 use crate::request::{FindRequest, QueryError};
 
@@ -38,6 +41,56 @@ pub fn forget_plans(
         None => PlanCache::of(collection).clear(),
     }
     Ok(())
+}
+
+/// Restricts queries of the shape of `like` to the `allowed` indexes.
+pub fn set_index_filter(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    like: FindRequest,
+    mut allowed: AllowedIndexes,
+) -> Result<(), QueryError> {
+    let sort = like.sort.clone().unwrap_or_default();
+    let find = parse_find(state, like)?;
+    let mut description = rawdoc! {
+        "query": find.filter_document.clone(),
+        "sort": sort,
+        "projection": find.projection_document.clone(),
+    };
+    if let Some(collation) = &find.collation {
+        description.append(cstr!("collation"), collation.document());
+    }
+    allowed
+        .keys
+        .sort_by(|left, right| order::compare_documents(left, right));
+    allowed.keys.dedup();
+    allowed.names.sort_unstable();
+    allowed.names.dedup();
+    let mut indexes: RawArrayBuf = allowed.keys.iter().cloned().collect();
+    for name in &allowed.names {
+        indexes.push(name.as_str());
+    }
+    description.append(cstr!("indexes"), indexes);
+    let shape = find.shape().encode();
+    PlanCache::of(collection).forget_shape(&shape);
+    Ok(IndexFilters::of(collection).set(shape, allowed, description)?)
+}
+
+/// Removes the index filter for queries of the shape of `like`, or all filters.
+pub fn clear_index_filters(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    like: Option<FindRequest>,
+) -> Result<(), QueryError> {
+    let parsed = like.map(|find| parse_find(state, find)).transpose()?;
+    let shape = parsed.map(|find| find.shape().encode());
+    IndexFilters::of(collection).clear(shape.as_deref());
+    Ok(())
+}
+
+/// The index filters of a collection, in the form of MongoDB's `planCacheListFilters`.
+pub fn index_filters(collection: &CollectionEntry) -> Vec<RawDocumentBuf> {
+    IndexFilters::of(collection).list()
 }
 
 fn describe(

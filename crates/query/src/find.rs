@@ -18,6 +18,7 @@ use crate::cursor::{FindCursor, FindRows};
 use crate::interrupt::Interrupt;
 use crate::planner;
 use crate::planner::covering::Covering;
+use crate::planner::index_filters::IndexFilters;
 use crate::planner::key_limits::KeyLimits;
 use crate::planner::plan::{Access, Plan};
 use crate::planner::query_shape::QueryShape;
@@ -163,6 +164,7 @@ impl ParsedFind {
             collation: self.collation.as_ref(),
             limited: self.limit.is_some(),
             hint: self.hint.as_ref(),
+            allowed_indexes: IndexFilters::allowed(collection, self.shape()),
             limits: (self.min.is_some() || self.max.is_some()).then_some(KeyLimits {
                 collation: self.collation.as_ref(),
                 min: self.min.as_deref(),

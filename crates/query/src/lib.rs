@@ -44,14 +44,16 @@ mod usage;
 pub mod write;
 
 pub use aggregate::{aggregate, check_pipeline};
-pub use cached_plans::{cached_plans, forget_plans};
+pub use cached_plans::{
+    cached_plans, clear_index_filters, forget_plans, index_filters, set_index_filter,
+};
 pub use count::count;
 pub use cursor::FindCursor;
 pub use distinct::distinct;
 pub use explain::{ExplainedWrite, ReturnedDocument, WriteEffect, explain};
 pub use find::find;
 pub use interrupt::{Interrupt, InterruptReason, Owner, Suspend};
-pub use planner::{PLAN_CACHE_BYTES_MAX, PLAN_CACHE_ENTRIES_MAX, PlanSummary};
+pub use planner::{AllowedIndexes, PLAN_CACHE_BYTES_MAX, PLAN_CACHE_ENTRIES_MAX, PlanSummary};
 pub use read_source::ReadSource;
 pub use request::{
     AggregateRequest, CountRequest, DistinctRequest, ExplainRequest, ExplainedCommand, FindRequest,

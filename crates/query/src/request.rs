@@ -3,6 +3,7 @@
 
 use bson::raw::{CStr, cstr};
 use bson::{RawArrayBuf, RawBson, RawBsonRef, RawDocumentBuf};
+use document::number::Numeric;
 use document::{DocumentError, ErrorKind};
 use query_language::Context;
 use state_machine::StorageFault;
@@ -52,16 +53,15 @@ pub enum Hint {
 }
 
 impl Hint {
-    /// Reads a command's `hint` value. `None` for an empty document or an empty string, which
-    /// MongoDB ignores.
+    /// Reads a command's `hint` value. `None` for an empty document, which MongoDB ignores.
     pub fn parse(value: RawBsonRef<'_>) -> Result<Option<Hint>, CommandError> {
         match value {
-            RawBsonRef::String("") => Ok(None),
-            RawBsonRef::String("$natural") => Ok(Some(Hint::Natural(ScanDirection::Forward))),
             RawBsonRef::String(name) => Ok(Some(Hint::Name(name.to_owned()))),
             RawBsonRef::Document(pattern) if pattern.is_empty() => Ok(None),
             RawBsonRef::Document(pattern) => match pattern.get("$natural") {
-                Ok(Some(direction)) => natural(direction).map(Some),
+                Ok(Some(direction)) if pattern.iter().nth(1).is_none() => {
+                    natural(direction).map(Some)
+                }
                 _ => Ok(Some(Hint::KeyPattern(pattern.to_owned()))),
             },
             _ => Err(DocumentError::failed_to_parse("Hint must be a string or an object").into()),
@@ -70,18 +70,10 @@ impl Hint {
 }
 
 fn natural(direction: RawBsonRef<'_>) -> Result<Hint, CommandError> {
-    let sign = match direction {
-        RawBsonRef::Int32(number) => f64::from(number),
-        RawBsonRef::Int64(number) => number as f64,
-        RawBsonRef::Double(number) => number,
-        _ => 0.0,
-    };
-    if sign == 1.0 {
-        Ok(Hint::Natural(ScanDirection::Forward))
-    } else if sign == -1.0 {
-        Ok(Hint::Natural(ScanDirection::Backward))
-    } else {
-        Err(DocumentError::new(ErrorKind::FailedToParse, "$natural must be either 1 or -1").into())
+    match Numeric::of(direction).and_then(Numeric::as_whole) {
+        Some(1) => Ok(Hint::Natural(ScanDirection::Forward)),
+        Some(-1) => Ok(Hint::Natural(ScanDirection::Backward)),
+        _ => Err(DocumentError::bad_value("$natural must be either 1 or -1").into()),
     }
 }
 

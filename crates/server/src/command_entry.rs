@@ -1,7 +1,7 @@
 //! A command's entry in the registry: every property that code outside the command decides by.
 
 use crate::failure::{Code, Failure};
-use crate::request::{Fields, Request};
+use crate::request::{Fields, Request, Type};
 use crate::security::Needs;
 
 /// Whether a command changes data.
@@ -63,6 +63,8 @@ pub(crate) struct Entry<H: ?Sized = dyn Sync> {
     pub help: &'static str,
     /// Its own fields, others being rejected; `None` accepts any.
     pub fields: Option<Fields>,
+    /// The types of fields that the handler does not check as strictly as MongoDB.
+    pub types: &'static [(&'static str, Type)],
     pub needs: Needs,
     pub access: Access,
     /// Whether a request of a command that usually reads is a write.
@@ -103,6 +105,7 @@ impl<H> Entry<H> {
                 known: &[],
                 refused: &[],
             }),
+            types: &[],
             needs,
             access: Access::Free,
             writes_if: None,
@@ -135,15 +138,25 @@ impl<H: ?Sized> Entry<H> {
             || matches!(self.needs, Needs::Collection(_))
     }
 
-    /// Rejects a `writeConcern` of a command that writes nothing.
-    pub(crate) fn check_write_concern(&self, request: &Request<'_>) -> Result<(), Failure> {
-        let may_have_one =
-            || self.access != Access::Read || self.wraps_command || self.writes(request);
-        if request.options.names_write_concern && !may_have_one() {
+    /// Reads the generic arguments of a request, and checks the names and types of its fields.
+    pub(crate) fn check_fields(&self, request: &mut Request<'_>) -> Result<(), Failure> {
+        request.check_fields(self.name, self.fields.as_ref(), self.types)
+    }
+
+    /// Rejects a `writeConcern` of a command that never writes, and a read concern level of one
+    /// that reads no snapshot. In a transaction, the level is the transaction's.
+    pub(crate) fn check_concerns(&self, request: &Request<'_>) -> Result<(), Failure> {
+        let may_write =
+            self.access == Access::Write || self.writes_if.is_some() || self.wraps_command;
+        if request.options.names_write_concern && !may_write {
             let message = format!("'{}' does not support writeConcern", self.name);
             return Err(Failure::new(Code::InvalidOptions, message));
         }
-        Ok(())
+        let has_levels = self.access == Access::Read || self.class == Class::GetMore;
+        if has_levels || request.options.is_in_transaction() {
+            return Ok(());
+        }
+        request.check_local_read(self.name)
     }
 
     fn writes(&self, request: &Request<'_>) -> bool {

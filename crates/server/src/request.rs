@@ -14,8 +14,10 @@ use wire_protocol::frame::Sequence;
 use crate::failure::{Code, Failure};
 
 mod concern;
+mod types;
 
 pub(crate) use concern::{write_concern, write_tag_counts, write_w};
+pub(crate) use types::Type;
 
 /// The nesting a command may have: a stored document's, and the command around it.
 pub(crate) const COMMAND_NESTING_MAX: usize = 180;
@@ -68,6 +70,8 @@ pub(super) const ANY_COMMANDS: &[&str] = &[
     "$configServerState",
     "$queryOptions",
     "$tracing",
+    "stmtId",
+    "mayBypassWriteBlocking",
 ];
 
 /// Where the write commands have their statements.
@@ -126,8 +130,10 @@ impl<'a> Options<'a> {
         match name {
             "lsid" => self.lsid = session_id(value)?,
             "txnNumber" => self.txn_number = Some(transaction_number(value)?),
-            "autocommit" => self.autocommit = Some(values::boolean(name, value)?),
-            "startTransaction" => self.start_transaction = Some(values::boolean(name, value)?),
+            "autocommit" => self.autocommit = Some(values::strict_boolean(name, value)?),
+            "startTransaction" => {
+                self.start_transaction = Some(values::strict_boolean(name, value)?)
+            }
             "maxTimeMS" => self.max_time_ms = Some(max_time(value)?).filter(|ms| *ms > 0),
             "readConcern" => {
                 self.read_concern(values::document(name, value)?)?;
@@ -144,6 +150,7 @@ impl<'a> Options<'a> {
             }
             "apiVersion" if value == RawBsonRef::String("1") => self.api_version = true,
             "apiVersion" => {
+                values::string(name, value)?;
                 return Err(Failure::new(
                     Code::APIVersionError,
                     "API version must be \"1\"",
@@ -151,7 +158,7 @@ impl<'a> Options<'a> {
             }
             "apiStrict" | "apiDeprecationErrors" => {
                 self.api_option = Some(name);
-                self.api_strict |= name == "apiStrict" && values::boolean(name, value)?;
+                self.api_strict |= values::strict_boolean(name, value)? && name == "apiStrict";
             }
             _ => {}
         }
@@ -171,7 +178,7 @@ impl<'a> Options<'a> {
                         ));
                     }
                 },
-                "provenance" => {}
+                "provenance" => concern::check_provenance(value)?,
                 "atClusterTime" => match value {
                     RawBsonRef::Timestamp(time) => self.at_cluster_time = Some(time),
                     _ => {
@@ -188,6 +195,11 @@ impl<'a> Options<'a> {
                 Code::InvalidOptions,
                 "readConcern level 'snapshot' is required when specifying atClusterTime",
             ));
+        }
+        let is_null = |time: Timestamp| time.time == 0 && time.increment == 0;
+        if self.at_cluster_time.is_some_and(is_null) {
+            let message = "atClusterTime cannot be a null timestamp";
+            return Err(Failure::new(Code::InvalidOptions, message));
         }
         if self.at_cluster_time.is_some() && self.after_cluster_time.is_some() {
             return Err(Failure::new(
@@ -264,6 +276,7 @@ impl<'a> Request<'a> {
         &mut self,
         command: &str,
         fields: Option<&Fields>,
+        types: &[(&str, Type)],
     ) -> Result<(), Failure> {
         for (position, (name, value)) in self.fields.iter().copied().enumerate().skip(1) {
             if ANY_COMMANDS.contains(&name) {
@@ -284,6 +297,7 @@ impl<'a> Request<'a> {
                 ));
             }
         }
+        self.check_types(command, types)?;
         // In the table's order, where what makes a feature stands before what only describes it.
         let refused = fields.map_or(&[][..], |fields| fields.refused);
         for name in refused {
@@ -381,6 +395,22 @@ impl<'a> Request<'a> {
             .map_or(Ok(false), |value| values::boolean(name, value))?)
     }
 
+    /// Rejects a read concern level other than `local`, which `what` would not honour. A
+    /// cluster-wide default is not the client's request, and passes.
+    pub(crate) fn check_local_read(&self, what: &str) -> Result<(), Failure> {
+        if !self.options.names_read_concern {
+            return Ok(());
+        }
+        let concern = self.document("readConcern")?;
+        match concern.and_then(|concern| concern.get_str("level").ok()) {
+            None | Some("local") => Ok(()),
+            Some(level) => Err(Failure::new(
+                Code::InvalidOptions,
+                format!("{what} does not support the read concern level '{level}'"),
+            )),
+        }
+    }
+
     /// How many statements a write has.
     pub(crate) fn statements(&self) -> Result<usize, Failure> {
         for field in STATEMENT_FIELDS {
@@ -448,6 +478,13 @@ impl<'a> Request<'a> {
             RawBsonRef::String(name) if name.contains('\0') => Err(Failure::new(
                 Code::InvalidNamespace,
                 "namespaces cannot have embedded null characters",
+            )),
+            RawBsonRef::String(name) if name.starts_with('.') => Err(Failure::new(
+                Code::InvalidNamespace,
+                format!(
+                    "Collection names cannot start with '.': {}",
+                    bounded_name(name)
+                ),
             )),
             RawBsonRef::String(name) => Ok(name),
             other => Err(Failure::new(
@@ -570,7 +607,7 @@ fn read_level(level: &str) -> Result<Option<ReadLevel>, Failure> {
         "linearizable" => Ok(Some(ReadLevel::Linearizable)),
         "snapshot" => Ok(Some(ReadLevel::Snapshot)),
         other => Err(Failure::new(
-            Code::FailedToParse,
+            Code::BadValue,
             format!(
                 "Enumeration value '{other}' for field 'readConcern.level' is not a valid value."
             ),

@@ -17,6 +17,7 @@ use crate::count::count_matches;
 use crate::distinct::{DistinctScan, distinct_values};
 use crate::find::{ParsedFind, PlannedFind, parse_find};
 use crate::pipeline_rows::InputFailure;
+use crate::planner::index_filters::IndexFilters;
 use crate::planner::plan::Access;
 use crate::planner::query_shape;
 use crate::request::{AggregateRequest, ExplainRequest, ExplainedCommand, QueryError, Verbosity};
@@ -221,9 +222,11 @@ fn query_planner(
     winning_plan: &Document,
     above: ParentStage,
 ) -> Result<Document, QueryError> {
+    let collection = planned.collection.as_ref();
+    let allowed = collection.and_then(|it| IndexFilters::allowed(it, planned.find.shape()));
     let mut planner = doc! {
         "namespace": planned.find.namespace.to_string(),
-        "indexFilterSet": false,
+        "indexFilterSet": allowed.is_some(),
         "parsedQuery": to_document(&planned.find.filter_document)?,
     };
     // Without a collection, or for one `_id`, nothing is ever chosen.

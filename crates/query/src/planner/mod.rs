@@ -14,6 +14,7 @@ mod cached_choice;
 pub(crate) mod candidate;
 mod conjunction;
 pub(crate) mod covering;
+pub(crate) mod index_filters;
 pub(crate) mod index_kind;
 mod intersection;
 pub(crate) mod key_limits;
@@ -26,6 +27,7 @@ pub(crate) mod query_shape;
 pub(crate) mod requirements;
 mod text_search;
 
+pub use index_filters::AllowedIndexes;
 pub use plan_cache::{PLAN_CACHE_BYTES_MAX, PLAN_CACHE_ENTRIES_MAX};
 pub use plan_summary::PlanSummary;
 
@@ -70,14 +72,15 @@ pub(crate) fn choose(
     let conjunction = Conjunction::of_filter(wanted.filter, wanted.collation);
     match wanted.hint {
         Some(Hint::Natural(direction)) => return Ok(collection_scan(wanted, *direction)),
-        Some(hint) => {
+        // An index filter overrides the hint.
+        Some(hint) if wanted.allowed_indexes.is_none() => {
             let forms = index_kind::forms(hinted_index(collection, hint)?, &conjunction);
             let index = forms.first().ok_or_else(index_kind::no_plan)?;
             let candidate = candidate(collection, index, &conjunction, wanted);
             return Ok(plan_of(candidate, &conjunction, wanted));
         }
-        None if conjunction.is_void() => return Ok(Plan::nothing()),
-        None => {}
+        _ if conjunction.is_void() => return Ok(Plan::nothing()),
+        _ => {}
     }
     if let Some(direction) = wanted.sort.and_then(SortSpec::natural) {
         let direction = match direction {
@@ -172,6 +175,9 @@ fn candidates(
 ) -> Vec<Candidate> {
     let mut candidates = Vec::new();
     for index in index_kind::usable(collection, conjunction) {
+        if !wanted.allows(&index) {
+            continue;
+        }
         if one_index::may_be_eligible(&index, conjunction, wanted.sort) {
             candidates.push(candidate(collection, &index, conjunction, wanted));
         } else {

@@ -7,6 +7,7 @@
 use bson::raw::RawBsonRef;
 use state_machine::ReadableState;
 
+use crate::planner::index_filters::IndexFilters;
 use crate::request::FindRequest;
 
 impl FindRequest {
@@ -33,6 +34,10 @@ impl FindRequest {
         }
         if names.contains(&"_id") {
             return true;
+        }
+        // A filter may exclude the unique index.
+        if IndexFilters::of(collection).is_any_set() {
+            return false;
         }
         let mut indexes = collection.ready_indexes().filter(|index| {
             index.unique

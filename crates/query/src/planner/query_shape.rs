@@ -115,6 +115,10 @@ fn add_conditions(path: &str, value: RawBsonRef<'_>, conditions: &mut Vec<String
                         };
                         conditions.push(format!("{path} $elemMatch{inner}"));
                     }
+                    // A sparse index can serve only one of the two.
+                    ("$exists", RawBsonRef::Boolean(false) | RawBsonRef::Int32(0)) => {
+                        conditions.push(format!("{path} $not$exists"));
+                    }
                     (name, _) => conditions.push(format!("{path} {name}")),
                 }
             }
@@ -157,7 +161,7 @@ fn outline(value: RawBsonRef<'_>) -> String {
 /// A projection: which fields, and whether they are in or out.
 fn projected(projection: &RawDocument) -> String {
     let fields = projection.iter().map_while(Result::ok);
-    let fields: Vec<String> = fields
+    let mut fields: Vec<String> = fields
         .map(|(name, value)| {
             let said = match value {
                 RawBsonRef::Boolean(false) | RawBsonRef::Int32(0) | RawBsonRef::Int64(0) => {
@@ -173,6 +177,7 @@ fn projected(projection: &RawDocument) -> String {
             format!("{:?}:{said}", name.as_str())
         })
         .collect();
+    fields.sort_unstable();
     fields.join(",")
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use document::Collation;
 use query_language::filter::Filter;
 use query_language::sort::SortSpec;
+use state_machine::catalog::IndexEntry;
 
 use super::key_limits::KeyLimits;
 use super::query_shape::QueryShape;
@@ -20,8 +21,18 @@ pub(crate) struct Requirements<'a> {
     pub collation: Option<&'a Collation>,
     pub limited: bool,
     pub hint: Option<&'a Hint>,
+    /// The ids of the indexes that an index filter allows, if one applies.
+    pub allowed_indexes: Option<Vec<u32>>,
     /// From and up to which key of the hinted index.
     pub limits: Option<KeyLimits<'a>>,
     /// The shape by which what was best is remembered; `None` neither asks nor adds.
     pub cached_by: Option<QueryShape<'a>>,
+}
+
+impl Requirements<'_> {
+    /// Whether no index filter excludes `index`.
+    pub fn allows(&self, index: &IndexEntry) -> bool {
+        let allowed = self.allowed_indexes.as_ref();
+        allowed.is_none_or(|ids| ids.contains(&index.id))
+    }
 }

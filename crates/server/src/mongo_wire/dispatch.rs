@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bson::raw::{RawBsonRef, RawDocument};
 use database::transactions::SessionTransaction;
-use database::{Caller, ReadLevel, containment, timestamp_of, write_path};
+use database::{Caller, containment, timestamp_of, write_path};
 use document::raw::DocumentWriter;
 use document::validate;
 use platform::panics;
@@ -199,8 +199,8 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     };
     let subject = server.security.subject(&session.operation.identity);
     let clearance = Clearance::default();
-    let checked = request
-        .check_fields(command.name, command.fields.as_ref())
+    let checked = command
+        .check_fields(&mut request)
         .and_then(|()| subject.authorize(command.name, &command.needs, &request, &clearance))
         .and_then(|()| check_access(command, &request));
     if let Some(given) = request.options.lsid
@@ -434,8 +434,6 @@ async fn for_client(
 }
 
 fn check_access(command: &Command, request: &Request<'_>) -> Result<(), Failure> {
-    transactions::check(command, request)?;
-    member_collections::check(command, request)?;
     if command.admin_only && request.database != "admin" {
         return Err(Failure::new(
             Code::Unauthorized,
@@ -445,6 +443,8 @@ fn check_access(command: &Command, request: &Request<'_>) -> Result<(), Failure>
             ),
         ));
     }
+    transactions::check(command, request)?;
+    member_collections::check(command, request)?;
     if request.options.api_strict && !command.in_api_1 {
         return Err(Failure::new(
             Code::APIStrictError,
@@ -454,19 +454,7 @@ fn check_access(command: &Command, request: &Request<'_>) -> Result<(), Failure>
             ),
         ));
     }
-    if command.access == Access::Write
-        && request.options.read_level == Some(ReadLevel::Snapshot)
-        && !request.options.is_in_transaction()
-    {
-        return Err(Failure::new(
-            Code::InvalidOptions,
-            format!(
-                "Command {} does not support {{ readConcern: {{ level: \"snapshot\" }} }} outside of transactions",
-                command.name
-            ),
-        ));
-    }
-    command.check_write_concern(request)?;
+    command.check_concerns(request)?;
     if request.options.txn_number.is_some() && request.options.lsid.is_none() {
         return Err(Failure::new(
             Code::InvalidOptions,

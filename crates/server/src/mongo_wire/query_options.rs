@@ -1,6 +1,7 @@
 //! The options that all commands with a query share.
 
 use bson::oid::ObjectId;
+use bson::raw::{RawDocument, RawDocumentBuf};
 use database::{values, wall_ms};
 use document::Collation;
 use query::Hint;
@@ -47,7 +48,29 @@ pub(crate) fn hint(request: &Request<'_>) -> Result<Option<Hint>, Failure> {
 /// The request's `collation`: outer `None` if it names none, inner if that is the simple one.
 pub(crate) fn collation(request: &Request<'_>) -> Result<Option<Option<Collation>>, Failure> {
     match request.document("collation")? {
-        Some(collation) if !collation.is_empty() => Ok(Some(Collation::parse(collation)?)),
+        Some(collation) if !collation.is_empty() => {
+            Ok(Some(Collation::parse(&normalized_collation(collation)?)?))
+        }
         _ => Ok(None),
     }
+}
+
+/// A client's collation in the form that every release parses, because it may reach the log: null
+/// options are omitted and `strength` is an integer.
+pub(crate) fn normalized_collation(given: &RawDocument) -> Result<RawDocumentBuf, Failure> {
+    // Omitting all fields would turn an invalid collation into the simple one.
+    if given.get("locale")?.is_none_or(values::is_absent) {
+        return Ok(given.to_owned());
+    }
+    let mut normalized = RawDocumentBuf::new();
+    for field in given {
+        match field? {
+            (_, value) if values::is_absent(value) => {}
+            (name, value) if name == "strength" => {
+                normalized.append(name, values::coerced("collation.strength", value)?);
+            }
+            (name, value) => normalized.append(name, value),
+        }
+    }
+    Ok(normalized)
 }

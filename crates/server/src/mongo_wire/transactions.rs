@@ -19,6 +19,15 @@ pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failur
         None if options.start_transaction.is_some() => {
             return invalid("'startTransaction' needs 'autocommit: false'");
         }
+        None if is_end && options.txn_number.is_some() => {
+            return Err(Failure::new(
+                Code::Location(50768),
+                format!(
+                    "{} needs 'autocommit: false' beside 'txnNumber'",
+                    command.name
+                ),
+            ));
+        }
         None if is_end => {
             return Err(Failure::new(
                 Code::CommandFailed,

@@ -15,21 +15,50 @@ const TAGS_MAX: usize = 64;
 pub(crate) fn write_concern(value: RawBsonRef<'_>) -> Result<WriteConcern, Failure> {
     let mut concern = WriteConcern::default();
     let given = values::document("writeConcern", value)?;
-    for element in values::given(given, &["w", "wtimeout", "wtimeoutMS"]) {
+    for element in values::given(given, &["w"]) {
         let (name, value) = element?;
         match name {
             "w" => concern.w = acknowledgement(value)?,
-            "wtimeout" | "wtimeoutMS" => {
-                concern.timeout_ms = u64::try_from(values::integer("wtimeout", value)?)
-                    .ok()
-                    .filter(|ms| *ms > 0);
-            }
+            "wtimeout" | "wtimeoutMS" => concern.timeout_ms = timeout_ms(value)?,
             // Every acknowledged write is on disk on a majority: both are always so.
-            "j" | "fsync" | "provenance" => {}
+            "j" | "fsync" => {
+                values::boolean(name, value)?;
+            }
+            "provenance" => check_provenance(value)?,
+            // Old drivers copy the whole `getLastError` command.
+            "getLastError" | "getlasterror" => {}
             other => return Err(unknown_field("writeConcern", other)),
         }
     }
     Ok(concern)
+}
+
+/// Checks the `provenance` of a read or write concern, which only describes its origin.
+pub(super) fn check_provenance(value: RawBsonRef<'_>) -> Result<(), Failure> {
+    if values::is_absent(value) {
+        return Ok(());
+    }
+    match values::string("provenance", value)? {
+        "clientSupplied"
+        | "implicitDefault"
+        | "customDefault"
+        | "getLastErrorDefaults"
+        | "internalWriteDefault" => Ok(()),
+        other => Err(Failure::bad_value(format!(
+            "Enumeration value '{}' for field 'provenance' is not a valid value.",
+            bounded_name(other)
+        ))),
+    }
+}
+
+/// As in MongoDB, a value that is not a number means no timeout.
+fn timeout_ms(value: RawBsonRef<'_>) -> Result<Option<u64>, Failure> {
+    let ms = values::coerced("wtimeout", value).unwrap_or(0);
+    if ms > i64::from(i32::MAX) {
+        let message = "wtimeout must be a 32-bit integer";
+        return Err(Failure::new(Code::FailedToParse, message));
+    }
+    Ok(u64::try_from(ms).ok().filter(|ms| *ms > 0))
 }
 
 fn acknowledgement(value: RawBsonRef<'_>) -> Result<Acknowledgement, Failure> {
@@ -37,13 +66,16 @@ fn acknowledgement(value: RawBsonRef<'_>) -> Result<Acknowledgement, Failure> {
         RawBsonRef::String("majority") => Ok(Acknowledgement::Majority),
         RawBsonRef::String(name) => Ok(Acknowledgement::Tagged(name.to_owned())),
         RawBsonRef::Document(tags) => tag_counts(tags).map(Acknowledgement::Tags),
-        number => match values::integer("w", number)? {
-            members @ 0..=50 => Ok(Acknowledgement::Members(members)),
-            _ => Err(Failure::new(
-                Code::FailedToParse,
-                "w has to be a non-negative number and not greater than 50",
-            )),
-        },
+        other => {
+            let is_nan = values::number("w", other).is_ok_and(|it| it.as_double().is_nan());
+            match values::coerced("w", other) {
+                Ok(members @ 0..=50) if !is_nan => Ok(Acknowledgement::Members(members)),
+                _ => Err(Failure::new(
+                    Code::FailedToParse,
+                    "w has to be a string, an object, or a non-negative number not greater than 50",
+                )),
+            }
+        }
     }
 }
 

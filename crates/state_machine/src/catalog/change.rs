@@ -86,6 +86,7 @@ pub(crate) fn new_collection(
         has_write_journal: false,
         counters: Arc::new(CountersCell::default()),
         attached: Attachment::default(),
+        local_settings: Attachment::default(),
     }
 }
 

@@ -166,6 +166,8 @@ pub struct CollectionEntry {
     /// What readers on this member keep about its indexes as they are: empty again when one of them
     /// changes.
     pub attached: Attachment,
+    /// What an operator has set for it on this member. Unlike `attached`, it outlasts its indexes.
+    pub local_settings: Attachment,
 }
 
 impl CollectionEntry {

@@ -133,6 +133,7 @@ pub(crate) fn decode_collection(
         has_write_journal,
         counters: Arc::new(CountersCell::new(counts)),
         attached: Attachment::default(),
+        local_settings: Attachment::default(),
     })
 }
 

@@ -2,6 +2,7 @@
 //! rules of the command's edition: refusals that came later than those stand here.
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
+use document::number::Numeric;
 use document::{DocumentError, Edition};
 
 use super::spec::{IndexRequest, cannot_create, describe, is_known_option, parse_index_spec};
@@ -28,6 +29,8 @@ pub fn check_index_specs(
         let spec = only(spec, |name, value| {
             !says_nothing(name, value) && (!ignores_unknown || is_known_option(name))
         })?;
+        check_types(&spec)?;
+        let spec = without_decimals(&spec)?;
         check(&spec)?;
         Ok(spec)
     });
@@ -59,6 +62,50 @@ fn says_nothing(name: &str, value: RawBsonRef<'_>) -> bool {
         ("prepareUnique" | "clustered", RawBsonRef::Boolean(false)) => true,
         _ => false,
     }
+}
+
+/// The options whose type apply checks less strictly, or with another error code.
+fn check_types(spec: &RawDocument) -> Result<(), DocumentError> {
+    for element in spec {
+        let (name, value) = element?;
+        let expected = match name.as_str() {
+            "hidden" if value.as_bool().is_none() => "a boolean",
+            "default_language" | "language_override" if value.as_str().is_none() => "a string",
+            "textIndexVersion" if Numeric::of(value).is_none() => "a number",
+            "weights" => match value {
+                RawBsonRef::Document(_) | RawBsonRef::Array(_) | RawBsonRef::String(_) => continue,
+                _ => "an object or a string",
+            },
+            _ => continue,
+        };
+        let message = format!("The field '{name}' must be {expected}");
+        return Err(DocumentError::type_mismatch(message));
+    }
+    Ok(())
+}
+
+/// Replaces decimal options and key directions with doubles, which every release accepts.
+fn without_decimals(spec: &RawDocument) -> Result<RawDocumentBuf, DocumentError> {
+    fn plain(value: RawBsonRef<'_>) -> RawBsonRef<'_> {
+        match Numeric::of(value) {
+            Some(decimal @ Numeric::Decimal(_)) => RawBsonRef::Double(decimal.as_double()),
+            _ => value,
+        }
+    }
+    let mut converted = RawDocumentBuf::new();
+    for element in spec {
+        match element? {
+            (name, RawBsonRef::Document(key)) if name == "key" => {
+                let mut directions = RawDocumentBuf::new();
+                for (path, direction) in key.iter().flatten() {
+                    directions.append(path, plain(direction));
+                }
+                converted.append(name, directions);
+            }
+            (name, value) => converted.append(name, plain(value)),
+        }
+    }
+    Ok(converted)
 }
 
 fn check(spec: &RawDocument) -> Result<(), CommandError> {

@@ -20,6 +20,8 @@ pub struct IndexVerification {
     pub misfiled: u64,
     /// Entries expected and found.
     pub entries: u64,
+    /// Entries that each secondary index has, by index name.
+    pub keys: BTreeMap<String, u64>,
     /// Entries the documents call for that are not there, by index name.
     pub missing: BTreeMap<String, u64>,
     /// Entries no document calls for, by index name.
@@ -31,6 +33,13 @@ pub struct IndexVerification {
 }
 
 impl IndexVerification {
+    /// Whether the secondary index of this name agrees with the documents.
+    pub fn is_index_sound(&self, name: &str) -> bool {
+        !self.missing.contains_key(name)
+            && !self.superfluous.contains_key(name)
+            && self.not_multikey.iter().all(|index| index != name)
+    }
+
     /// Whether every index agrees with the documents.
     pub fn is_sound(&self) -> bool {
         self.misfiled == 0
@@ -144,6 +153,7 @@ impl Snapshot {
             entries += 1;
         }
         found.entries += present;
+        found.keys.insert(index.name.clone(), entries);
         if entries > present {
             found
                 .superfluous

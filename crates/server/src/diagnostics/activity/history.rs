@@ -110,6 +110,7 @@ impl History {
             .map(|sample| sample.second)
             .min()
             .unwrap_or(until + 1);
+        let since = since.min(until);
         let first = earliest.max(since + 1).max(until + 1 - SECONDS_MAX);
         let mut course = Course {
             first,

@@ -15,12 +15,13 @@ use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::oplog;
-use crate::request::unknown_field;
+use crate::request::{Type, unknown_field};
 use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
     access: Access::Write,
     fields: None,
+    types: &[("alwaysUpsert", Type::Bool)],
     ..Command::parsed("applyOps", "apply oplog entries", prepare)
 };
 
@@ -52,7 +53,10 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let request = &invocation.request;
     let entries = values::documents("applyOps", request.target)?;
     for (option, code) in WITHDRAWN {
-        if request.field(option)?.is_some() {
+        if request
+            .field(option)?
+            .is_some_and(|value| value != RawBsonRef::Boolean(false))
+        {
             let text = format!("applyOps command no longer supports the '{option}' option");
             return Err(Failure::new(Code::Location(code), text));
         }

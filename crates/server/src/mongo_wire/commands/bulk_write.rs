@@ -23,7 +23,8 @@ use crate::diagnostics::Counters;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches;
 use crate::mongo_wire::invocation::{Answer, Invocation};
-use crate::request::{Fields, Request, unknown_field};
+use crate::mongo_wire::query_options::normalized_collation;
+use crate::request::{Fields, Request, Type, unknown_field};
 use crate::security::Need;
 use crate::security::actions::Actions;
 
@@ -38,7 +39,6 @@ pub(super) static COMMAND: Command = Command {
             "bypassEmptyTsReplacement",
             "let",
             "cursor",
-            "stmtId",
             "stmtIds",
         ],
         refused: &[],
@@ -48,6 +48,11 @@ pub(super) static COMMAND: Command = Command {
     in_api_1: true,
     class: Class::BulkWrite,
     in_transaction: InTransaction::Statement,
+    types: &[
+        ("ordered", Type::Bool),
+        ("errorsOnly", Type::Bool),
+        ("bypassEmptyTsReplacement", Type::Bool),
+    ],
     ..Command::parsed("bulkWrite", "write to several collections", prepare)
 };
 
@@ -152,8 +157,8 @@ fn namespaces(request: &Request<'_>) -> Result<Vec<Namespace>, Failure> {
                 (other, _) => return Err(unknown_field("bulkWrite.nsInfo", other)),
             }
         }
-        let split = namespace.and_then(|namespace| namespace.split_once('.'));
-        match split {
+        let namespace = namespace.ok_or_else(|| missing("bulkWrite.nsInfo", "ns"))?;
+        match namespace.split_once('.') {
             Some((database, collection)) if !database.is_empty() && !collection.is_empty() => {
                 found.push(Namespace::new(database, collection));
             }
@@ -161,8 +166,7 @@ fn namespaces(request: &Request<'_>) -> Result<Vec<Namespace>, Failure> {
                 return Err(Failure::new(
                     Code::InvalidNamespace,
                     format!(
-                        "Invalid namespace specified for bulkWrite: '{}' (nsInfo.{position})",
-                        namespace.unwrap_or_default()
+                        "Invalid namespace specified for bulkWrite: '{namespace}' (nsInfo.{position})"
                     ),
                 ));
             }
@@ -207,15 +211,16 @@ fn parse(operation: &RawDocument) -> Result<(usize, Kind, BulkStatement), Failur
         return Err(Failure::bad_value("an element of 'ops' is empty"));
     };
     let (name, target) = first?;
-    let index = usize::try_from(values::count("ops", target)?).unwrap_or(usize::MAX);
+    if values::is_absent(target) {
+        return Err(missing("bulkWrite.ops", name.as_str()));
+    }
+    let index = usize::try_from(values::integer("ops", target)?).unwrap_or(usize::MAX);
     Ok(match name.as_str() {
         "insert" => (index, Kind::Insert, insertion(operation)?),
         "update" => (index, Kind::Update, updating(operation)?),
         "delete" => (index, Kind::Delete, deletion(operation)?),
         other => {
-            return Err(Failure::bad_value(format!(
-                "BSON field 'bulkWrite.ops.{other}' is an unknown field: operations are insert, update and delete"
-            )));
+            return Err(unknown_field("bulkWrite.ops", other));
         }
     })
 }
@@ -257,19 +262,21 @@ fn updating(operation: &RawDocument) -> Result<BulkStatement, Failure> {
         let (name, value) = element?;
         match (name, value) {
             ("filter", value) => filter = Some(values::document("filter", value)?.to_owned()),
-            ("updateMods", value) => modification = Some(value.into()),
-            ("multi", value) => statement.multi = values::boolean("multi", value)?,
-            ("upsert", value) => statement.upsert = values::boolean("upsert", value)?,
+            ("updateMods", value) => modification = Some(update::modification(value)?),
+            ("multi", value) => statement.multi = values::strict_boolean("multi", value)?,
+            ("upsert", value) => statement.upsert = values::strict_boolean("upsert", value)?,
             ("arrayFilters", value) => statement.array_filters = update::array_filters(value)?,
             ("hint", value) => statement.hint = Hint::parse(value)?,
             ("sort", value) => {
                 statement.sort = Some(values::document("sort", value)?.to_owned());
             }
             ("collation", value) => {
-                statement.collation = Some(values::document("collation", value)?.to_owned());
+                statement.collation =
+                    Some(normalized_collation(values::document("collation", value)?)?);
             }
             ("constants", value) => constants = values::document("constants", value)?.to_owned(),
-            ("upsertSupplied" | "sampleId", _) => {}
+            ("upsertSupplied", value) => update::check_upsert_supplied(value)?,
+            ("sampleId", _) => {}
             (other, _) => return Err(unknown_field("bulkWrite.update", other)),
         }
     }
@@ -286,10 +293,10 @@ fn deletion(operation: &RawDocument) -> Result<BulkStatement, Failure> {
         let (name, value) = element?;
         match (name, value) {
             ("filter", value) => filter = Some(values::document("filter", value)?.to_owned()),
-            ("multi", value) => multi = values::boolean("multi", value)?,
+            ("multi", value) => multi = values::strict_boolean("multi", value)?,
             ("hint", value) => hint = Hint::parse(value)?,
             ("collation", value) => {
-                collation = Some(values::document("collation", value)?.to_owned());
+                collation = Some(normalized_collation(values::document("collation", value)?)?);
             }
             ("sampleId", _) => {}
             (other, _) => return Err(unknown_field("bulkWrite.delete", other)),

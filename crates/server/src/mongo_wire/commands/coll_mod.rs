@@ -15,7 +15,7 @@ use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::request::{Fields, unknown_field};
+use crate::request::{Fields, Type, unknown_field};
 use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -43,6 +43,12 @@ pub(super) static COMMAND: Command = Command {
     access: Access::Write,
     in_api_1: true,
     names_collection: true,
+    types: &[
+        ("dryRun", Type::Flag),
+        ("cappedSize", Type::Number),
+        ("cappedMax", Type::Number),
+        ("timeseries", Type::Object),
+    ],
     ..Command::parsed("collMod", "modify a collection's options", prepare)
 };
 
@@ -87,7 +93,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
                         }
                         fields.i64("expireAfterSeconds_new", i64::from(after));
                     }
-                    if let Some(after) = after.hidden {
+                    if let Some(after) = after.hidden.filter(|hidden| *hidden != before.hidden) {
                         fields.bool("hidden_old", before.hidden);
                         fields.bool("hidden_new", after);
                     }
@@ -106,8 +112,19 @@ fn read_index(
     snapshot: &Snapshot,
     namespace: &Namespace,
 ) -> Result<IndexChange, Failure> {
+    if snapshot.catalog().is_view(namespace) {
+        let message = "the option 'index' is not supported on a view";
+        return Err(Failure::new(Code::InvalidOptions, message));
+    }
     let (mut name, mut key, mut hidden, mut expire_after_seconds) = (None, None, None, None);
-    let optional = &["name", "keyPattern", "hidden", "expireAfterSeconds"];
+    let optional = &[
+        "name",
+        "keyPattern",
+        "hidden",
+        "expireAfterSeconds",
+        "unique",
+        "prepareUnique",
+    ];
     for element in values::given(index, optional) {
         let (field, value) = element?;
         match field {
@@ -115,21 +132,25 @@ fn read_index(
             "keyPattern" => key = Some(values::document("index.keyPattern", value)?),
             "hidden" => hidden = Some(values::boolean("index.hidden", value)?),
             "expireAfterSeconds" => {
-                if let RawBsonRef::String(_) | RawBsonRef::Document(_) | RawBsonRef::Boolean(_) =
-                    value
-                {
-                    return Err(Failure::type_mismatch(format!(
-                        "BSON field 'collMod.index.expireAfterSeconds' is the wrong type '{}', expected a number",
-                        values::type_name(value)
-                    )));
-                }
-                let seconds = parse_expire_after_seconds(value);
+                let field = "index.expireAfterSeconds";
+                // MongoDB reads NaN as 0, which would delete every document.
+                let seconds = if values::number(field, value)?.as_double().is_nan() {
+                    i64::MAX
+                } else {
+                    values::coerced(field, value)?
+                };
+                let seconds = RawBsonRef::Int64(seconds.min(i32::MAX.into()));
+                let seconds = parse_expire_after_seconds(seconds);
                 expire_after_seconds = Some(
                     seconds
                         .map_err(|error| Failure::new(Code::InvalidOptions, error.to_string()))?,
                 );
             }
+            "unique" if !values::boolean("index.unique", value)? => {
+                return Err(Failure::bad_value("an index cannot be made non-unique"));
+            }
             option @ ("prepareUnique" | "unique") => {
+                values::boolean(option, value)?;
                 return Err(Failure::not_supported(format!(
                     "option 'index.{option}' of 'collMod'"
                 )));

@@ -89,14 +89,15 @@ fn read_images(request: &Request<'_>, images: &RawDocument) -> Result<RawDocumen
             ),
         ));
     }
-    let mut enabled = false;
+    let mut enabled = None;
     for element in values::given(images, &["enabled"]) {
         let (name, value) = element?;
         match name {
-            "enabled" => enabled = values::boolean("enabled", value)?,
+            "enabled" => enabled = Some(values::strict_boolean("enabled", value)?),
             other => return Err(unknown_field(IMAGES, other)),
         }
     }
+    let enabled = enabled.ok_or_else(|| values::missing_field(IMAGES, "enabled"))?;
     Ok(bson::rawdoc! { "enabled": enabled })
 }
 
@@ -125,7 +126,11 @@ fn read_view(
         return Ok(());
     };
     if on == Some("") {
-        return invalid("'viewOn' cannot be empty");
+        return Err(Failure::bad_value("'viewOn' cannot be empty"));
+    }
+    if on.is_some_and(|on| on.starts_with(['.', '$']) || on.contains('\0')) {
+        let message = "'viewOn' is not a valid collection name";
+        return Err(Failure::new(Code::InvalidNamespace, message));
     }
     // What a change does not name stays as it is.
     let before = changed.and_then(|collection| collection.rules.view.as_ref());

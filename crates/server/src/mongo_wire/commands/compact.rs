@@ -11,11 +11,12 @@ use node::Part;
 use state_machine::{CommandError, Namespace};
 use tokio::time::sleep;
 
+use super::count::write_count;
 use super::{Command, CommandFuture};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
-use crate::request::{Fields, Request};
+use crate::request::{Fields, Request, Type};
 use crate::security::{Needs, actions};
 
 /// How often it is looked whether the engine is done.
@@ -26,6 +27,7 @@ pub(super) static COMMAND: Command = Command {
         known: &["force", "dryRun", "freeSpaceTargetMB"],
         refused: &[],
     }),
+    types: &[("force", Type::Bool), ("dryRun", Type::Bool)],
     ..Command::new(
         "compact",
         "compact this member's SSTables",
@@ -54,7 +56,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let mut fields = DocumentWriter::new();
         let estimate = estimated_bytes_freed(server);
         if only_estimate {
-            fields.i64("estimatedBytesFreed", number(estimate));
+            write_count(&mut fields, "estimatedBytesFreed", estimate);
             return Ok(fields.into());
         }
         let before = server.node.metrics().engine.disk_bytes;
@@ -62,7 +64,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             compact(invocation).await?;
         }
         let after = server.node.metrics().engine.disk_bytes;
-        fields.i64("bytesFreed", number(before.saturating_sub(after)));
+        write_count(&mut fields, "bytesFreed", before.saturating_sub(after));
         Ok(fields.into())
     })
 }
@@ -101,12 +103,9 @@ fn least_bytes(request: &Request<'_>) -> Result<Option<u64>, Failure> {
     let Some(value) = request.field("freeSpaceTargetMB")? else {
         return Ok(None);
     };
-    match values::integer("freeSpaceTargetMB", value)? {
-        megabytes @ 1.. => Ok(Some(megabytes.unsigned_abs().saturating_mul(1 << 20))),
-        other => Err(Failure::bad_value(format!(
-            "BSON field 'freeSpaceTargetMB' value must be >= 1, actual value '{other}'"
-        ))),
-    }
+    Ok(Some(
+        values::positive("freeSpaceTargetMB", value)?.saturating_mul(1 << 20),
+    ))
 }
 
 fn check_collection(server: &Server, namespace: &Namespace) -> Result<(), Failure> {
@@ -128,8 +127,4 @@ fn estimated_bytes_freed(server: &Server) -> u64 {
     let share = u128::from(engine.disk_bytes) * u128::from(garbage);
     let bytes = share.checked_div(engine.entries.into()).unwrap_or(0);
     u64::try_from(bytes).unwrap_or(u64::MAX)
-}
-
-fn number(bytes: u64) -> i64 {
-    i64::try_from(bytes).unwrap_or(i64::MAX)
 }

@@ -1,5 +1,6 @@
 //! `count`.
 
+use bson::raw::RawBsonRef;
 use database::values;
 use document::raw::DocumentWriter;
 use query::{CountRequest, Interrupt};
@@ -7,7 +8,7 @@ use state_machine::Namespace;
 
 use super::{Command, CommandFuture};
 use crate::command_entry::{Access, Class, Threads};
-use crate::failure::Failure;
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::query_options::{context, hint};
@@ -48,28 +49,40 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 
 /// Reads the command; shared with `explain`.
 pub(super) fn parse(request: &Request<'_>) -> Result<CountRequest, Failure> {
-    // A negative limit means its absolute value here.
-    let limit = match request.field("limit")? {
-        Some(value) => {
-            Some(values::integer("limit", value)?.unsigned_abs()).filter(|limit| *limit > 0)
-        }
-        None => None,
-    };
+    let limit = request.field("limit")?.map(limit).transpose()?;
     Ok(CountRequest {
         namespace: Namespace::new(request.database, request.collection()?),
         filter: request.document_or_empty("query")?,
         skip: request.count("skip")?.unwrap_or(0),
-        limit,
+        limit: limit.filter(|limit| *limit > 0),
         hint: hint(request)?,
         context: context(request)?,
         interrupt: Interrupt::never(),
     })
 }
 
+/// Unlike the limit of `find`, this one must be whole, and a negative one means its absolute value.
+fn limit(value: RawBsonRef<'_>) -> Result<u64, Failure> {
+    let number = values::number("limit", value).map_err(|it| Failure::bad_value(it.message))?;
+    match number.as_whole() {
+        Some(i64::MIN) => Err(Failure::bad_value("the limit of count is out of range")),
+        Some(limit) => Ok(limit.unsigned_abs()),
+        None => Err(Failure::new(
+            Code::FailedToParse,
+            "the limit of count must be a 64-bit integer",
+        )),
+    }
+}
+
+/// A long, for the statistics that MongoDB always reports as one.
+pub(super) fn write_long(fields: &mut DocumentWriter, key: &str, count: u64) {
+    fields.i64(key, i64::try_from(count).unwrap_or(i64::MAX));
+}
+
 /// An int where it fits, as MongoDB does.
 pub(super) fn write_count(fields: &mut DocumentWriter, key: &str, count: u64) {
     match i32::try_from(count) {
         Ok(count) => fields.i32(key, count),
-        Err(_) => fields.i64(key, i64::try_from(count).unwrap_or(i64::MAX)),
+        Err(_) => write_long(fields, key, count),
     }
 }

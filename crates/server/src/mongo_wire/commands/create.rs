@@ -7,10 +7,10 @@ use document::Collation;
 use document::raw::DocumentWriter;
 use query_language::Context;
 use query_language::filter::Filter;
-use state_machine::{Command as Replicated, Namespace, OWN_OPTIONS, Snapshot};
+use state_machine::{Command as Replicated, Namespace, OWN_OPTIONS, Snapshot, check_index_specs};
 
 use super::collection_options::{self, IMAGES};
-use super::foreign_collation::adopted;
+use super::foreign_collation::{adopted, adopted_index};
 use super::storage_options::{self, CLUSTERED_INDEX};
 use super::view_definition::ViewDefinition;
 use super::{Command, Prepared};
@@ -18,7 +18,7 @@ use crate::command_entry::{Access, InTransaction};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::member_collections;
-use crate::request::{Fields, Request, says_nothing};
+use crate::request::{Fields, Request, Type, says_nothing};
 use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -54,6 +54,16 @@ pub(super) static COMMAND: Command = Command {
     in_api_1: true,
     in_transaction: InTransaction::Statement,
     names_collection: true,
+    types: &[
+        ("autoIndexId", Type::Flag),
+        ("temp", Type::Flag),
+        ("flags", Type::Number),
+        ("size", Type::Number),
+        ("max", Type::Number),
+        ("expireAfterSeconds", Type::Number),
+        ("timeseries", Type::Object),
+        ("encryptedFields", Type::Object),
+    ],
     ..Command::parsed("create", "create a collection or view", prepare)
 };
 
@@ -136,9 +146,7 @@ fn check(request: &Request<'_>, collation: Option<&Collation>) -> Result<(), Fai
         .document("collation")?
         .is_some_and(RawDocument::is_empty)
     {
-        return Err(Failure::bad_value(
-            "'collation' cannot be an empty document: specify a locale, or omit the option",
-        ));
+        return Err(values::missing_field("create.collation", "locale").into());
     }
     let Some(index) = request.document("idIndex")? else {
         return Ok(());
@@ -149,13 +157,21 @@ fn check(request: &Request<'_>, collation: Option<&Collation>) -> Result<(), Fai
             "'idIndex' is not allowed with 'viewOn': a view has no indexes",
         ));
     }
-    check_id_index(index, collation)
+    if storage_options::is_clustered(request)? {
+        return Err(Failure::new(
+            Code::InvalidOptions,
+            "'idIndex' is not allowed with 'clusteredIndex'",
+        ));
+    }
+    check_id_index(index, collation)?;
+    check_index_specs(&[&adopted_index(index)?], false)?;
+    Ok(())
 }
 
 /// `idIndex` may only say what is so anyway.
 fn check_id_index(index: &RawDocument, collation: Option<&Collation>) -> Result<(), Failure> {
     let (mut key, mut given) = (None, None);
-    for element in values::given(index, &["key", "name", "ns", "v", "collation"]) {
+    for element in values::given(index, &["name", "ns", "v", "collation"]) {
         let (name, value) = element?;
         match name {
             "key" => key = Some(values::document("idIndex.key", value)?),

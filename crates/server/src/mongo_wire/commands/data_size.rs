@@ -9,7 +9,7 @@ use document::raw::DocumentWriter;
 use query::{FindRequest, Hint};
 use state_machine::{CommandError, Namespace, Snapshot};
 
-use super::count::write_count;
+use super::count::write_long;
 use super::{Command, Prepared};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
@@ -17,7 +17,7 @@ use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::query_options::context;
 use crate::mongo_wire::read_point;
-use crate::request::{Fields, Request};
+use crate::request::{Fields, Request, Type};
 use crate::security::Need;
 
 /// What a read by `min` and `max` says when nothing lies between them.
@@ -37,6 +37,7 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
+    types: &[("dataSize", Type::String), ("keyPattern", Type::Object)],
     ..Command::parsed("dataSize", "report the size of a key range", prepare)
 };
 
@@ -223,7 +224,7 @@ fn count(snapshot: &Snapshot, find: FindRequest, limits: &Limits) -> Result<Size
 
 fn write(size: &Size, began: Instant, fields: &mut DocumentWriter) {
     let millis = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-    write_count(fields, "size", size.bytes);
-    write_count(fields, "numObjects", size.documents);
-    write_count(fields, "millis", millis);
+    write_long(fields, "size", size.bytes);
+    write_long(fields, "numObjects", size.documents);
+    write_long(fields, "millis", millis);
 }

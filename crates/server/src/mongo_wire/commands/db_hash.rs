@@ -1,10 +1,13 @@
 //! `dbHash`: a hash per collection of one database.
 
+use std::time::Instant;
+
 use database::values;
 use document::raw::DocumentWriter;
 use node::hex;
 use state_machine::Snapshot;
 
+use super::count::write_count;
 use super::{Command, CommandFuture};
 use crate::command_entry::Access;
 use crate::failure::Failure;
@@ -39,22 +42,39 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
         }
         let snapshot = read_point::snapshot(invocation).await?;
-        long(true, || hashes(&snapshot, request.database, &chosen)).map(Into::into)
+        let began = Instant::now();
+        let mut fields = DocumentWriter::new();
+        fields.string("host", &invocation.server.settings.advertise);
+        long(true, || {
+            write_hashes(&snapshot, request.database, &chosen, &mut fields)
+        })?;
+        let millis = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        write_count(&mut fields, "timeMillis", millis);
+        Ok(fields.into())
     })
 }
 
-fn hashes(snapshot: &Snapshot, database: &str, chosen: &[&str]) -> Result<DocumentWriter, Failure> {
-    let mut fields = DocumentWriter::new();
+fn write_hashes(
+    snapshot: &Snapshot,
+    database: &str,
+    chosen: &[&str],
+    fields: &mut DocumentWriter,
+) -> Result<(), Failure> {
+    let mut uuids = DocumentWriter::new();
     fields.open_document("collections");
     for collection in snapshot.catalog().collections_of(database) {
         let name = collection.namespace.collection.as_str();
-        if !chosen.is_empty() && !chosen.contains(&name) {
+        if collection.is_view() || (!chosen.is_empty() && !chosen.contains(&name)) {
             continue;
         }
         if let Some(hash) = snapshot.collection_hash(&collection.namespace)? {
             fields.string(name, &hex(&hash));
+            uuids.uuid(name, &collection.uuid);
         }
     }
     fields.close();
-    Ok(fields)
+    fields.open_array("capped");
+    fields.close();
+    fields.document("uuids", &uuids.finish());
+    Ok(())
 }

@@ -3,14 +3,14 @@
 use document::raw::DocumentWriter;
 use state_machine::Snapshot;
 
-use super::count::write_count;
+use super::count::write_long;
 use super::{Command, CommandFuture, member_collection_stats};
 use crate::command_entry::Access;
 use crate::failure::Failure;
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::request::Fields;
+use crate::request::{Fields, Type};
 use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -20,6 +20,7 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
+    types: &[("freeStorage", Type::Flag)],
     ..Command::new(
         "dbStats",
         "report database statistics",
@@ -71,16 +72,16 @@ fn write(
     let size = bytes as f64 / scale as f64;
     let index_size = index_bytes as f64 / scale as f64;
     fields.string("db", database);
-    write_count(fields, "collections", collections);
-    write_count(fields, "views", views);
-    write_count(fields, "objects", objects);
+    write_long(fields, "collections", collections);
+    write_long(fields, "views", views);
+    write_long(fields, "objects", objects);
     let average = bytes as f64 / objects.max(1) as f64;
     fields.double("avgObjSize", average);
     fields.double("dataSize", size);
     fields.double("storageSize", size);
-    write_count(fields, "indexes", indexes);
+    write_long(fields, "indexes", indexes);
     fields.double("indexSize", index_size);
     fields.double("totalSize", size + index_size);
-    write_count(fields, "scaleFactor", scale);
+    write_long(fields, "scaleFactor", scale);
     Ok(())
 }

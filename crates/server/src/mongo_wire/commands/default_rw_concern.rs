@@ -13,7 +13,7 @@ use crate::failure::{Code, Failure};
 use crate::mongo_wire::concern_defaults::{self, Concerns, DefaultWriteConcern, ID, write_level};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::write_concern::Requirement;
-use crate::request::{Fields, unknown_field, write_concern};
+use crate::request::{Fields, Type, unknown_field, write_concern};
 use crate::security::{Needs, actions};
 
 pub(super) static GET: Command = Command {
@@ -22,6 +22,7 @@ pub(super) static GET: Command = Command {
         refused: &[],
     }),
     admin_only: true,
+    types: &[("inMemory", Type::Bool)],
     ..Command::new(
         "getDefaultRWConcern",
         "get the default read and write concern",

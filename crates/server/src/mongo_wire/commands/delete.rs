@@ -12,7 +12,8 @@ use crate::command_entry::{Access, Class, InTransaction};
 use crate::diagnostics::Counters;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::request::{Fields, unknown_field};
+use crate::mongo_wire::query_options::normalized_collation;
+use crate::request::{Fields, Type, unknown_field};
 use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -20,7 +21,6 @@ pub(super) static COMMAND: Command = Command {
         known: &[
             "deletes",
             "ordered",
-            "stmtId",
             "stmtIds",
             "let",
             // Says nothing about a delete, but object mappers send it with every write.
@@ -32,6 +32,7 @@ pub(super) static COMMAND: Command = Command {
     in_api_1: true,
     class: Class::Remove,
     in_transaction: InTransaction::Statement,
+    types: &[("ordered", Type::Bool)],
     ..Command::parsed("delete", "delete documents", prepare)
 };
 
@@ -64,7 +65,9 @@ pub(super) fn parse(statement: &RawDocument) -> Result<DeleteStatement, Failure>
             "q" => filter = Some(values::document("q", value)?.to_owned()),
             "limit" => limit = Some(values::integer("limit", value)?),
             "hint" => hint = Hint::parse(value)?,
-            "collation" => collation = Some(values::document("collation", value)?.to_owned()),
+            "collation" => {
+                collation = Some(normalized_collation(values::document("collation", value)?)?)
+            }
             "sampleId" => {}
             other => return Err(unknown_field("delete.deletes", other)),
         }

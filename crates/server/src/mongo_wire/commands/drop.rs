@@ -9,7 +9,7 @@ use super::{Command, CommandFuture};
 use crate::command_entry::Access;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::member_collections;
-use crate::request::Fields;
+use crate::request::{Fields, Type};
 use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -19,6 +19,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
+    types: &[("collectionUUID", Type::Uuid)],
     ..Command::new(
         "drop",
         "drop a collection",

@@ -8,7 +8,7 @@ use super::{Command, CommandFuture};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::request::Fields;
+use crate::request::{Fields, Type};
 use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -18,6 +18,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
+    types: &[("dropDatabase", Type::Number)],
     ..Command::new(
         "dropDatabase",
         "drop a database",
@@ -29,7 +30,7 @@ pub(super) static COMMAND: Command = Command {
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let database = invocation.request.database;
-        if !values::integer("dropDatabase", invocation.request.target).is_ok_and(|one| one == 1) {
+        if values::coerced("dropDatabase", invocation.request.target)? != 1 {
             return Err(Failure::new(
                 Code::Location(5255100),
                 "Have to pass 1 as 'dropDatabase' parameter",

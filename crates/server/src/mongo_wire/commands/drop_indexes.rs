@@ -11,7 +11,7 @@ use crate::command_entry::Access;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::request::Fields;
+use crate::request::{Fields, Type};
 use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -22,6 +22,7 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Write,
     in_api_1: true,
+    types: &[("collectionUUID", Type::Uuid)],
     ..Command::new(
         "dropIndexes",
         "drop indexes",

@@ -23,7 +23,7 @@ use crate::command_entry::{Access, Threads};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
-use crate::request::{Fields, Request};
+use crate::request::{Fields, Request, Type};
 use crate::security::Need;
 
 pub(super) static COMMAND: Command = Command {
@@ -35,6 +35,7 @@ pub(super) static COMMAND: Command = Command {
     in_api_1: true,
     threads: Threads::Query,
     wraps_command: true,
+    types: &[("explain", Type::Object)],
     ..Command::parsed("explain", "show a command's execution plan", prepare)
 };
 
@@ -70,7 +71,7 @@ fn explained(
             format!("Explain failed due to unknown command: {}", request.name),
         )
     })?;
-    request.check_fields(command.name, command.fields.as_ref())?;
+    command.check_fields(&mut request)?;
     let read = |explained| {
         let need = Need::read(explain_reply::namespace_of(&explained));
         Ok((explained, need))

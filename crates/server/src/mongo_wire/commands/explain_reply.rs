@@ -9,6 +9,7 @@ use document::raw::DocumentWriter;
 use query::{ExplainRequest, ExplainedCommand, Verbosity};
 use state_machine::{Namespace, ReadableState};
 
+use super::command_shape;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::{Answer, Invocation};
@@ -25,6 +26,7 @@ pub(super) async fn answer(
         database,
         collection,
     } = namespace_of(&explained);
+    let shape_hash = command_shape::hash(database, command);
     let is_find_and_modify =
         matches!(&explained, ExplainedCommand::Write(write) if write.returned_document.is_some());
     if is_find_and_modify && !snapshot.catalog().databases().contains(&database.as_str()) {
@@ -48,6 +50,9 @@ pub(super) async fn answer(
     let mut fields = DocumentWriter::new();
     for (key, value) in &plan {
         values::write_bson(&mut fields, key, value)?;
+    }
+    if let Some(hash) = shape_hash {
+        fields.string("queryShapeHash", &hash);
     }
     fields.document("command", command);
     fields.open_document("serverInfo");

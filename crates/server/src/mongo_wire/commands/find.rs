@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::query_options::{context, hint, spilling};
 use crate::mongo_wire::{batches, oplog, read_point, system_version};
-use crate::request::{Fields, Request};
+use crate::request::{Fields, Request, Type};
 use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -45,6 +45,17 @@ pub(super) static COMMAND: Command = Command {
     in_transaction: InTransaction::Statement,
     threads: Threads::Query,
     reads_snapshots: true,
+    types: &[
+        ("singleBatch", Type::Bool),
+        ("allowDiskUse", Type::Bool),
+        ("noCursorTimeout", Type::Bool),
+        ("oplogReplay", Type::Bool),
+        ("allowPartialResults", Type::Bool),
+        ("returnKey", Type::Bool),
+        ("showRecordId", Type::Bool),
+        ("tailable", Type::Bool),
+        ("awaitData", Type::Bool),
+    ],
     ..Command::new(
         "find",
         "find documents that match a filter",

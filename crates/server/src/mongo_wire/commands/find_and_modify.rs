@@ -13,7 +13,7 @@ use crate::command_entry::{Access, Class, InTransaction};
 use crate::diagnostics::Counters;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::mongo_wire::query_options::hint;
+use crate::mongo_wire::query_options::{hint, normalized_collation};
 use crate::request::{Fields, Request};
 use crate::security::actions;
 use crate::security::actions::Actions;
@@ -34,7 +34,6 @@ pub(super) static COMMAND: Command = Command {
             "collation",
             "bypassDocumentValidation",
             "bypassEmptyTsReplacement",
-            "stmtId",
             "let",
         ],
         refused: &["encryptionInformation", "runtimeConstants"],
@@ -121,7 +120,10 @@ pub(super) fn parse(request: &Request<'_>) -> Result<FindAndModifyRequest, Failu
         projection: request.document("fields")?.map(ToOwned::to_owned),
         operation,
         hint: hint(request)?,
-        collation: request.document("collation")?.map(ToOwned::to_owned),
+        collation: request
+            .document("collation")?
+            .map(normalized_collation)
+            .transpose()?,
     })
 }
 

@@ -8,11 +8,10 @@ use database::values;
 use document::raw::DocumentWriter;
 use node::Part;
 
-use super::count::write_count;
 use super::{Command, CommandFuture};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::request::Fields;
+use crate::request::{Fields, Type};
 use crate::security::{Needs, actions};
 
 /// How long the lock waits for writes under way if the client does not say it.
@@ -24,6 +23,7 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     admin_only: true,
+    types: &[("fsyncLockAcquisitionTimeoutMillis", Type::Int)],
     ..Command::new(
         "fsync",
         "flush to disk, and optionally block writes",
@@ -55,9 +55,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let mut fields = DocumentWriter::new();
         if !request.boolean("lock")? {
             flush(&server.database).await?;
-            let metrics = server.node.metrics();
-            let files = metrics.engine.tables + metrics.log.segments;
-            write_count(&mut fields, "numFiles", files);
+            // MongoDB reports this constant, whatever it has flushed.
+            fields.i32("numFiles", 1);
             return Ok(fields.into());
         }
         let count = server

@@ -4,12 +4,14 @@ use bson::raw::RawBsonRef;
 use document::raw::DocumentWriter;
 
 use super::{Command, CommandFuture};
-use crate::failure::Failure;
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
+use crate::request::Type;
 use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
+    types: &[("getLog", Type::String)],
     ..Command::new(
         "getLog",
         "return recent server log lines",
@@ -36,13 +38,10 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 let total = i64::try_from(warnings.len()).unwrap_or(i64::MAX);
                 (warnings, total)
             }
-            RawBsonRef::String(other) => {
-                return Err(Failure::bad_value(format!("No log named '{other}'")));
-            }
-            _ => {
-                return Err(Failure::type_mismatch(
-                    "Argument to getLog must be of type String",
-                ));
+            other => {
+                let name = other.as_str().unwrap_or_default();
+                let message = format!("No log named '{name}'");
+                return Err(Failure::new(Code::OperationFailed, message));
             }
         };
         let mut fields = DocumentWriter::new();

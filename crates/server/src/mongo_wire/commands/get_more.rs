@@ -8,7 +8,7 @@ use crate::command_entry::{Access, Class, InTransaction, Threads};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches;
 use crate::mongo_wire::invocation::Invocation;
-use crate::request::Fields;
+use crate::request::{Fields, Type};
 use crate::security::Needs;
 
 pub(super) static COMMAND: Command = Command {
@@ -21,6 +21,7 @@ pub(super) static COMMAND: Command = Command {
     class: Class::GetMore,
     in_transaction: InTransaction::Statement,
     threads: Threads::Query,
+    types: &[("getMore", Type::Long), ("term", Type::Long)],
     ..Command::new(
         "getMore",
         "read the next batch of a cursor",

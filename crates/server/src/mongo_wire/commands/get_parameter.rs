@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use bson::raw::RawBsonRef;
+use database::values;
 use document::raw::DocumentWriter;
 
-use super::{Command, CommandFuture, log_verbosity};
+use super::{Command, CommandFuture, log_verbosity, set_parameter};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::system_version;
+use crate::request::{Request, unknown_field};
 use crate::security::users::Mechanism;
 use crate::security::{Needs, actions};
 
@@ -38,6 +40,57 @@ const NAMES: &[&str] = &[
     log_verbosity::VERBOSITY,
 ];
 
+/// The parameters that a flag of `cstore serve` sets.
+const AT_STARTUP: &[&str] = &[
+    "enableTestCommands",
+    "ttlMonitorSleepSecs",
+    log_verbosity::LEVEL,
+    log_verbosity::VERBOSITY,
+];
+
+/// The command's own value: `"*"`, or `{allParameters, showDetails, setAt}`.
+#[derive(Default)]
+struct Selection {
+    is_all: bool,
+    shows_details: bool,
+    set_at: Option<SetAt>,
+}
+
+#[derive(Clone, Copy)]
+enum SetAt {
+    Startup,
+    Runtime,
+}
+
+impl Selection {
+    fn parse(request: &Request<'_>) -> Result<Selection, Failure> {
+        let mut selection = Selection {
+            is_all: request.target == RawBsonRef::String("*")
+                || request.body.get("allParameters")?.is_some(),
+            ..Selection::default()
+        };
+        let Some(options) = request.target.as_document() else {
+            return Ok(selection);
+        };
+        for element in values::given(options, &["allParameters", "showDetails", "setAt"]) {
+            let (name, value) = element?;
+            match name {
+                "allParameters" => selection.is_all = values::strict_boolean(name, value)?,
+                "showDetails" => selection.shows_details = values::strict_boolean(name, value)?,
+                "setAt" => {
+                    selection.set_at = Some(match values::string(name, value)? {
+                        "startup" => SetAt::Startup,
+                        "runtime" => SetAt::Runtime,
+                        _ => return Err(Failure::bad_value("'setAt' must be startup or runtime")),
+                    });
+                }
+                other => return Err(unknown_field("getParameter", other)),
+            }
+        }
+        Ok(selection)
+    }
+}
+
 /// A period as parameters show it.
 pub(super) fn seconds(period: Duration) -> i32 {
     i32::try_from(period.as_secs()).unwrap_or(i32::MAX)
@@ -46,14 +99,30 @@ pub(super) fn seconds(period: Duration) -> i32 {
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
-        let all = request.target == RawBsonRef::String("*")
-            || request.body.get("allParameters")?.is_some();
+        let selection = Selection::parse(request)?;
         let mut fields = DocumentWriter::new();
         let mut found = false;
         for name in NAMES {
-            if all || request.body.get(name)?.is_some() {
-                write(invocation.server, name, &mut fields);
-                found = true;
+            let is_wanted = selection.is_all || request.body.get(name)?.is_some();
+            let at_runtime = set_parameter::PARAMETERS.contains(name);
+            let at_startup = AT_STARTUP.contains(name);
+            let is_settable = match selection.set_at {
+                Some(SetAt::Runtime) => at_runtime,
+                Some(SetAt::Startup) => at_startup,
+                None => true,
+            };
+            if !is_wanted || !is_settable {
+                continue;
+            }
+            found = true;
+            if selection.shows_details {
+                fields.open_document(name);
+                write(invocation.server, name, "value", &mut fields);
+                fields.bool("settableAtRuntime", at_runtime);
+                fields.bool("settableAtStartup", at_startup);
+                fields.close();
+            } else {
+                write(invocation.server, name, name, &mut fields);
             }
         }
         if found {
@@ -64,31 +133,31 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-fn write(server: &Server, name: &str, fields: &mut DocumentWriter) {
+fn write(server: &Server, name: &str, key: &str, fields: &mut DocumentWriter) {
     match name {
-        "authSchemaVersion" => fields.i32(name, system_version::SCHEMA),
-        "enableTestCommands" => fields.bool(name, server.settings.enable_test_commands),
+        "authSchemaVersion" => fields.i32(key, system_version::SCHEMA),
+        "enableTestCommands" => fields.bool(key, server.settings.enable_test_commands),
         "featureCompatibilityVersion" => {
-            fields.open_document(name);
+            fields.open_document(key);
             fields.string("version", "8.0");
             fields.close();
         }
         "authenticationMechanisms" => {
-            fields.open_array(name);
+            fields.open_array(key);
             let mechanisms = Mechanism::ALL.into_iter();
             mechanisms.for_each(|mechanism| fields.push_string(mechanism.name()));
             fields.close();
         }
-        log_verbosity::LEVEL => fields.i32(name, server.diagnostics.log.levels().all().verbosity()),
+        log_verbosity::LEVEL => fields.i32(key, server.diagnostics.log.levels().all().verbosity()),
         log_verbosity::VERBOSITY => {
-            log_verbosity::write(name, server.diagnostics.log.levels(), fields)
+            log_verbosity::write(key, server.diagnostics.log.levels(), fields)
         }
-        "requireApiVersion" => fields.bool(name, false),
-        "ttlMonitorEnabled" => fields.bool(name, server.database.ttl.pace().enabled),
-        "ttlMonitorSleepSecs" => fields.i32(name, seconds(server.database.ttl.pace().period)),
+        "requireApiVersion" => fields.bool(key, false),
+        "ttlMonitorEnabled" => fields.bool(key, server.database.ttl.pace().enabled),
+        "ttlMonitorSleepSecs" => fields.i32(key, seconds(server.database.ttl.pace().period)),
         "transactionLifetimeLimitSeconds" => {
-            fields.i32(name, seconds(server.database.transactions.lifetime()));
+            fields.i32(key, seconds(server.database.transactions.lifetime()));
         }
-        _ => fields.i32(name, crate::limits::SESSION_TIMEOUT_MINUTES),
+        _ => fields.i32(key, crate::limits::SESSION_TIMEOUT_MINUTES),
     }
 }

@@ -7,15 +7,12 @@ use super::{Command, CommandFuture};
 use crate::mongo_wire::invocation::Invocation;
 use crate::security::{Needs, actions};
 
-pub(super) static COMMAND: Command = Command {
-    admin_only: true,
-    ..Command::new(
-        "hostInfo",
-        "report host information",
-        Needs::Cluster(actions!("hostInfo")),
-        run,
-    )
-};
+pub(super) static COMMAND: Command = Command::new(
+    "hostInfo",
+    "report host information",
+    Needs::Cluster(actions!("hostInfo")),
+    run,
+);
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {

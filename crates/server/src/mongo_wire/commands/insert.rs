@@ -14,7 +14,7 @@ use crate::limits::WRITE_BATCH_MAX;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::oplog;
 use crate::mongo_wire::query_options::context;
-use crate::request::Fields;
+use crate::request::{Fields, Type};
 use crate::security::Need;
 use crate::security::actions;
 use crate::security::actions::Actions;
@@ -29,7 +29,6 @@ pub(super) static COMMAND: Command = Command {
         known: &[
             "documents",
             "ordered",
-            "stmtId",
             "stmtIds",
             "bypassDocumentValidation",
             "bypassEmptyTsReplacement",
@@ -40,6 +39,10 @@ pub(super) static COMMAND: Command = Command {
     in_api_1: true,
     class: Class::Insert,
     in_transaction: InTransaction::Statement,
+    types: &[
+        ("ordered", Type::Bool),
+        ("bypassEmptyTsReplacement", Type::Bool),
+    ],
     ..Command::parsed("insert", "insert documents", prepare)
 };
 

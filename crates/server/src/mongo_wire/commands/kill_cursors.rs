@@ -6,7 +6,7 @@ use document::raw::DocumentWriter;
 use super::{Command, CommandFuture};
 use crate::command_entry::{InTransaction, Threads};
 use crate::mongo_wire::invocation::Invocation;
-use crate::request::Fields;
+use crate::request::{Fields, Type};
 use crate::security::actions::Actions;
 use crate::security::privileges::Target;
 use crate::security::{Needs, Ownership, unauthorized};
@@ -28,9 +28,18 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let listed = request
             .field("cursors")?
             .ok_or_else(|| request.missing("cursors"))?;
-        let (mut killed, mut not_found) = (Vec::new(), Vec::new());
+        request.collection()?;
+        // An invalid element must fail the command before any cursor is closed.
+        let mut ids = Vec::new();
         for id in values::array("cursors", listed)? {
-            let id = values::integer("cursors", id?)?;
+            let id = id?;
+            if !values::is_absent(id) {
+                Type::Long.check("cursors", id)?;
+                ids.push(values::integer("cursors", id)?);
+            }
+        }
+        let (mut killed, mut not_found) = (Vec::new(), Vec::new());
+        for id in ids {
             if let Some(owner) = invocation.server.database.cursors.owner(id)
                 && !invocation
                     .subject()

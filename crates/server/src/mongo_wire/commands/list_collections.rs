@@ -10,7 +10,7 @@ use crate::command_entry::Access;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::{batches, member_collections, read_point, system_version};
-use crate::request::Fields;
+use crate::request::{Fields, Type};
 use crate::security::{DATABASE, Need, Visible, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -21,6 +21,10 @@ pub(super) static COMMAND: Command = Command {
     access: Access::Read,
     in_api_1: true,
     is_unprofiled: true,
+    types: &[
+        ("nameOnly", Type::Bool),
+        ("authorizedCollections", Type::Bool),
+    ],
     ..Command::parsed(
         "listCollections",
         "list the collections of a database",

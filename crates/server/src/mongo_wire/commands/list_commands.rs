@@ -3,6 +3,7 @@
 use document::raw::DocumentWriter;
 
 use super::{COMMANDS, Command, CommandFuture};
+use crate::command_entry::Access;
 use crate::mongo_wire::invocation::Invocation;
 use crate::security::Needs;
 
@@ -21,6 +22,15 @@ fn run<'a>(_: &'a Invocation<'a>) -> CommandFuture<'a> {
             fields.open_document(command.name);
             fields.string("help", command.help);
             fields.bool("adminOnly", command.admin_only);
+            fields.bool("requiresAuth", !matches!(command.needs, Needs::Nothing));
+            fields.bool("secondaryOk", command.access == Access::Free);
+            fields.open_array("apiVersions");
+            if command.in_api_1 {
+                fields.push_string("1");
+            }
+            fields.close();
+            fields.open_array("deprecatedApiVersions");
+            fields.close();
             fields.close();
         }
         fields.close();

@@ -13,7 +13,7 @@ use crate::command_entry::Access;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::request::Fields;
+use crate::request::{Fields, Type};
 use crate::security::{Need, Visible, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -25,6 +25,7 @@ pub(super) static COMMAND: Command = Command {
     admin_only: true,
     in_api_1: true,
     is_unprofiled: true,
+    types: &[("authorizedDatabases", Type::Bool)],
     ..Command::parsed("listDatabases", "list the databases", prepare)
 };
 
@@ -49,10 +50,9 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             if !visible.has_database(name) {
                 continue;
             }
-            // The filter may ask for what is not shown.
-            let whole = row(name, &size, false)?;
-            if filter.as_ref().is_none_or(|filter| filter.matches(&whole)) {
-                fields.push_document(&row(name, &size, name_only)?);
+            let row = row(name, &size, name_only)?;
+            if filter.as_ref().is_none_or(|filter| filter.matches(&row)) {
+                fields.push_document(&row);
                 total += size.bytes;
             }
         }

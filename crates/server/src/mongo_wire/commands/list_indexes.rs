@@ -9,7 +9,7 @@ use crate::command_entry::Access;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::{batches, member_collections, read_point, system_version};
-use crate::request::Fields;
+use crate::request::{Fields, Type};
 use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -19,6 +19,10 @@ pub(super) static COMMAND: Command = Command {
     }),
     access: Access::Read,
     in_api_1: true,
+    types: &[
+        ("includeBuildUUIDs", Type::Flag),
+        ("includeIndexBuildInfo", Type::Flag),
+    ],
     ..Command::new(
         "listIndexes",
         "list the indexes of a collection",

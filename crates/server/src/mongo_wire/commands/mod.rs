@@ -11,6 +11,7 @@ mod bulk_write;
 mod coll_mod;
 mod collection_options;
 mod collection_stats;
+mod command_shape;
 mod compact;
 mod configure_fail_point;
 mod conn_pool_stats;
@@ -78,6 +79,7 @@ mod unsupported;
 mod update;
 mod users;
 mod validate;
+mod validate_db_metadata;
 mod view_definition;
 mod whats_my_uri;
 
@@ -204,6 +206,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &set_parameter::COMMAND,
     &top::COMMAND,
     &validate::COMMAND,
+    &validate_db_metadata::COMMAND,
     &whats_my_uri::COMMAND,
     &transaction::COMMIT,
     &transaction::ABORT,
@@ -256,7 +259,7 @@ pub(crate) fn nested<'a>(
     Box::pin(async move {
         let mut request = Request::parse(body, &[], Some(database), false)?;
         let command = named(request.name)?;
-        request.check_fields(command.name, command.fields.as_ref())?;
+        command.check_fields(&mut request)?;
         let clearance = Clearance::default();
         outer
             .subject()

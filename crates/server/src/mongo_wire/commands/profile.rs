@@ -13,7 +13,7 @@ use super::{Command, Prepared};
 use crate::diagnostics::profiler::{Level, OperationFilter, Rules};
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
-use crate::request::{Fields, Request};
+use crate::request::{Fields, Request, Type};
 use crate::security::PROFILE;
 use crate::security::{Need, actions};
 
@@ -22,6 +22,7 @@ pub(super) static COMMAND: Command = Command {
         known: &["slowms", "sampleRate", "filter"],
         refused: &[],
     }),
+    types: &[("profile", Type::Number)],
     ..Command::parsed(
         "profile",
         "configure the profiler and the slow operation log",
@@ -42,7 +43,7 @@ enum FilterChange {
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let request = &invocation.request;
     let server = invocation.server;
-    let level = Level::of(values::integer("profile", request.target)?);
+    let level = Level::of(values::coerced("profile", request.target)?);
     let slow_ms = request.field("slowms")?;
     let slow_ms = slow_ms.map(|value| slow_ms_of(values::integer("slowms", value)?));
     let slow_ms = slow_ms.transpose()?;
@@ -124,10 +125,7 @@ fn slow_ms_of(value: i64) -> Result<i32, Failure> {
 }
 
 fn rate_of(value: RawBsonRef<'_>) -> Result<f64, Failure> {
-    let rate = match value {
-        RawBsonRef::Double(rate) => rate,
-        other => values::integer("sampleRate", other)? as f64,
-    };
+    let rate = values::number("sampleRate", value)?.as_double();
     match (0.0..=1.0).contains(&rate) {
         true => Ok(rate),
         false => Err(Failure::bad_value(

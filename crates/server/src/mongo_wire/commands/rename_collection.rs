@@ -2,22 +2,30 @@
 
 use database::{catalog, values};
 use document::raw::DocumentWriter;
+use state_machine::catalog::validate_namespace;
+use state_machine::limits::NAMESPACE_BYTES_MAX;
 use state_machine::{Command as Replicated, Namespace};
 
 use super::{Command, Prepared};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::request::Fields;
+use crate::request::{Fields, Type};
 use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
-        known: &["to", "dropTarget"],
+        // No collection is temporary here, so `stayTemp` has nothing to keep.
+        known: &["to", "dropTarget", "stayTemp"],
         refused: &["collectionUUID"],
     }),
     access: Access::Write,
     admin_only: true,
+    types: &[
+        ("renameCollection", Type::String),
+        ("stayTemp", Type::Bool),
+        ("collectionUUID", Type::Uuid),
+    ],
     ..Command::parsed("renameCollection", "rename a collection", prepare)
 };
 
@@ -26,9 +34,19 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let to = request.string("to")?.ok_or_else(|| request.missing("to"))?;
     let from = namespace(values::string("renameCollection", request.target)?)?;
     let to = namespace(to)?;
-    let drop_target = request.boolean("dropTarget")?;
+    let drop_target = match request.field("dropTarget")? {
+        Some(value) if Type::Uuid.check("dropTarget", value).is_ok() => {
+            return Err(Failure::not_supported(
+                "a UUID as 'dropTarget' of 'renameCollection'",
+            ));
+        }
+        Some(value) => values::strict_boolean("dropTarget", value)?,
+        None => false,
+    };
     let need = need(&from, &to, drop_target);
     Ok(Prepared::new(need, async move {
+        check_name(&from)?;
+        check_name(&to)?;
         let command = Replicated::RenameCollection {
             from,
             to,
@@ -55,6 +73,23 @@ fn need(from: &Namespace, to: &Namespace, drop_target: bool) -> Need {
         need = need.and(Need::collection(to, actions!("dropCollection")));
     }
     need
+}
+
+/// Rejects a name that no collection can have, whether it is the source or the target.
+fn check_name(namespace: &Namespace) -> Result<(), Failure> {
+    // The write path rejects users and roles with its own error.
+    let error = match validate_namespace(namespace) {
+        Err(error) if !namespace.is_about_access() => error,
+        _ => return Ok(()),
+    };
+    let name = namespace.to_string();
+    let is_reserved = namespace.collection.starts_with("system.") || name.contains('$');
+    let code = if is_reserved || name.len() > NAMESPACE_BYTES_MAX {
+        Code::IllegalOperation
+    } else {
+        Code::InvalidNamespace
+    };
+    Err(Failure::new(code, error.to_string()))
 }
 
 fn namespace(name: &str) -> Result<Namespace, Failure> {

@@ -14,7 +14,7 @@ use crate::failure::{Code, Failure};
 use crate::limits::SESSION_TIMEOUT_MINUTES;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
-use crate::request::{Request, unknown_field};
+use crate::request::{Request, Type, unknown_field};
 use crate::security::actions;
 use crate::security::actions::Actions;
 use crate::security::privileges::Target;
@@ -25,15 +25,18 @@ pub(super) static END: Command = Command {
     ..Command::new("endSessions", "end sessions", Needs::Login, close)
 };
 
-pub(super) static KILL: Command = Command::lenient(
-    "killSessions",
-    "kill sessions and their cursors",
-    Needs::Login,
-    kill,
-);
+pub(super) static KILL: Command = Command {
+    types: &[("killSessions", Type::Array)],
+    ..Command::lenient(
+        "killSessions",
+        "kill sessions and their cursors",
+        Needs::Login,
+        kill,
+    )
+};
 
 pub(super) static KILL_ALL: Command = Command {
-    admin_only: true,
+    types: &[("killAllSessions", Type::Array)],
     ..Command::lenient(
         "killAllSessions",
         "kill all sessions",
@@ -43,7 +46,7 @@ pub(super) static KILL_ALL: Command = Command {
 };
 
 pub(super) static KILL_ALL_BY_PATTERN: Command = Command {
-    admin_only: true,
+    types: &[("killAllSessionsByPattern", Type::Array)],
     ..Command::lenient(
         "killAllSessionsByPattern",
         "kill sessions that match a pattern",
@@ -82,6 +85,11 @@ fn kill<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
         let sessions = values::documents(request.name, request.target)?;
+        for session in &sessions {
+            check_fields(request, session, &["id", "uid", "txnNumber", "txnUUID"])?;
+            let id = session.get("id")?.filter(|id| !values::is_absent(*id));
+            Type::Uuid.check("id", id.ok_or_else(|| request.missing("id"))?)?;
+        }
         let mut patterns = Vec::new();
         if sessions.is_empty() {
             patterns.push(Pattern::User(uid_of(invocation.session.login().as_deref())));

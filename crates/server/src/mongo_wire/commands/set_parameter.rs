@@ -26,7 +26,7 @@ pub(super) static COMMAND: Command = Command {
 const TTL_PERIOD: &str = "ttlMonitorSleepSecs";
 const TTL_ENABLED: &str = "ttlMonitorEnabled";
 const TRANSACTION_LIFETIME: &str = "transactionLifetimeLimitSeconds";
-const PARAMETERS: [&str; 5] = [
+pub(super) const PARAMETERS: [&str; 5] = [
     TTL_PERIOD,
     TTL_ENABLED,
     TRANSACTION_LIFETIME,

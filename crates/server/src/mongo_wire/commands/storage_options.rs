@@ -16,9 +16,13 @@ const ENGINE: &str = "storageEngine";
 
 /// Adds those that the command gives, checked.
 pub(super) fn add(request: &Request<'_>, options: &mut RawDocumentBuf) -> Result<(), Failure> {
-    let names = [CLUSTERED_INDEX, ENGINE, "indexOptionDefaults"];
+    let is_clustered = is_clustered(request)?;
     if request.field("viewOn")?.is_some() {
-        for name in names {
+        if is_clustered {
+            let message = "'clusteredIndex' is not allowed with 'viewOn'";
+            return Err(Failure::new(Code::Location(6_026_500), message));
+        }
+        for name in [ENGINE, "indexOptionDefaults"] {
             if request.field(name)?.is_some() {
                 return Err(Failure::new(
                     Code::InvalidOptions,
@@ -27,7 +31,7 @@ pub(super) fn add(request: &Request<'_>, options: &mut RawDocumentBuf) -> Result
             }
         }
     }
-    if let Some(index) = request.field(CLUSTERED_INDEX)? {
+    if is_clustered && let Some(index) = request.field(CLUSTERED_INDEX)? {
         let index = match values::document(CLUSTERED_INDEX, index) {
             Ok(index) => index,
             Err(_) => {
@@ -57,6 +61,14 @@ pub(super) fn add(request: &Request<'_>, options: &mut RawDocumentBuf) -> Result
     Ok(())
 }
 
+/// Whether the command asks for a clustered collection; `clusteredIndex: false` does not.
+pub(super) fn is_clustered(request: &Request<'_>) -> Result<bool, Failure> {
+    Ok(match request.field(CLUSTERED_INDEX)? {
+        Some(value) => value.as_document().is_some() || values::boolean(CLUSTERED_INDEX, value)?,
+        None => false,
+    })
+}
+
 fn add_engine(
     engine: &RawDocument,
     name: &CStr,
@@ -73,6 +85,10 @@ fn add_engine(
 fn check_engine(engine: &RawDocument) -> Result<(), Failure> {
     for element in engine {
         let (name, value) = element?;
+        if value.as_document().is_none() {
+            let message = format!("'storageEngine.{name}' must be a document");
+            return Err(Failure::bad_value(message));
+        }
         if name.as_str() != "wiredTiger" {
             return Err(Failure::new(
                 Code::InvalidOptions,
@@ -82,35 +98,42 @@ fn check_engine(engine: &RawDocument) -> Result<(), Failure> {
                 ),
             ));
         }
-        values::document("storageEngine.wiredTiger", value)?;
     }
     Ok(())
 }
 
 fn read_clustered_index(given: &RawDocument) -> Result<RawDocumentBuf, Failure> {
-    let (mut name, mut is_by_id, mut is_unique) = ("_id_", false, false);
+    let (mut name, mut is_by_id, mut is_unique) = ("_id_", None, None);
     for element in values::given(given, &["key", "unique", "name", "v"]) {
         match element? {
             ("key", value) => {
                 let key = values::document("clusteredIndex.key", value)?;
                 let mut fields = key.iter();
                 let first = fields.next().transpose()?;
-                is_by_id = fields.next().is_none()
-                    && first.is_some_and(|(field, order)| {
-                        let order = values::integer("clusteredIndex.key._id", order);
-                        field == "_id" && order.is_ok_and(|order| order == 1)
-                    });
+                is_by_id = Some(
+                    fields.next().is_none()
+                        && first.is_some_and(|(field, order)| {
+                            let order = values::integer("clusteredIndex.key._id", order);
+                            field == "_id" && order.is_ok_and(|order| order == 1)
+                        }),
+                );
             }
-            ("unique", value) => is_unique = values::boolean("clusteredIndex.unique", value)?,
+            ("unique", value) => is_unique = Some(values::boolean("clusteredIndex.unique", value)?),
             ("name", value) => name = values::string("clusteredIndex.name", value)?,
             ("v", value) => {
-                if values::integer("clusteredIndex.v", value)? != 2 {
-                    return Err(Failure::bad_value("'clusteredIndex.v' must be 2"));
+                if values::coerced("clusteredIndex.v", value)? != 2 {
+                    return Err(Failure::new(
+                        Code::Location(5_979_704),
+                        "'clusteredIndex.v' must be 2",
+                    ));
                 }
             }
             (other, _) => return Err(unknown_field("create.clusteredIndex", other)),
         }
     }
+    let missing = |field| values::missing_field("create.clusteredIndex", field);
+    let is_by_id = is_by_id.ok_or_else(|| missing("key"))?;
+    let is_unique = is_unique.ok_or_else(|| missing("unique"))?;
     if !is_by_id {
         return Err(Failure::new(
             Code::InvalidIndexSpecificationOption,

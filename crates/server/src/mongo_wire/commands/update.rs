@@ -1,7 +1,7 @@
 //! `update`.
 
 use bson::RawDocumentBuf;
-use bson::raw::RawDocument;
+use bson::raw::{RawBsonRef, RawDocument};
 use database::{values, write_path};
 use document::raw::DocumentWriter;
 use query::Hint;
@@ -13,14 +13,14 @@ use crate::command_entry::{Access, Class, InTransaction};
 use crate::diagnostics::Counters;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::request::{Fields, unknown_field};
+use crate::mongo_wire::query_options::normalized_collation;
+use crate::request::{Fields, Type, unknown_field};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
         known: &[
             "updates",
             "ordered",
-            "stmtId",
             "stmtIds",
             "bypassDocumentValidation",
             "bypassEmptyTsReplacement",
@@ -32,6 +32,10 @@ pub(super) static COMMAND: Command = Command {
     in_api_1: true,
     class: Class::Update,
     in_transaction: InTransaction::Statement,
+    types: &[
+        ("ordered", Type::Bool),
+        ("bypassEmptyTsReplacement", Type::Bool),
+    ],
     ..Command::parsed("update", "update documents", prepare)
 };
 
@@ -76,6 +80,7 @@ pub(super) const OPTIONAL: &[&str] = &[
     "collation",
     "c",
     "constants",
+    "upsertSupplied",
 ];
 
 pub(super) fn parse(statement: &RawDocument) -> Result<BulkStatement, Failure> {
@@ -95,16 +100,18 @@ pub(super) fn parse(statement: &RawDocument) -> Result<BulkStatement, Failure> {
         let (name, value) = element?;
         match name {
             "q" => filter = Some(values::document("q", value)?.to_owned()),
-            "u" => update = Some(value.into()),
-            "multi" => parsed.multi = values::boolean("multi", value)?,
-            "upsert" => parsed.upsert = values::boolean("upsert", value)?,
+            "u" => update = Some(modification(value)?),
+            "multi" => parsed.multi = values::strict_boolean("multi", value)?,
+            "upsert" => parsed.upsert = values::strict_boolean("upsert", value)?,
             "arrayFilters" => parsed.array_filters = array_filters(value)?,
             "hint" => parsed.hint = Hint::parse(value)?,
             "sort" => parsed.sort = Some(values::document("sort", value)?.to_owned()),
             "collation" => {
-                parsed.collation = Some(values::document("collation", value)?.to_owned())
+                parsed.collation =
+                    Some(normalized_collation(values::document("collation", value)?)?)
             }
-            "upsertSupplied" | "sampleId" => {}
+            "upsertSupplied" => check_upsert_supplied(value)?,
+            "sampleId" => {}
             "c" => constants = values::document("c", value)?.to_owned(),
             other => return Err(unknown_field("update.updates", other)),
         }
@@ -120,10 +127,27 @@ pub(super) fn parse(statement: &RawDocument) -> Result<BulkStatement, Failure> {
     Ok(BulkStatement::Update(parsed, constants))
 }
 
+/// Checks the type of an update: a wrong one fails the whole command, not only its statement.
+pub(super) fn modification(value: RawBsonRef<'_>) -> Result<bson::RawBson, Failure> {
+    match value {
+        RawBsonRef::Document(_) | RawBsonRef::Array(_) => Ok(value.into()),
+        _ => Err(Failure::new(
+            Code::FailedToParse,
+            "Update argument must be either an object or an array",
+        )),
+    }
+}
+
+/// `upsertSupplied: true` would change the document that an upsert inserts.
+pub(super) fn check_upsert_supplied(value: RawBsonRef<'_>) -> Result<(), Failure> {
+    if values::strict_boolean("upsertSupplied", value)? {
+        return Err(Failure::not_supported("the update option 'upsertSupplied'"));
+    }
+    Ok(())
+}
+
 /// `arrayFilters`; shared with `findAndModify`.
-pub(super) fn array_filters(
-    value: bson::raw::RawBsonRef<'_>,
-) -> Result<Vec<RawDocumentBuf>, Failure> {
+pub(super) fn array_filters(value: RawBsonRef<'_>) -> Result<Vec<RawDocumentBuf>, Failure> {
     let filters = values::documents("arrayFilters", value)?;
     Ok(filters.into_iter().map(ToOwned::to_owned).collect())
 }

@@ -2,7 +2,7 @@
 //! collection.
 
 use document::raw::DocumentWriter;
-use state_machine::{CommandError, Namespace};
+use state_machine::{CollectionEntry, CommandError, IndexVerification, Namespace};
 
 use super::count::write_count;
 use super::{Command, CommandFuture};
@@ -44,15 +44,18 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let Some(found) = long(true, || snapshot.verify_indexes(&namespace))? else {
             return Err(CommandError::NamespaceNotFound { namespace }.into());
         };
-        let indexes = snapshot
-            .collection(&namespace)
-            .map_or(0, |collection| collection.indexes.len());
+        let Some(collection) = snapshot.collection(&namespace) else {
+            return Err(CommandError::NamespaceNotFound { namespace }.into());
+        };
         let mut fields = DocumentWriter::new();
         fields.string("ns", &namespace.to_string());
+        fields.uuid("uuid", &collection.uuid);
         write_count(&mut fields, "nInvalidDocuments", found.misfiled);
         write_count(&mut fields, "nrecords", found.documents);
-        write_count(&mut fields, "nIndexes", indexes as u64);
+        write_count(&mut fields, "nIndexes", collection.indexes.len() as u64);
+        write_indexes(collection, &found, &mut fields);
         fields.bool("valid", found.is_sound());
+        fields.bool("repaired", false);
         fields.open_array("errors");
         for error in found.errors() {
             fields.push_string(&error);
@@ -62,4 +65,26 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         fields.close();
         Ok(fields.into())
     })
+}
+
+/// The documents themselves are the entries of the `_id` index.
+fn write_indexes(
+    collection: &CollectionEntry,
+    found: &IndexVerification,
+    fields: &mut DocumentWriter,
+) {
+    fields.open_document("keysPerIndex");
+    for index in collection.ready_indexes() {
+        let keys = found.keys.get(&index.name).unwrap_or(&found.documents);
+        write_count(fields, &index.name, *keys);
+    }
+    fields.close();
+    fields.open_document("indexDetails");
+    for index in collection.ready_indexes() {
+        let is_misfiled = index.is_id() && found.misfiled > 0;
+        fields.open_document(&index.name);
+        fields.bool("valid", !is_misfiled && found.is_index_sound(&index.name));
+        fields.close();
+    }
+    fields.close();
 }

@@ -28,7 +28,7 @@ impl<'a> ViewDefinition<'a> {
             .transpose()?;
         let on = request.string("viewOn")?;
         if let Some(pipeline) = pipeline {
-            refuse_writing_stages(pipeline)?;
+            check_stages(pipeline)?;
         }
         Ok((on.is_some() || pipeline.is_some()).then_some(ViewDefinition { on, pipeline }))
     }
@@ -59,14 +59,18 @@ impl<'a> ViewDefinition<'a> {
     }
 }
 
-fn refuse_writing_stages(pipeline: &RawArray) -> Result<(), Failure> {
+fn check_stages(pipeline: &RawArray) -> Result<(), Failure> {
     for stage in pipeline {
         if let RawBsonRef::Document(stage) = stage?
             && let Some(Ok((name, _))) = stage.iter().next()
-            && matches!(name.as_str(), "$out" | "$merge")
         {
+            let code = match name.as_str() {
+                "$out" | "$merge" | "$changeStream" => Code::OptionNotSupportedOnView,
+                "$currentOp" | "$listSessions" | "$listLocalSessions" => Code::InvalidNamespace,
+                _ => continue,
+            };
             return Err(Failure::new(
-                Code::OptionNotSupportedOnView,
+                code,
                 format!("The aggregation stage {name} in a view definition is not allowed"),
             ));
         }

@@ -119,7 +119,7 @@ async fn statements_and_options_of_options_may_say_nothing_too() {
         doc! { "aggregate": "c", "pipeline": [], "cursor": { "batchSize": null } },
         doc! { "find": "c", "readConcern": { "level": null } },
         doc! { "insert": "c", "documents": [{}], "writeConcern": { "w": null, "wtimeout": null } },
-        doc! { "create": "c", "idIndex": { "key": { "_id": 1 }, "collation": null } },
+        doc! { "create": "c", "idIndex": { "key": { "_id": 1 }, "name": "_id_", "collation": null } },
     ] {
         let mut request = request;
         if !request.contains_key("$db") {

@@ -31,13 +31,14 @@ const VOLATILE: &[&str] = &[
     "fsUsedSize",
     "fsTotalSize",
     "numFiles",
+    "queryShapeHash",
     "bytesFreed",
     "estimatedBytesFreed",
 ];
 
 /// How long a command took; not a condition on it.
 fn is_time(key: &str, value: &Bson) -> bool {
-    key == "millis" && value.as_i32().is_some()
+    key == "millis" && matches!(value, Bson::Int32(_) | Bson::Int64(_))
 }
 
 fn directory() -> PathBuf {

@@ -25,7 +25,7 @@ use crate::mongo_wire::invocation::{Answer, Invocation};
 use crate::mongo_wire::query_options::{context, hint, spilling};
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::{member_collections, read_point};
-use crate::request::{Fields, Request};
+use crate::request::{Fields, Request, Type};
 use crate::security::Need;
 use crate::security::actions;
 use crate::security::actions::Actions;
@@ -52,6 +52,11 @@ pub(super) static COMMAND: Command = Command {
     writes_if: Some(writes),
     reads_snapshots: true,
     names_collection: true,
+    types: &[
+        ("allowDiskUse", Type::Bool),
+        ("explain", Type::Bool),
+        ("bypassDocumentValidation", Type::Flag),
+    ],
     ..Command::parsed("aggregate", "run an aggregation pipeline", prepare)
 };
 
@@ -60,7 +65,9 @@ const NO_COLLECTION: &str = "$cmd.aggregate";
 
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let request = &invocation.request;
+    check_target(request)?;
     if request.boolean("explain")? {
+        check_explain(request)?;
         let (explained, need) = explained(invocation.server, request)?;
         let work =
             explain_reply::answer(invocation, request.body, explained, Verbosity::QueryPlanner);
@@ -96,6 +103,32 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let aggregate = parse(invocation.server, request, stages)?;
     let need = read_need(invocation.server, &aggregate)?.and(write_need);
     Ok(Prepared::new(need, run(invocation, aggregate, output)))
+}
+
+/// The command's value is a collection name or the number 1.
+fn check_target(request: &Request<'_>) -> Result<(), Failure> {
+    if request.target.as_str().is_some()
+        || values::number("aggregate", request.target)?.as_whole() == Some(1)
+    {
+        return Ok(());
+    }
+    Err(Failure::bad_value(
+        "the value of 'aggregate' must be a collection name or 1",
+    ))
+}
+
+/// Checks the options that accompany `explain: true`.
+fn check_explain(request: &Request<'_>) -> Result<(), Failure> {
+    batches::batch_size(request)?;
+    if request.options.names_write_concern {
+        let message = "Aggregation explain does not support the 'writeConcern' option";
+        return Err(Failure::new(Code::FailedToParse, message));
+    }
+    if request.options.api_strict {
+        let message = "'aggregate.explain' is not allowed with 'apiStrict: true' in API Version 1";
+        return Err(Failure::new(Code::APIStrictError, message));
+    }
+    Ok(())
 }
 
 fn stream_need(scope: &Scope) -> Need {

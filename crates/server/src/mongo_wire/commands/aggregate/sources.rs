@@ -45,7 +45,7 @@ impl<'a> SourcePipeline<'a> {
             return Ok(None);
         };
         let (stage, options) = first?;
-        check_api(invocation, stage.as_str())?;
+        check_api(invocation, stage.as_str(), options)?;
         let source = match stage.as_str() {
             "$collStats" => Source::CollStats,
             "$indexStats" => Source::IndexStats,
@@ -55,6 +55,15 @@ impl<'a> SourcePipeline<'a> {
             "$listSearchIndexes" => Source::SearchIndexes,
             _ => return Ok(None),
         };
+        if invocation.request.options.is_in_transaction() {
+            return Err(Failure::new(
+                Code::OperationNotSupportedInTransaction,
+                format!("{stage} cannot run in a multi-document transaction"),
+            ));
+        }
+        if let Source::PlanCacheStats | Source::CurrentOp | Source::LocalSessions = source {
+            invocation.request.check_local_read(stage.as_str())?;
+        }
         let rest = pipeline[1..].iter().copied().collect();
         Ok(Some(SourcePipeline {
             source,
@@ -114,8 +123,19 @@ const FIRST_ONLY: [&str; 5] = [
 ];
 
 /// Stages about the server are no part of the stable API, for clients that want nothing else.
-fn check_api(invocation: &Invocation<'_>, stage: &str) -> Result<(), Failure> {
-    let about_server = ["$currentOp", "$indexStats", "$listLocalSessions"].contains(&stage);
+fn check_api(
+    invocation: &Invocation<'_>,
+    stage: &str,
+    options: RawBsonRef<'_>,
+) -> Result<(), Failure> {
+    let about_server = match stage {
+        // Only `count` is stable.
+        "$collStats" => {
+            let mut options = options.as_document().into_iter().flatten().flatten();
+            options.any(|(name, _)| name != "count")
+        }
+        _ => FIRST_ONLY.contains(&stage),
+    };
     if about_server && invocation.request.options.api_strict {
         return Err(Failure::new(
             Code::APIStrictError,

@@ -13,6 +13,8 @@ use database::{values, wall_ms};
 use document::raw::DocumentWriter;
 use node::Metrics;
 
+use super::collection_options::INTERNAL_DATABASES;
+use super::count::write_count;
 use super::{Command, CommandFuture};
 use crate::diagnostics::Counters;
 use crate::diagnostics::operation::ActiveCommands;
@@ -43,6 +45,7 @@ type WriteSection = fn(&Source<'_>, &mut DocumentWriter);
 
 const SECTIONS: &[(&str, WriteSection)] = &[
     ("asserts", operations::write_asserts),
+    ("catalogStats", write_catalog),
     ("connections", operations::write_connections),
     ("electionMetrics", replication::write_elections),
     ("extra_info", process::write_extra_info),
@@ -112,6 +115,23 @@ fn write(
         }
     }
     Ok(())
+}
+
+fn write_catalog(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let snapshot = source.server.node.reader().snapshot();
+    let count = |is_view: bool, is_internal: bool| {
+        let counted = snapshot.catalog().collections().filter(|collection| {
+            let database = collection.namespace.database.as_str();
+            collection.is_view() == is_view && INTERNAL_DATABASES.contains(&database) == is_internal
+        });
+        counted.count() as u64
+    };
+    write_count(fields, "collections", count(false, false));
+    write_count(fields, "capped", 0);
+    write_count(fields, "timeseries", 0);
+    write_count(fields, "views", count(true, false));
+    write_count(fields, "internalCollections", count(false, true));
+    write_count(fields, "internalViews", count(true, true));
 }
 
 /// Whether the client has switched a section on or off, if he names it.

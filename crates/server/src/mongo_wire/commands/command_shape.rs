@@ -1,0 +1,218 @@
+//! The `queryShapeHash` of `explain`: a digest of a whole read command without its constants.
+//!
+//! Unlike the plan cache's shape, it covers the namespace and every stage, and depends on the order
+//! of conditions. It is only shown, never stored, and its values differ from MongoDB's.
+
+use bson::raw::{RawArray, RawBsonRef, RawDocument};
+use node::hex;
+use sha2::{Digest, Sha256};
+
+/// The digest in hexadecimal; `None` for a command that has no query shape.
+pub(super) fn hash(database: &str, command: &RawDocument) -> Option<String> {
+    let (name, collection) = fields(command).next()?;
+    if !matches!(name, "find" | "distinct" | "aggregate") {
+        return None;
+    }
+    let mut shape = Shape(Sha256::new());
+    for token in [name, database, collection.as_str().unwrap_or_default()] {
+        shape.token(token);
+    }
+    let parts = [
+        "filter",
+        "query",
+        "key",
+        "pipeline",
+        "projection",
+        "sort",
+        "collation",
+        "let",
+        "skip",
+        "limit",
+    ];
+    for part in parts {
+        let value = match command.get(part).ok().flatten() {
+            None | Some(RawBsonRef::Null | RawBsonRef::Undefined) => continue,
+            Some(RawBsonRef::Document(document)) if document.is_empty() => continue,
+            Some(value) => value,
+        };
+        shape.token(part);
+        shape.argument(part, value);
+    }
+    Some(hex(&shape.0.finalize()).to_uppercase())
+}
+
+/// Recursion is bounded by the nesting limit of a command.
+struct Shape(Sha256);
+
+impl Shape {
+    fn token(&mut self, token: &str) {
+        self.0.update(token.len().to_le_bytes());
+        self.0.update(token);
+    }
+
+    /// The argument of a command field or of a stage.
+    fn argument(&mut self, name: &str, value: RawBsonRef<'_>) {
+        match (name, value) {
+            ("filter" | "query" | "$match", RawBsonRef::Document(filter)) => self.filter(filter),
+            ("pipeline", RawBsonRef::Array(stages)) => {
+                for (stage, argument) in documents(stages).flat_map(fields) {
+                    self.token(stage);
+                    self.argument(stage, argument);
+                }
+            }
+            ("$lookup" | "$unionWith" | "$graphLookup", RawBsonRef::Document(options)) => {
+                for (option, value) in fields(options) {
+                    self.token(option);
+                    self.argument(option, value);
+                }
+            }
+            ("$facet", RawBsonRef::Document(facets)) => {
+                for (facet, pipeline) in fields(facets) {
+                    self.token(facet);
+                    self.argument("pipeline", pipeline);
+                }
+            }
+            ("projection" | "$project" | "sort" | "$sort" | "collation" | "$unset", _) => {
+                self.verbatim(value);
+            }
+            // At this level, a string names a field or a collection.
+            (_, RawBsonRef::String(name)) => self.token(name),
+            _ => self.expression(value),
+        }
+        self.token(")");
+    }
+
+    fn filter(&mut self, filter: &RawDocument) {
+        for (name, value) in fields(filter) {
+            match (name, value) {
+                ("$comment", _) => {}
+                ("$and", RawBsonRef::Array(clauses)) => {
+                    documents(clauses).for_each(|clause| self.filter(clause));
+                }
+                ("$or" | "$nor", RawBsonRef::Array(clauses)) => {
+                    self.token(name);
+                    for clause in documents(clauses) {
+                        self.argument("filter", RawBsonRef::Document(clause));
+                    }
+                    self.token(")");
+                }
+                ("$not" | "$elemMatch", RawBsonRef::Document(_)) => {
+                    self.token(name);
+                    self.argument("filter", value);
+                }
+                ("$exists" | "$type" | "$jsonSchema", _) => {
+                    self.token(name);
+                    self.verbatim(value);
+                }
+                ("$expr", _) => {
+                    self.token(name);
+                    self.expression(value);
+                }
+                // Each element is a condition of its own.
+                ("$all", RawBsonRef::Array(all)) => all.into_iter().for_each(|_| self.token(name)),
+                _ if name.starts_with('$') => self.token(name),
+                _ => {
+                    self.token(name);
+                    self.condition(value);
+                }
+            }
+        }
+    }
+
+    fn condition(&mut self, value: RawBsonRef<'_>) {
+        let is_operator = |(name, _): (&str, _)| name.starts_with('$');
+        match value {
+            RawBsonRef::Document(operators)
+                if fields(operators).next().is_some_and(is_operator) =>
+            {
+                self.filter(operators);
+            }
+            RawBsonRef::RegularExpression(_) => self.token("$regex"),
+            _ => self.token("$eq"),
+        }
+    }
+
+    /// Keeps operators and field paths.
+    fn expression(&mut self, value: RawBsonRef<'_>) {
+        self.nested(value, |shape, leaf| {
+            shape.token(
+                leaf.as_str()
+                    .filter(|it| it.starts_with('$'))
+                    .unwrap_or("?"),
+            );
+        });
+    }
+
+    /// Keeps the constants too, because they select behaviour.
+    fn verbatim(&mut self, value: RawBsonRef<'_>) {
+        self.nested(value, |shape, leaf| {
+            match database::values::number("", leaf) {
+                Ok(number) => shape.token(&number.as_double().to_string()),
+                Err(_) => shape.token(&format!("{leaf:?}")),
+            }
+        });
+    }
+
+    fn nested(&mut self, value: RawBsonRef<'_>, leaf: fn(&mut Shape, RawBsonRef<'_>)) {
+        match value {
+            RawBsonRef::Document(document) => {
+                for (name, value) in fields(document) {
+                    self.token(name);
+                    self.nested(value, leaf);
+                }
+                self.token("}");
+            }
+            RawBsonRef::Array(elements) => {
+                for element in elements.into_iter().flatten() {
+                    self.nested(element, leaf);
+                }
+            }
+            _ => leaf(self, value),
+        }
+    }
+}
+
+fn fields(document: &RawDocument) -> impl Iterator<Item = (&str, RawBsonRef<'_>)> {
+    let fields = document.iter().flatten();
+    fields.map(|(name, value)| (name.as_str(), value))
+}
+
+fn documents(array: &RawArray) -> impl Iterator<Item = &RawDocument> {
+    let elements = array.into_iter().flatten();
+    elements.filter_map(|element| element.as_document())
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::{RawDocumentBuf, rawdoc};
+
+    use super::hash;
+
+    fn of(filter: RawDocumentBuf) -> Option<String> {
+        hash("test", &rawdoc! { "find": "c", "filter": filter })
+    }
+
+    #[test]
+    fn constants_do_not_change_the_hash() {
+        let explicit = rawdoc! { "$and": [{ "a": { "$eq": 2 } }, { "b": { "$in": [1, 2] } }] };
+        assert_eq!(of(rawdoc! { "a": 1, "b": { "$in": [3] } }), of(explicit));
+    }
+
+    #[test]
+    fn operators_stages_and_namespaces_change_the_hash() {
+        let stages = |last: RawDocumentBuf| rawdoc! { "aggregate": "c", "pipeline": [last] };
+        let hashes = [
+            of(rawdoc! { "a": 1 }),
+            of(rawdoc! { "a": { "$gt": 1 } }),
+            of(rawdoc! { "a": { "$exists": true } }),
+            of(rawdoc! { "a": { "$exists": false } }),
+            hash("other", &rawdoc! { "find": "c", "filter": { "a": 1 } }),
+            hash("test", &stages(rawdoc! { "$sort": { "a": 1 } })),
+            hash("test", &stages(rawdoc! { "$sort": { "a": -1 } })),
+            hash("test", &stages(rawdoc! { "$lookup": { "from": "d" } })),
+            hash("test", &stages(rawdoc! { "$lookup": { "from": "e" } })),
+        ];
+        let distinct: std::collections::BTreeSet<_> = hashes.iter().flatten().collect();
+        assert_eq!(distinct.len(), hashes.len());
+    }
+}

@@ -434,7 +434,10 @@ async fn for_client(
 }
 
 fn check_access(command: &Command, request: &Request<'_>) -> Result<(), Failure> {
-    if command.admin_only && request.database != "admin" {
+    // MongoDB reports a command that no transaction may contain before a wrong database.
+    let is_misplaced =
+        request.options.is_in_transaction() && command.in_transaction == InTransaction::Never;
+    if command.admin_only && request.database != "admin" && !is_misplaced {
         return Err(Failure::new(
             Code::Unauthorized,
             format!(

@@ -184,7 +184,15 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
     ),
     (
         "query_language",
-        &["base64", "bson", "fancy-regex", "jiff", "libm", "num-bigint", "regex"],
+        &[
+            "base64",
+            "bson",
+            "fancy-regex",
+            "jiff",
+            "libm",
+            "num-bigint",
+            "regex",
+        ],
     ),
     (
         "write_ahead_log",

@@ -187,7 +187,8 @@ impl Projection {
         document: &RawDocument,
         query: Option<&Filter>,
     ) -> Result<RawDocumentBuf, DocumentError> {
-        let mut projected = crate::pattern::checked(|| Ok(self.apply_before(document, &self.computed)))?;
+        let mut projected =
+            crate::pattern::checked(|| Ok(self.apply_before(document, &self.computed)))?;
         if !self.computed.is_empty() {
             let mut out = DocumentWriter::with_capacity(projected.as_bytes().len() + 64);
             self.computed.write(

@@ -77,7 +77,7 @@ impl EventRecorder {
         if !collection.rules.keeps_images {
             return Ok(None);
         }
-        let key = documents::key_of(collection, id)?;
+        let key = documents::key_of(collection, id, overlay.edition)?;
         if let Some(before) = self
             .latest
             .insert(key.clone(), after.map(ToOwned::to_owned))

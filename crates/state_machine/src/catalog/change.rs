@@ -87,6 +87,7 @@ pub(crate) fn new_collection(
         has_long_keys: false,
         counters: Arc::new(CountersCell::default()),
         attached: Attachment::default(),
+        local_settings: Attachment::default(),
     }
 }
 

@@ -158,6 +158,7 @@ pub(crate) fn decode_collection(
         has_long_keys,
         counters: Arc::new(CountersCell::new(counts)),
         attached: Attachment::default(),
+        local_settings: Attachment::default(),
     })
 }
 

@@ -118,6 +118,9 @@ impl<'a> SourcePipeline<'a> {
             return Ok(None);
         };
         source.check_request(&stage, invocation)?;
+        if let Source::PlanCacheStats | Source::CurrentOp | Source::LocalSessions = source {
+            invocation.request.check_local_read(stage.name)?;
+        }
         let mut names = rest.iter().filter_map(|stage| raw::elements(stage).next());
         if let Some(second) = names.find(|stage| Source::named(stage.name).is_some()) {
             return Err(super::not_first(second.name));

@@ -4,7 +4,7 @@
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawArrayBuf, RawDocumentBuf};
 use database::cursors::Rows;
-use database::{ReadLevel, values};
+use database::values;
 use document::raw::{self, Element};
 use query::{QueryError, Row};
 use query_language::aggregation::{Pipeline, needs_database};
@@ -83,18 +83,11 @@ impl Source {
                 format!("Stage not supported inside of a multi-document transaction: {stage}"),
             ));
         }
-        let level = invocation.context.read_concern.level;
         if matches!(
             self,
             ClusterCatalog | CurrentOp | LocalSessions | PlanCacheStats
-        ) && level.is_some_and(|level| level != ReadLevel::Local)
-        {
-            return Err(Failure::new(
-                Code::InvalidOptions,
-                format!(
-                    "Aggregation stage {stage} cannot run with a readConcern other than 'local'"
-                ),
-            ));
+        ) {
+            request.check_local_read(stage)?;
         }
         Ok(())
     }
@@ -118,9 +111,6 @@ impl<'a> SourcePipeline<'a> {
             return Ok(None);
         };
         source.check_request(&stage, invocation)?;
-        if let Source::PlanCacheStats | Source::CurrentOp | Source::LocalSessions = source {
-            invocation.request.check_local_read(stage.name)?;
-        }
         let mut names = rest.iter().filter_map(|stage| raw::elements(stage).next());
         if let Some(second) = names.find(|stage| Source::named(stage.name).is_some()) {
             return Err(super::not_first(second.name));

@@ -17,14 +17,8 @@ const ABOUT_SERVER: &[&str] = &[
     "$querySettings",
 ];
 
-/// Other stages that `$facet` rejects.
-const NOT_IN_FACET: &[&str] = &[
-    "$changeStream",
-    "$changeStreamSplitLargeEvent",
-    "$geoNear",
-    "$merge",
-    "$out",
-];
+/// Other stages that `$facet` rejects at any depth.
+const NOT_IN_FACET: &[&str] = &["$changeStream", "$changeStreamSplitLargeEvent", "$geoNear"];
 
 /// The error for a name that is not in the registry. `is_first` is its position in its own
 /// pipeline.
@@ -62,7 +56,10 @@ pub(super) fn check_in_facet(stage: RawBsonRef<'_>) -> Result<(), DocumentError>
         return Err(DocumentError::location(40171, message));
     };
     match raw::elements(stage).next() {
-        Some(stage) if stage.name == "$facet" => Err(not_in_facet(stage.name)),
+        // Further down, these are allowed or rejected by the stage that contains them.
+        Some(stage) if matches!(stage.name, "$facet" | "$merge" | "$out") => {
+            Err(not_in_facet(stage.name))
+        }
         Some(stage) => check_below_facet(stage.name, stage.value()),
         None => Ok(()),
     }

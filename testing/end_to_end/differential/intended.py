@@ -68,9 +68,17 @@ def _is_one_second_later(difference: Difference) -> bool:
     return has_early_date and not difference.case.request["expression"].keys() & {"$dateAdd", "$dateSubtract"}
 
 
-def _without_empty_matches(value: Any) -> Any:
-    last = value[-1] if isinstance(value, list) and value else None
-    return [it for it in value if it["match"]] if isinstance(last, dict) and "match" in last else value
+def _has_broken_text(result: Any) -> bool:
+    return any(isinstance(it, str) and any(c == "\ufffd" or "\udc80" <= c <= "\udcff" for c in it) for it in walk(result))
+
+
+def _has_several_predicates(difference: Difference) -> bool:
+    filters = [it["q"] for it in walk(difference.case.request) if isinstance(it, dict) and "q" in it]
+    return sum(not name.startswith("$") for name in names(filters)) > 1
+
+
+def _without_trailing_zeros(value: Any) -> Any:
+    return f"decimal {Context(prec=34).normalize(value.to_decimal())}" if isinstance(value, Decimal128) else value
 
 
 def _rounded_decimal(value: Any) -> Any:
@@ -82,11 +90,15 @@ def _as_rounded_double(value: Any) -> Any:
 
 
 def _moves_id(difference: Difference) -> bool:
-    if difference.family.name not in ("events", "oplog") or not _uses(difference, "$replaceWith", "$project"):
+    if difference.family.name not in ("events", "oplog"):
         return False
+    if _equal_after(difference, _with_id_first):
+        return True
+    if _contains(difference, "$project", {"_id": 0}) and difference.actual == []:
+        return True
     documents = [it for it in walk(difference.expected) if isinstance(it, dict)]
     changes = [it.get(name) for it in documents for name in ("diff", "updatedFields", "removedFields")]
-    return '"_id"' in render(changes) or _equal_after(difference, _with_id_first)
+    return _uses(difference, "$replaceWith", "$project") and '"_id"' in render(changes)
 
 
 def _with_id_first(value: Any) -> Any:
@@ -103,8 +115,16 @@ RULES = [
         lambda it: _uses(it, "$dateAdd", "$dateSubtract") and _is_one_second_later(it),
     ),
     Rule(
-        "$regexFindAll also finds an empty match at the end of the input, as in earlier releases. MongoDB stops before it.",
-        lambda it: _uses(it, "$regexFindAll") and _contains(it, "regex", "") and _equal_after(it, _without_empty_matches),
+        "$replaceAll with an empty `find` inserts between characters. MongoDB inserts between bytes, which breaks UTF-8.",
+        lambda it: _uses(it, "$replaceAll") and _has_broken_text(it.expected) and not _has_broken_text(it.actual),
+    ),
+    Rule(
+        "A sliding window of decimals has the precision of the values in it. MongoDB keeps the trailing zeros of removed values.",
+        lambda it: _uses(it, "window") and _equal_after(it, _without_trailing_zeros),
+    ),
+    Rule(
+        "An upsert writes the equalities of its filter in their order. MongoDB uses the order of a hash table.",
+        lambda it: _contains(it, "upsert", True) and _has_several_predicates(it) and _equal_after(it, _sorted_fields),
     ),
     Rule(
         "$setField and $mergeObjects append a field that their input lacks. MongoDB remembers where a missing field was.",
@@ -125,7 +145,8 @@ RULES = [
         _sets_removed_field,
     ),
     Rule(
-        "A pipeline update that moves or drops _id is reported as stored, with _id first. MongoDB reports the pipeline's output.",
+        "An update that moves or drops _id is reported as stored: with _id first, and not at all if nothing else changed. "
+        "MongoDB reports the update's output.",
         _moves_id,
     ),
     Rule(

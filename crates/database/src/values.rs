@@ -2,9 +2,9 @@
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::number::Numeric;
-use document::number::decimal::{self, Rounding};
 use document::raw::DocumentWriter;
 use document::{DocumentError, ErrorKind};
+use query_language::coercion;
 
 /// MongoDB's name of a value's type.
 pub fn type_name(value: RawBsonRef<'_>) -> &'static str {
@@ -79,13 +79,7 @@ pub fn integer(field: &str, value: RawBsonRef<'_>) -> Result<i64, DocumentError>
 /// Any number, converted as MongoDB converts most options: a double is truncated, a decimal is
 /// rounded half to even, NaN is 0, and the result saturates.
 pub fn coerced(field: &str, value: RawBsonRef<'_>) -> Result<i64, DocumentError> {
-    let number = match number(field, value)? {
-        Numeric::Decimal(exact) => {
-            Numeric::Decimal(decimal::round_to(exact, 0, Rounding::HalfEven))
-        }
-        other => other,
-    };
-    Ok(number.as_whole().unwrap_or(number.as_double() as i64))
+    Ok(coercion::to_integer(number(field, value)?))
 }
 
 /// A [`coerced`] number that is not negative.

@@ -41,7 +41,10 @@ fn a_pattern_that_backtracks_is_proposed_from_feature_level_7_on() {
             let mut database = Database::new();
             database.feature_level = feature_level;
             let planner = WritePlanner::update(WriteOptions::new(namespace()), vec![statement]);
-            assert_eq!(database.write(planner).unwrap().n(), commands);
+            assert_eq!(
+                database.write(planner).expect("a valid document").n(),
+                commands
+            );
             assert_eq!(database.commands.len() as u64, commands);
         }
     }

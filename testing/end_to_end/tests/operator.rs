@@ -229,8 +229,8 @@ fn dumps() -> Vec<(Document, Option<Document>, bool, Option<&'static str>)> {
         (
             index(doc! { "a": 1 }),
             Some(doc! { "a": "x".repeat(70_000) }),
-            false,
-            no_index,
+            true,
+            None,
         ),
         (
             index(doc! { "a": 1, "b": 1 }),

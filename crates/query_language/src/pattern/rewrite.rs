@@ -355,6 +355,15 @@ impl<'p> Rewriter<'p> {
         Ok(())
     }
 
+    fn in_look_around(&self) -> bool {
+        let mut groups = self.enclosing.iter().map(|(_, start)| &self.out[*start..]);
+        groups.any(|group| {
+            ["(?=", "(?!", "(?<=", "(?<!"]
+                .iter()
+                .any(|it| group.starts_with(it))
+        })
+    }
+
     fn open(&mut self, text: &str) {
         self.enclosing.push((self.modes, self.out.len()));
         self.out.push_str(text);
@@ -413,6 +422,10 @@ impl<'p> Rewriter<'p> {
             'A' => self.assertion(r"\A"),
             'z' => self.assertion(r"\z"),
             'Z' => self.end_of_text(),
+            // A match could then end before its start, and a repeated search would not advance.
+            'K' if self.in_look_around() => {
+                return Err(r"\K is not allowed in lookarounds".to_owned());
+            }
             'K' if self.backtracks() => self.assertion(r"\K"),
             // What it would leave out of the match is not asked for.
             'K' | 'E' => {}

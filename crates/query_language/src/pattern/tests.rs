@@ -207,6 +207,7 @@ fn matches_are_those_of_pcre() {
     }
     for (pattern, why) in [
         ("(?<=a+)b", "not fixed length"),
+        (r"(?<=(\Ka))", "not allowed in lookarounds"),
         (r"(a)\2", "non-existent"),
         (r"(a)\k<n>", "non-existent"),
         (r"(?=a)(?R)", "recursion"),

@@ -115,9 +115,17 @@ impl Operator for Arithmetic {
             })
     }
 
-    fn create<'a>(&'a self, _target: &Target<'a>) -> Result<Change<'a>, DocumentError> {
+    fn create<'a>(&'a self, target: &Target<'a>) -> Result<Change<'a>, DocumentError> {
         let value = match self.operation {
             Operation::Increment => self.operand,
+            // The product keeps the operand's sign and exponent, and is NaN for an infinity.
+            Operation::Multiply if target.edition >= Edition::Third => {
+                let zero = Numeric::Int32(0);
+                let product = self.operand.multiply(zero).unwrap_or(zero);
+                return Ok(Change::Owned(
+                    Math::of(target.edition).canonical(product.into()),
+                ));
+            }
             // Zero of the operand's type.
             Operation::Multiply => match self.operand {
                 Numeric::Int32(_) => Numeric::Int32(0),

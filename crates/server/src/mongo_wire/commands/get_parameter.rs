@@ -1,12 +1,11 @@
 //! `getParameter`: the few parameters that clients ask for.
 
-use std::time::Duration;
-
 use bson::raw::RawBsonRef;
 use database::values;
 use document::raw::DocumentWriter;
 
-use super::{Command, CommandFuture, log_verbosity, set_parameter};
+use super::set_parameter::{self, seconds};
+use super::{Command, CommandFuture, log_verbosity};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
@@ -89,11 +88,6 @@ impl Selection {
         }
         Ok(selection)
     }
-}
-
-/// A period as parameters show it.
-pub(super) fn seconds(period: Duration) -> i32 {
-    i32::try_from(period.as_secs()).unwrap_or(i32::MAX)
 }
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use database::values;
 use document::raw::DocumentWriter;
 
-use super::get_parameter::seconds;
 use super::log_verbosity::{self, Changes};
 use super::{Command, CommandFuture};
 use crate::failure::{Code, Failure};
@@ -100,4 +99,9 @@ fn period_of(request: &Request<'_>, name: &str) -> Result<Option<Duration>, Fail
             "Invalid value for parameter {name}: {seconds} is not greater than or equal to 1"
         ))),
     }
+}
+
+/// A period as parameters show it.
+pub(super) fn seconds(period: Duration) -> i32 {
+    i32::try_from(period.as_secs()).unwrap_or(i32::MAX)
 }

@@ -241,10 +241,13 @@ fn of_name(
             );
             let clause = clause.finish();
             let clause: &RawDocument = &clause;
+            // Only the lenient syntax has lists of one operand.
+            let is_strict = context.is_strict() && operands.is_none();
+            let context = context.clone().with_strict_syntax(is_strict);
             let parsed = AccumulatedField::parse(
                 "output",
                 RawBsonRef::Document(clause),
-                &Scope::new(context),
+                &Scope::new(&context),
             );
             match parsed {
                 Err(error) if error.kind.code() == 15952 => {

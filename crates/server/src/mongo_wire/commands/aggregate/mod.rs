@@ -24,6 +24,7 @@ use crate::command_entry::{Access, Class, InTransaction, Threads};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::{self, Shape};
 use crate::mongo_wire::invocation::{Answer, Invocation};
+use crate::mongo_wire::member_collections::is_oplog;
 use crate::mongo_wire::query_options::{context, hint, spilling};
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::{member_collections, oplog, read_point};
@@ -206,14 +207,18 @@ fn foreign_need(
     stages: &RawArray,
     context: &Context,
 ) -> Result<Need, Failure> {
-    // Without `--auth` the result is not used, so the parse can be skipped.
-    if !server.settings.auth || reads_only_input(stages) {
+    // Without `--auth` the need is not used, so the parse can be skipped.
+    let may_name_oplog = is_oplog(database, "oplog.rs");
+    if !(server.settings.auth || may_name_oplog) || reads_only_input(stages) {
         return Ok(Need::LOGIN);
     }
-    let names = batches::long(true, || foreign_reads(stages, context))?.into_iter();
-    Ok(Need::all(
-        names.map(|name| Need::read(&Namespace::new(database, name))),
-    ))
+    let names = batches::long(true, || foreign_reads(stages, context))?;
+    if names.iter().any(|name| is_oplog(database, name)) {
+        let message = "joining local.oplog.rs is not supported";
+        return Err(Failure::new(Code::CommandNotSupported, message));
+    }
+    let need = |name| Need::read(&Namespace::new(database, name));
+    Ok(Need::all(names.into_iter().map(need)))
 }
 
 async fn run_source(

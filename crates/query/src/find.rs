@@ -218,7 +218,11 @@ impl PlannedFind {
                 .shape
                 .return_key
                 .then(|| ReturnedKey::access(&self.plan.access)),
-            record_id: self.find.shape.show_record_id,
+            record_id: self
+                .collection
+                .as_ref()
+                .filter(|_| self.find.shape.show_record_id)
+                .map(|collection| (state.pin(), Arc::clone(collection))),
         };
         FindRows::new(self.scan(state), sort, skip, limit, shaping)
     }

@@ -100,7 +100,7 @@ pub struct FindRequest {
     pub max: Option<RawDocumentBuf>,
     /// Give the fields of the index that was used instead of the document.
     pub return_key: bool,
-    /// Add `$recordId`, under which the document is stored: here that is its `_id`.
+    /// Add `$recordId`, under which the document is stored: its `_id` in a clustered collection.
     pub show_record_id: bool,
     /// The client said how many rows it wants at a time. Of no effect here; `explain` names another
     /// stage for it.

@@ -5,7 +5,7 @@
 use bson::{Document, doc};
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{FindRequest, Hint};
-use state_machine::Transaction;
+use state_machine::{StoredDocument, Transaction, keyspace};
 
 use crate::support::{Database, namespace, raw, rows};
 
@@ -74,7 +74,14 @@ fn a_strict_transaction_has_read_the_long_keys_in_its_range() {
         let filter = raw(&doc! { field: { "$gt": long(100), "$lt": long(200) } });
         let found = query::find(transaction.view(), FindRequest::new(namespace(), filter));
         assert!(rows(found).unwrap().is_empty());
-        assert!((101..200).all(|n| transaction.has_met(&namespace(), &raw(&document(n)))));
-        assert!(!transaction.has_met(&namespace(), &raw(&doc! { "_id": "z", "a": "z" })));
+        let has_met = |document: Document| {
+            let bytes = raw(&document).into_bytes().into();
+            let key = keyspace::record_key(1, 21);
+            transaction
+                .has_met(&namespace(), &StoredDocument { key, bytes })
+                .unwrap()
+        };
+        assert!((101..200).map(document).all(has_met));
+        assert!(!has_met(doc! { "_id": "z", "a": "z" }));
     }
 }

@@ -32,9 +32,8 @@ impl MapState {
         let collection = catalog.collection(&namespace()).unwrap();
         let mut entries = BTreeMap::new();
         let mut counts = CollectionCounts::default();
-        for document in documents.iter().map(raw) {
-            let id = document.get("_id").unwrap().unwrap();
-            let key = keyspace::document_key(collection.id, id);
+        for (record_id, document) in (1..).zip(documents.iter().map(raw)) {
+            let key = keyspace::record_key(collection.id, record_id);
             let id = keyspace::id_part(&key);
             for index in collection.indexes.iter().filter(|index| !index.is_id()) {
                 for fields in index.keys(&document).unwrap().0 {

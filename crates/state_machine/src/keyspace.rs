@@ -3,15 +3,19 @@
 //! | space | key after the first byte | value |
 //! |---|---|---|
 //! | `0x01` sequences | collection id, u32 BE | the next number of a field that counts up |
+//! | | collection id, u32 BE · `r` | the next record id |
 //! | `0x02` catalog | collection id, u32 BE | the collection's record |
-//! | `0x03` documents | collection id, u32 BE · key encoding of `_id` | the document, raw BSON |
-//! | `0x04` index entries | index id, u32 BE · encoded fields [· key encoding of `_id`] | see [`IndexEntryValue`] |
+//! | `0x03` documents | collection id, u32 BE · id part | the document, raw BSON |
+//! | `0x04` index entries | index id, u32 BE · encoded fields [· id part] | see [`index_entry_value`] |
 //! | `0x05` sessions | lsid | the session's record |
 //! | `0x06` session details | lsid length u8 · lsid · u32 BE | results that outgrew the record |
 //! | `0x07` dropped | kind · id, u32 BE | last key reclaimed, or empty |
 //! | `0x08` counters | collection id, u32 BE | documents and bytes |
 //! | `0x09` meta | name | next ids, applied position, cluster time |
 //! | `0x0a` write journals | collection id, u32 BE [· slot, u16 BE] | see `write_journal` |
+//!
+//! The *id part* of a document is the key encoding of its `_id` or its record id, u64 BE, depending
+//! on the collection's [`crate::Layout`].
 //!
 //! Encoded fields and `_id`s of more than [`KEY_BYTES_MAX`] bytes are stored [`shortened`].
 //!
@@ -150,7 +154,7 @@ pub fn documents_prefix(collection_id: u32) -> [u8; PREFIX_BYTES] {
     prefix(KeySpace::Documents, collection_id)
 }
 
-/// The key of the document with this `_id`.
+/// The key of the document with this `_id` in a clustered collection.
 pub fn document_key(collection_id: u32, id: RawBsonRef<'_>) -> Vec<u8> {
     let mut key = Vec::with_capacity(PREFIX_BYTES + 16);
     key.extend_from_slice(&documents_prefix(collection_id));
@@ -158,7 +162,17 @@ pub fn document_key(collection_id: u32, id: RawBsonRef<'_>) -> Vec<u8> {
     stored_key(key)
 }
 
-/// The [`id_part`] of the document with this `_id`.
+/// The key of the document with this record id.
+pub fn record_key(collection_id: u32, record_id: u64) -> Vec<u8> {
+    document_key_from_id_part(collection_id, &record_id.to_be_bytes())
+}
+
+/// The record id in a key of [`record_key`].
+pub fn record_id(document_key: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(id_part(document_key).try_into().ok()?))
+}
+
+/// The [`id_part`] of the document with this `_id` in a clustered collection.
 pub fn id_part_of(id: RawBsonRef<'_>) -> Vec<u8> {
     let encoded = key_encoding::id_key(id);
     match shortened(&encoded) {
@@ -167,7 +181,7 @@ pub fn id_part_of(id: RawBsonRef<'_>) -> Vec<u8> {
     }
 }
 
-/// The part of a document's key that encodes its `_id`.
+/// The part of a document's key that identifies it within its collection.
 #[inline]
 pub fn id_part(document_key: &[u8]) -> &[u8] {
     document_key.get(PREFIX_BYTES..).unwrap_or_default()
@@ -257,6 +271,10 @@ pub(crate) fn catalog_key(collection_id: u32) -> Vec<u8> {
 
 pub(crate) fn sequence_key(collection_id: u32) -> Vec<u8> {
     prefix(KeySpace::Sequences, collection_id).to_vec()
+}
+
+pub(crate) fn next_record_id_key(collection_id: u32) -> Vec<u8> {
+    [&prefix(KeySpace::Sequences, collection_id)[..], b"r"].concat()
 }
 
 pub(crate) fn counters_key(collection_id: u32) -> Vec<u8> {

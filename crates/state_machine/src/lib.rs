@@ -35,9 +35,9 @@ mod write_journal;
 pub use apply::ValidationWarning;
 pub use catalog::describe as describe_document;
 pub use catalog::{
-    Catalog, CollectionEntry, IndexEntry, IndexKind, IndexState, Namespace, OWN_OPTIONS, Rules,
-    Sequence, Timestamps, ValidationLevel, Validator, View, check_index_specs,
-    parse_expire_after_seconds,
+    Catalog, CollectionEntry, DefaultLayout, IdKey, IndexEntry, IndexKind, IndexState, Layout,
+    Namespace, OWN_OPTIONS, Rules, Sequence, StoredDocument, Timestamps, ValidationLevel,
+    Validator, View, check_index_specs, parse_expire_after_seconds,
 };
 pub use changes::{
     Change, ChangeCounts, ChangeDecoder, ChangeKind, ChangedEntry, UpdateDescription,
@@ -56,8 +56,8 @@ pub use error::CommandError;
 pub use expiry::ExpiredBatch;
 pub use machine::{AppliedPosition, StateMachine};
 pub use reader::{
-    CollectionCounts, EntryScan, ExtendedSnapshot, IndexVerification, ReadableState, Reader,
-    RetainedVersion, ScanProgress, Snapshot,
+    CollectionCounts, EntryScan, ExtendedSnapshot, IndexVerification, PrefetchKey, ReadableState,
+    Reader, RetainedVersion, ScanProgress, Snapshot,
 };
 pub use reply::{
     CatalogReply, IndexBefore, IndexBuildProgress, Reply, StatementResult, WriteReply,

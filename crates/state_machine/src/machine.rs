@@ -164,8 +164,7 @@ impl StateMachine {
         }
         if let Some(written) = &mut self.written {
             let before = &*self.applied.catalog;
-            let keys = batch.iter().map(|(key, _)| key.as_slice());
-            *written = WriteSet::of_applied(keys, before, catalog.as_ref().unwrap_or(before));
+            *written = WriteSet::of_applied(&batch, before, catalog.as_ref().unwrap_or(before));
         }
         self.validation_warning = validation_warning;
         if let Some(catalog) = catalog {

@@ -1,4 +1,4 @@
-//! The write journal of a collection: a ring of the `_id`s of the documents that were inserted or
+//! The write journal of a collection: a ring of the keys of the documents that were inserted or
 //! changed last. It answers "which documents may have moved since this snapshot?" from replicated
 //! state, so every member gets the same answer, also after a restart or a snapshot transfer.
 //!
@@ -8,7 +8,7 @@
 //!
 //! ```text
 //! head:  prefix                → version u8 · next sequence u64 · end of the lease u64
-//! slot:  prefix · slot, u16 BE → key encoding of the `_id`
+//! slot:  prefix · slot, u16 BE → the id part of the document's key
 //! ```
 
 use std::collections::BTreeSet;

@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use node::{HoldOutcome, ReadCondition};
 use state_machine::{
-    Change, ChangeKind, ChangedEntry, Namespace, Slice, Transaction, TransactionReads, WriteSet,
+    Change, ChangeKind, ChangedEntry, IdKey, Namespace, StoredDocument, Transaction,
+    TransactionReads, WriteSet,
 };
 
 use super::statement::hold;
@@ -105,11 +106,10 @@ fn check(
     let namespace = &change.namespace;
     let stored = |index, id| stored(database, index, namespace, id);
     let images = match &change.kind {
-        ChangeKind::Insert { document } => [None, Some(Slice::from(document.as_bytes()))],
+        ChangeKind::Insert { document } => [None, stored(index, id_of(document)?)?],
         ChangeKind::Replace { document, .. } => {
-            let id = document.get("_id")?.unwrap_or(bson::RawBsonRef::Null);
-            let after = Slice::from(document.as_bytes());
-            [stored(index - 1, id)?, Some(after)]
+            let id = id_of(document)?;
+            [stored(index - 1, id)?, stored(index, id)?]
         }
         ChangeKind::Update { id, .. } => {
             let id = id.as_raw_bson_ref();
@@ -120,12 +120,15 @@ fn check(
         _ => [None, None],
     };
     for image in images.into_iter().flatten() {
-        let document = bson::RawDocument::from_bytes(&image[..])?;
-        if transaction.has_met(namespace, document) {
+        if transaction.has_met(namespace, &image)? {
             return Err(ErrorKind::ReadConflict(namespace.clone()).into());
         }
     }
     Ok(())
+}
+
+fn id_of(document: &bson::RawDocument) -> Result<bson::RawBsonRef<'_>, Error> {
+    Ok(document.get("_id")?.unwrap_or(bson::RawBsonRef::Null))
 }
 
 /// The document as of a log index, which the transaction's snapshot keeps readable.
@@ -134,12 +137,12 @@ fn stored(
     index: u64,
     namespace: &Namespace,
     id: bson::RawBsonRef<'_>,
-) -> Result<Option<Slice>, Error> {
+) -> Result<Option<StoredDocument>, Error> {
     let Some(snapshot) = database.node.reader().snapshot_at(index)? else {
         return Err(write_conflict());
     };
     match snapshot.collection(namespace) {
-        Some(collection) => Ok(snapshot.get(collection.id, id)?),
+        Some(collection) => Ok(collection.find_by_id(&IdKey::of(id), |key| snapshot.get_key(key))?),
         None => Ok(None),
     }
 }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use consensus::{EntryKind, Payload};
 use parking_lot::{Condvar, Mutex, RwLock};
-use state_machine::Reader;
+use state_machine::{PrefetchKey, Reader};
 
 use crate::events::ApplyWork;
 use crate::monitoring::status::Gauges;
@@ -43,7 +43,7 @@ struct Job {
 
 enum What {
     Command(Payload),
-    Keys(Vec<Vec<u8>>),
+    Keys(Vec<PrefetchKey>),
 }
 
 /// What the apply thread and the helpers share.
@@ -103,7 +103,7 @@ impl Prefetcher {
         };
         if keys.len() > KEYS_AT_ONCE {
             let rest = keys.split_off(KEYS_AT_ONCE);
-            let chunks = rest.chunks(KEYS_AT_ONCE).map(<[Vec<u8>]>::to_vec);
+            let chunks = rest.chunks(KEYS_AT_ONCE).map(<[PrefetchKey]>::to_vec);
             self.add(chunks.map(What::Keys).map(|what| Job { index, what }), 1);
         }
         for key in &keys {

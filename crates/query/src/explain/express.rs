@@ -60,7 +60,11 @@ fn is_equality(find: &ParsedFind, scan: &IndexScan) -> bool {
     let index = &scan.index;
     let is_found_once = index.unique && index.fields.len() == 1;
     let sorts = find.sort.as_ref().is_some_and(|sort| !sort.is_empty());
-    if sorts || find.projection.is_some() || !index.kind.is_ordered() || index.is_id() {
+    if sorts
+        || find.projection.is_some()
+        || !index.kind.is_ordered()
+        || (index.is_primary_key() && index.collation.is_none())
+    {
         return false;
     }
     let equalities = find.filter.equality_fields();

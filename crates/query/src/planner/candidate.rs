@@ -298,7 +298,7 @@ fn index_order(
         if fixed_field.is_some() {
             continue;
         }
-        if index.is_id() && next == index.fields.len() {
+        if index.is_primary_key() && next == index.fields.len() {
             break; // the order by `_id` has no ties
         }
         while next < points && index.fields[next].0.as_str() != wanted.path {

@@ -41,7 +41,7 @@ pub(crate) struct Entries {
     seen: Option<BTreeSet<Vec<u8>>>,
 }
 
-/// A document and the part of its key that encodes its `_id`.
+/// A document and the id part of its key.
 pub(crate) struct FetchedDocument {
     pub id: Vec<u8>,
     pub document: Slice,

@@ -18,7 +18,7 @@ use query_language::filter::Filter;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use state_machine::Slice;
-use state_machine::{ReadableState, keyspace};
+use state_machine::{CollectionEntry, IdKey, ReadableState, keyspace};
 
 use crate::interrupt::Interrupt;
 use crate::planner::covering::Covering;
@@ -53,7 +53,7 @@ pub(crate) struct Scan {
 
 enum Source {
     Finished,
-    Id(Vec<u8>),
+    Id(Arc<CollectionEntry>, IdKey),
     Documents(RangeScan),
     Entries(Box<Entries>),
     Union(Union),
@@ -79,11 +79,12 @@ impl Scan {
         interrupt: Interrupt,
     ) -> Scan {
         let sort_resources = sort.filter(|sort| !sort.is_empty()).map(|_| resources);
+        let collection = state.catalog().collection_by_id(collection_id);
         let source = match access {
             Access::Nothing => Source::Finished,
-            Access::Id(id) => {
-                Source::Id(keyspace::document_key(collection_id, id.as_raw_bson_ref()))
-            }
+            Access::Id(id) => collection.map_or(Source::Finished, |collection| {
+                Source::Id(Arc::clone(collection), IdKey::of(id.as_raw_bson_ref()))
+            }),
             Access::Collection(direction) => {
                 Source::Documents(documents_of(state, collection_id, direction))
             }
@@ -91,7 +92,6 @@ impl Scan {
             Access::Union(scan) => Source::Union(Union::new(scan, sort, resources)),
             Access::Intersection(scan) => Source::Intersection(Box::new(Intersection::new(scan))),
         };
-        let collection = state.catalog().collection_by_id(collection_id);
         Scan {
             state: state.pin(),
             collection_id,
@@ -127,8 +127,8 @@ impl Scan {
             self.check()?;
             let more = match &mut self.source {
                 Source::Finished | Source::Union(_) | Source::Intersection(_) => false,
-                Source::Id(key) => {
-                    let found = self.state.get_key(key)?.is_some();
+                Source::Id(collection, id) => {
+                    let found = self.state.get_key(&collection.lookup_key(id))?.is_some();
                     self.source = Source::Finished;
                     found
                 }
@@ -154,7 +154,7 @@ impl Scan {
     /// See [`crate::Suspend`].
     pub fn suspend(&mut self) -> usize {
         match &mut self.source {
-            Source::Finished | Source::Id(_) => {}
+            Source::Finished | Source::Id(..) => {}
             Source::Documents(documents) => documents.suspend(),
             Source::Intersection(intersection) => intersection.suspend(),
             Source::Entries(entries) => return entries.suspend(),
@@ -242,11 +242,11 @@ impl Scan {
         let state = &*self.state;
         let document = match &mut self.source {
             Source::Finished => ScanStep::End,
-            Source::Id(key) => {
-                let document = state.get_key(key)?;
+            Source::Id(collection, id) => {
+                let document = collection.find_by_id(id, |key| state.get_key(key))?;
                 self.source = Source::Finished;
                 self.counts.keys += 1;
-                document.map_or(ScanStep::End, ScanStep::Item)
+                document.map_or(ScanStep::End, |found| ScanStep::Item(found.bytes))
             }
             Source::Documents(documents) => match documents.next_value(state)? {
                 Some(document) => ScanStep::Item(document),
@@ -298,7 +298,7 @@ impl Scan {
     }
 }
 
-/// All documents of a collection in the order of their `_id`s.
+/// All documents of a collection in key order.
 fn documents_of(
     state: &dyn ReadableState,
     collection_id: u32,

@@ -9,7 +9,7 @@ use document::hashing;
 use document::path::{Path, index_tuples};
 use query_language::filter::Filter;
 use query_language::projection::Projection;
-use state_machine::catalog::IndexEntry;
+use state_machine::{CollectionEntry, IdKey, IndexEntry, Layout, ReadableState, keyspace};
 
 use crate::planner::index_kind;
 use crate::planner::plan::Access;
@@ -29,8 +29,8 @@ pub(crate) struct RowTransform {
     pub projection: Option<(Projection, Filter)>,
     /// Set when keys are wanted instead of documents.
     pub key: Option<ReturnedKey>,
-    /// Add `$recordId`.
-    pub record_id: bool,
+    /// Set to add `$recordId`: where to look it up.
+    pub record_id: Option<(Arc<dyn ReadableState>, Arc<CollectionEntry>)>,
 }
 
 /// Whose keys.
@@ -103,7 +103,7 @@ impl RowTransform {
         }
         let projected = match &self.projection {
             Some((projection, filter)) => projection.apply_to_match(&document, Some(filter))?,
-            None if self.record_id => (*document).to_owned(),
+            None if self.record_id.is_some() => (*document).to_owned(),
             None => return Ok(document),
         };
         self.identified(projected, &document).map(Row::from)
@@ -114,10 +114,17 @@ impl RowTransform {
         mut row: RawDocumentBuf,
         document: &RawDocument,
     ) -> Result<RawDocumentBuf, QueryError> {
-        if self.record_id
+        if let Some((state, collection)) = &self.record_id
             && let Some(id) = document.get("_id").map_err(document::DocumentError::from)?
         {
-            row.append(cstr!("$recordId"), id);
+            let record_id = match collection.layout {
+                Layout::Clustered => None,
+                Layout::RecordId { .. } => collection
+                    .locate(&IdKey::of(id), |key| state.get_key(key))?
+                    .and_then(|key| keyspace::record_id(&key))
+                    .map(|record_id| RawBsonRef::Int64(record_id.cast_signed())),
+            };
+            row.append(cstr!("$recordId"), record_id.unwrap_or(id));
         }
         Ok(row)
     }

@@ -8,7 +8,8 @@ use bson::{RawBson, RawDocument, RawDocumentBuf};
 use document::{DocumentError, work};
 use query_language::filter::Filter;
 use state_machine::{
-    ClaimOrder, Claims, CommandError, Operation, ReadableState, Statement, WriteCommand, keyspace,
+    ClaimOrder, Claims, CommandError, IdKey, Operation, ReadableState, Statement, WriteCommand,
+    keyspace,
 };
 
 use super::chunks::{CANDIDATE_ID_BYTES_MAX, REWRITTEN_BYTES_MAX, document_id, nothing_matched};
@@ -492,13 +493,16 @@ fn note_direct(
     for id in ids {
         let collection = snapshot.catalog().collection(&options.namespace);
         let stored = match collection {
-            Some(collection) => snapshot.get_key(&keyspace::document_key(collection.id, id))?,
+            Some(collection) => {
+                collection.find_by_id(&IdKey::of(id), |key| snapshot.get_key(key))?
+            }
             None => None,
         };
         let key: Id = key(id);
         match &stored {
             Some(stored) => {
-                let document = RawDocument::from_bytes(stored).map_err(DocumentError::from)?;
+                let document =
+                    RawDocument::from_bytes(&stored.bytes).map_err(DocumentError::from)?;
                 let documents = std::iter::once((&key, document));
                 draft
                     .pending

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use bson::RawDocument;
 use document::DocumentError;
-use state_machine::{JournalPosition, Namespace, ReadableState, claim_sort_key, keyspace};
+use state_machine::{IdKey, JournalPosition, Namespace, ReadableState, claim_sort_key};
 
 use super::assembly::{SINGLE_CANDIDATES_MAX, SearchResult, collect};
 use super::pending::Id;
@@ -127,11 +127,12 @@ impl PreviousSearch {
         else {
             return Ok(None);
         };
-        let candidates = self.candidates.iter();
-        let unchanged: Vec<Vec<u8>> = candidates
-            .map(|id| keyspace::document_key_from_id_part(collection.id, id))
-            .filter(|key| !written.contains(key))
-            .collect();
+        let mut unchanged = Vec::new();
+        for id in &self.candidates {
+            let key =
+                collection.locate(&IdKey::from_bytes(id.to_vec()), |key| state.get_key(key))?;
+            unchanged.extend(key.filter(|key| !written.contains(key)));
+        }
         let mut first = BTreeMap::new();
         // The matches that the previous search left out all rank behind its unchanged candidates.
         let mut bound = None;

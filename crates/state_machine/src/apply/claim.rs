@@ -19,7 +19,7 @@ use storage_engine::StorageFault;
 
 use super::overlay::Overlay;
 use super::{OrFault, Stop, documents};
-use crate::catalog::CollectionEntry;
+use crate::catalog::{CollectionEntry, IdKey};
 use crate::command::{ClaimOrder, Claims, claim_sort_key};
 use crate::keyspace;
 use crate::limits::{CLAIM_EXAMINED_BYTES_MAX, CLAIM_WRITES_MAX};
@@ -38,8 +38,8 @@ pub(super) struct Claim<'c> {
 
 /// The document that a claim takes.
 pub(super) enum Pick {
-    /// The one with this key.
-    Document(Vec<u8>),
+    /// The one with this `_id`.
+    Document(IdKey),
     /// No document of the collection matches.
     NoMatch,
     /// The planner has to try again.
@@ -71,7 +71,7 @@ impl<'c> Claim<'c> {
         };
         let candidates = named
             .iter()
-            .map(|id| documents::key_of(collection, id.as_raw_bson_ref(), overlay.edition))
+            .map(|id| documents::id_key(collection, id.as_raw_bson_ref(), overlay.edition))
             .collect::<Result<Vec<_>, Stop>>()?;
         let mut ranking = Ranking {
             filter,
@@ -81,21 +81,24 @@ impl<'c> Claim<'c> {
             first: None,
             examined_bytes: 0,
         };
-        for (place, key) in candidates.iter().enumerate() {
-            if ranking.first.is_none() && !written.contains(key) {
-                ranking.consider(overlay, key, place)?;
+        for (place, id) in candidates.iter().enumerate() {
+            if ranking.first.is_none()
+                && let Some(key) = collection.locate(id, |key| overlay.get(key)).or_fault()?
+                && !written.contains(&key)
+            {
+                ranking.consider(overlay, &key, |_| place)?;
             }
         }
         if ranking.first.is_none() && !self.order.is_complete {
             // The first match may be one that the planner left out.
             return Ok(Pick::Stale);
         }
-        let places: BTreeMap<&Vec<u8>, usize> = candidates.iter().zip(0..).collect();
+        let places: BTreeMap<&IdKey, usize> = candidates.iter().zip(0..).collect();
         for key in &written {
             if ranking.examined_bytes > CLAIM_EXAMINED_BYTES_MAX {
                 return Ok(Pick::Stale);
             }
-            let place = places.get(key).copied().unwrap_or(candidates.len());
+            let place = |id: &IdKey| places.get(id).copied().unwrap_or(candidates.len());
             match ranking.consider(overlay, key, place) {
                 // A search through an index might never evaluate this document.
                 Err(Stop::Refused(_)) => return Ok(Pick::Stale),
@@ -106,7 +109,7 @@ impl<'c> Claim<'c> {
             None if self.order.needs_match => Pick::Stale,
             None => Pick::NoMatch,
             Some(first) if first.place < candidates.len() || self.may_pick_unnamed => {
-                Pick::Document(first.key)
+                Pick::Document(first.id)
             }
             Some(_) => Pick::Stale,
         })
@@ -177,12 +180,13 @@ struct Ranking<'f> {
     examined_bytes: usize,
 }
 
-/// Ties in the sort order go to the earlier candidate, then to the lower `_id`.
+/// Ties in the sort order go to the earlier candidate, then to the lower key.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     sort_key: Vec<u8>,
     place: usize,
     key: Vec<u8>,
+    id: IdKey,
 }
 
 impl Ranking<'_> {
@@ -190,7 +194,7 @@ impl Ranking<'_> {
         &mut self,
         overlay: &mut Overlay<'_>,
         key: &[u8],
-        place: usize,
+        place: impl FnOnce(&IdKey) -> usize,
     ) -> Result<(), Stop> {
         let Some(stored) = overlay.get(key).or_fault()? else {
             return Ok(());
@@ -204,10 +208,12 @@ impl Ranking<'_> {
                 .transpose()
         })?;
         if let Some(sort_key) = sort_key {
+            let id = IdKey::of(documents::id_of(document)?);
             let rank = Rank {
                 sort_key,
-                place,
+                place: place(&id),
                 key: key.to_vec(),
+                id,
             };
             if self.first.as_ref().is_none_or(|first| rank < *first) {
                 self.first = Some(rank);

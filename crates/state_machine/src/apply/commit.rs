@@ -6,6 +6,7 @@
 //! expired, collections that came or went. All of these are conflicts: run again, the transaction
 //! sees them.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -17,14 +18,13 @@ use super::commit_events::EventRecorder;
 use super::overlay::Overlay;
 use super::sessions::{Session, SessionCache};
 use super::{OrFault, Stop, ddl, documents, rules};
-use crate::catalog::{CollectionEntry, Namespace};
+use crate::catalog::{CollectionEntry, IdKey, Namespace, StoredDocument};
 use crate::changes::{DocumentWrite, UpdateForm};
 use crate::command::{
     CollectionChanges, DocumentChange, DocumentVersion, EventOrder, KnownCollection,
     StatementEvent, TransactionCommit,
 };
 use crate::error::CommandError;
-use crate::keyspace;
 use crate::reply::Reply;
 
 /// Bytes of old documents that stay in memory between the passes of a commit. The others are read
@@ -53,25 +53,23 @@ pub(super) fn run(
 /// One document, and what becomes of it.
 struct Written {
     collection: Arc<CollectionEntry>,
-    key: Vec<u8>,
-    old: Old,
+    old: Option<Old>,
     new: Option<RawDocumentBuf>,
 }
 
 /// A document before the commit.
-enum Old {
-    Absent,
-    Cached(Slice),
-    Stored,
+struct Old {
+    key: Vec<u8>,
+    cached: Option<Slice>,
 }
 
-impl Old {
-    /// Valid until the commit writes to `key`, which it does once.
-    fn read(&self, overlay: &Overlay<'_>, key: &[u8]) -> Result<Option<Slice>, Stop> {
-        match self {
-            Old::Absent => Ok(None),
-            Old::Cached(old) => Ok(Some(old.clone())),
-            Old::Stored => overlay.get(key).or_fault(),
+impl Written {
+    /// Valid until the commit writes to the document's key.
+    fn read_old(&self, overlay: &Overlay<'_>) -> Result<Option<Slice>, Stop> {
+        match &self.old {
+            None => Ok(None),
+            Some(Old { key, cached: None }) => overlay.get(key).or_fault(),
+            Some(Old { cached, .. }) => Ok(cached.clone()),
         }
     }
 }
@@ -95,8 +93,10 @@ impl Loader {
         if let Some(changes) = self.collections.get_mut(position).and_then(Option::take) {
             let collection = find(overlay, &changes.namespace, changes.collection)?;
             let first = self.documents.len();
+            let mut deleted = BTreeSet::new();
             for change in changes.documents {
-                let written = look_up(overlay, &collection, change, &mut self.old_bytes)?;
+                let old_bytes = &mut self.old_bytes;
+                let written = look_up(overlay, &collection, change, &mut deleted, old_bytes)?;
                 self.documents.push(written);
             }
             self.loaded[position] = Some((collection, first..self.documents.len()));
@@ -128,71 +128,75 @@ fn write(
     }
     // Two documents may have exchanged values that only one can have: those leave first.
     let mut put_in = Vec::new();
-    for Written {
-        collection,
-        key,
-        old,
-        new,
-    } in documents
-    {
-        let old = old.read(overlay, &key)?;
+    for written in documents {
+        let old = written.read_old(overlay)?;
         let old = old.as_deref().map(raw).transpose()?;
+        let (collection, key) = (written.collection, written.old.map(|old| old.key));
         let is_any_unique = || {
             let mut indexes = collection.indexes.iter();
-            indexes.any(|index| index.unique && !index.is_id())
+            indexes.any(|index| index.unique && !index.is_primary_key())
         };
-        match (old, new) {
-            (Some(old), Some(new)) if !is_any_unique() => {
+        match (key.as_ref().zip(old), written.new) {
+            (Some((key, old)), Some(new)) if !is_any_unique() => {
                 let new = new.into_bytes();
                 let form = UpdateForm::Replacement;
-                let done = documents::replace(overlay, &collection, &key, old, new, form);
+                let done = documents::replace(overlay, &collection, key, old, new, form);
                 not_hindered(&collection, done)?;
             }
             (old, new) => {
-                if let Some(old) = old {
-                    let done = documents::remove(overlay, &collection, &key, old);
+                if let Some((key, old)) = old {
+                    let done = documents::remove(overlay, &collection, key, old);
                     not_hindered(&collection, done)?;
                 }
-                put_in.extend(new.map(|new| (collection, new)));
+                put_in.extend(new.map(|new| (collection, key, new)));
             }
         }
     }
-    for (collection, document) in put_in {
-        let done = documents::insert(overlay, &collection, document.into_bytes());
+    for (collection, key, document) in put_in {
+        let document = document.into_bytes();
+        let done = match key {
+            // An updated document keeps its position.
+            Some(_) => documents::insert_at(overlay, &collection, key, document),
+            None => documents::insert(overlay, &collection, document),
+        };
         not_hindered(&collection, done)?;
     }
     Ok(())
 }
 
 /// Finds the document as it is, which has to be there or not, as the transaction has seen it.
+/// `deleted` collects the `_id`s that a later change of the commit may insert again.
 fn look_up(
     overlay: &mut Overlay<'_>,
     collection: &Arc<CollectionEntry>,
     change: DocumentChange,
+    deleted: &mut BTreeSet<IdKey>,
     old_bytes: &mut usize,
 ) -> Result<Written, Stop> {
-    let (key, new, was_there) = match change {
-        DocumentChange::Insert(new) => (key_of(overlay, collection, &new)?, Some(new), false),
-        DocumentChange::Replace(new) => (key_of(overlay, collection, &new)?, Some(new), true),
-        DocumentChange::Delete(id) => {
-            let key = keyspace::document_key_from_id_part(collection.id, &id);
-            (key, None, true)
-        }
+    let (id, new, was_there) = match change {
+        DocumentChange::Insert(new) => (id_key(overlay, collection, &new)?, Some(new), false),
+        DocumentChange::Replace(new) => (id_key(overlay, collection, &new)?, Some(new), true),
+        DocumentChange::Delete(id) => (IdKey::from_bytes(id), None, true),
     };
-    let old = overlay.get(&key).or_fault()?;
+    let old = if deleted.contains(&id) {
+        None
+    } else {
+        overlay.find_by_id(collection, &id).or_fault()?
+    };
     if old.is_some() != was_there {
         return Err(conflict(&collection.namespace));
     }
-    *old_bytes += old.as_ref().map_or(0, |old| old.len());
-    let old = match old {
-        None => Old::Absent,
+    if new.is_none() {
+        deleted.insert(id);
+    }
+    let old = old.map(|StoredDocument { key, bytes }| {
+        *old_bytes += bytes.len();
         // Copied, because a slice keeps its whole block in memory.
-        Some(old) if *old_bytes <= CACHED_BYTES_MAX => Old::Cached(Slice::from(&old[..])),
-        Some(_) => Old::Stored,
-    };
+        let cached = (*old_bytes <= CACHED_BYTES_MAX).then(|| Slice::from(&bytes[..]));
+        Old { key, cached }
+    });
     Ok(Written {
         collection: collection.clone(),
-        key,
         old,
         new: match new {
             Some(new) => Some(counted(overlay, collection, new)?),
@@ -235,7 +239,7 @@ fn record_net_changes(
             &written.collection,
             documents::check_output(overlay).map_err(Stop::from),
         )?;
-        let old = written.old.read(overlay, &written.key)?;
+        let old = written.read_old(overlay)?;
         let write = match (old.as_deref().map(raw).transpose()?, &written.new) {
             (None, Some(new)) => DocumentWrite::Insert(new),
             (Some(old), Some(new)) => DocumentWrite::Update(old, new, UpdateForm::Compared),
@@ -278,12 +282,12 @@ fn find(
     }
 }
 
-fn key_of(
+fn id_key(
     overlay: &Overlay<'_>,
     collection: &CollectionEntry,
     document: &RawDocument,
-) -> Result<Vec<u8>, Stop> {
-    documents::key_of(collection, documents::id_of(document)?, overlay.edition)
+) -> Result<IdKey, Stop> {
+    documents::id_key(collection, documents::id_of(document)?, overlay.edition)
 }
 
 /// Numbers that the document brings are used from now on.

@@ -5,18 +5,17 @@ use std::collections::BTreeMap;
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::DocumentError;
-use storage_engine::Slice;
 
 use super::overlay::Overlay;
 use super::{OrFault, Stop, documents};
-use crate::catalog::CollectionEntry;
+use crate::catalog::{CollectionEntry, IdKey};
 use crate::command::{DocumentVersion, StatementEvent};
 
 /// The state between the events of one commit.
 #[derive(Default)]
 pub(super) struct EventRecorder {
     /// For collections that record images: each document after its latest event.
-    latest: BTreeMap<Vec<u8>, Option<RawDocumentBuf>>,
+    latest: BTreeMap<(u32, IdKey), Option<RawDocumentBuf>>,
 }
 
 impl EventRecorder {
@@ -77,15 +76,15 @@ impl EventRecorder {
         if !collection.rules.keeps_images {
             return Ok(None);
         }
-        let key = documents::key_of(collection, id, overlay.edition)?;
-        if let Some(before) = self
-            .latest
-            .insert(key.clone(), after.map(ToOwned::to_owned))
-        {
+        let id = documents::id_key(collection, id, overlay.edition)?;
+        let after = after.map(ToOwned::to_owned);
+        if let Some(before) = self.latest.insert((collection.id, id.clone()), after) {
             return Ok(before);
         }
-        let parse = |stored: Slice| RawDocumentBuf::from_bytes(stored.to_vec());
-        let stored = overlay.get(&key).or_fault()?.map(parse).transpose();
+        let stored = overlay.find_by_id(collection, &id).or_fault()?;
+        let stored = stored
+            .map(|it| RawDocumentBuf::from_bytes(it.bytes.to_vec()))
+            .transpose();
         Ok(stored.map_err(DocumentError::from)?)
     }
 }

@@ -9,8 +9,8 @@ use document::Edition;
 use super::Stop;
 use super::overlay::Overlay;
 use crate::catalog::{
-    CollectionEntry, IndexEntry, IndexRequest, IndexState, Namespace, Rules, describe,
-    new_collection, option_versions, parse_index_spec, validate_namespace,
+    CollectionEntry, DefaultLayout, IndexEntry, IndexRequest, IndexState, Layout, Namespace, Rules,
+    describe, new_collection, option_versions, parse_index_spec, validate_namespace,
 };
 use crate::command::{IndexChange, IndexSelection};
 use crate::error::CommandError;
@@ -27,7 +27,7 @@ pub(super) fn ensure_collection(
         Some(collection) => Ok(collection),
         // Older programs have refused it as any reserved name, and so has every entry of their logs.
         None if namespace.is_about_access() && overlay.edition != Edition::First => {
-            Ok(put_new(overlay, namespace.clone(), RawDocumentBuf::new()))
+            put_new(overlay, namespace.clone(), RawDocumentBuf::new())
         }
         None => create(overlay, namespace.clone(), RawDocumentBuf::new()),
     }
@@ -39,24 +39,48 @@ fn create(
     options: RawDocumentBuf,
 ) -> Result<Arc<CollectionEntry>, Stop> {
     validate_namespace(&namespace)?;
-    Ok(put_new(overlay, namespace, options))
+    put_new(overlay, namespace, options)
 }
 
 fn put_new(
     overlay: &mut Overlay<'_>,
     namespace: Namespace,
     options: RawDocumentBuf,
-) -> Arc<CollectionEntry> {
+) -> Result<Arc<CollectionEntry>, Stop> {
     let position = overlay.position;
     let id = overlay.catalog_mut().take_collection_id();
     let mut collection = new_collection(id, namespace, options, position);
-    if overlay.edition >= Edition::Third && collection.collation.is_some() && !collection.is_view()
-    {
-        collection = collection.with_collated_id(overlay.catalog_mut().take_index_id());
+    if overlay.edition >= Edition::Third && !collection.is_view() {
+        let has_record_ids = gets_record_ids(overlay, &collection)?;
+        let is_collated = collection.collation.is_some();
+        if has_record_ids || is_collated {
+            collection = collection.with_id_entries(overlay.catalog_mut().take_index_id());
+        }
+        if has_record_ids {
+            let id_map = if is_collated {
+                overlay.catalog_mut().take_index_id()
+            } else {
+                collection.indexes[0].id
+            };
+            collection.layout = Layout::RecordId { id_map };
+        }
     }
     let collection = overlay.put_collection(collection);
     overlay.changes.create(&collection);
-    collection
+    Ok(collection)
+}
+
+/// Whether a new collection keeps insertion order. Users, roles and settings are listed by name.
+fn gets_record_ids(overlay: &Overlay<'_>, collection: &CollectionEntry) -> Result<bool, Stop> {
+    let namespace = &collection.namespace;
+    if namespace.is_about_access()
+        || namespace.is_about_settings()
+        || collection.options.get_document("clusteredIndex").is_ok()
+    {
+        return Ok(false);
+    }
+    let default = DefaultLayout::read(overlay.catalog(), |key| overlay.get(key));
+    Ok(default.map_err(Stop::Fault)? == DefaultLayout::InsertionOrder)
 }
 
 pub(super) fn create_collection(

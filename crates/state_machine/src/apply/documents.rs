@@ -1,6 +1,8 @@
 //! One document in, changed or out, with all its index entries: checked first, written only if
 //! every check passes.
 
+use std::sync::Arc;
+
 use bson::{RawBsonRef, RawDocument};
 use document::collation::collated;
 use document::path::{Path, each_index_tuple};
@@ -8,8 +10,8 @@ use document::{DocumentError, Edition, key_encoding};
 
 use super::index_keys::{self, NewKeys};
 use super::overlay::Overlay;
-use super::{OrFault, Stop};
-use crate::catalog::{CollectionEntry, IndexEntry, duplicate_key};
+use super::{OrFault, Stop, record_ids};
+use crate::catalog::{CollectionEntry, IdKey, IndexEntry, Layout, duplicate_key};
 use crate::changes::{DocumentWrite, UpdateForm};
 use crate::error::CommandError;
 use crate::keyspace;
@@ -17,43 +19,49 @@ use crate::limits::{DOCUMENT_BYTES_MAX, ENTRY_OUTPUT_BYTES_MAX, KEY_BYTES_MAX};
 
 type Edit = (Vec<u8>, Option<Vec<u8>>);
 
-/// The key of a document by its `_id`.
-pub(super) fn key_of(
+/// The stored form of an `_id`.
+pub(super) fn id_key(
     collection: &CollectionEntry,
     id: RawBsonRef<'_>,
     edition: Edition,
-) -> Result<Vec<u8>, Stop> {
-    key_if_any(collection, id, edition).ok_or_else(|| {
+) -> Result<IdKey, Stop> {
+    id_key_if_any(collection, id, edition).ok_or_else(|| {
         let bytes = keyspace::PREFIX_BYTES + key_encoding::id_key(id).len();
         too_long(collection, &collection.indexes[0], bytes)
     })
 }
 
 /// The same, or `None` where no document can have this `_id`.
-pub(super) fn key_if_any(
+pub(super) fn id_key_if_any(
     collection: &CollectionEntry,
     id: RawBsonRef<'_>,
     edition: Edition,
-) -> Option<Vec<u8>> {
-    let key = keyspace::document_key(collection.id, id);
-    (key.len() <= KEY_BYTES_MAX || collection.takes_long_keys(edition)).then_some(key)
+) -> Option<IdKey> {
+    let id = IdKey::of(id);
+    let bytes = keyspace::PREFIX_BYTES + id.as_bytes().len();
+    (bytes <= KEY_BYTES_MAX || collection.takes_long_keys(edition)).then_some(id)
 }
 
-/// The key of the document whose `_id` differs from `id`, but equals it in the collation of `_id_`.
-pub(super) fn key_of_equivalent(
+/// The `_id` of the document whose `_id` differs from `id`, but equals it in the collation of
+/// `_id_`.
+pub(super) fn equivalent_id(
     overlay: &Overlay<'_>,
     collection: &CollectionEntry,
     id: RawBsonRef<'_>,
-) -> Result<Option<Vec<u8>>, Stop> {
+) -> Result<Option<IdKey>, Stop> {
     let index = &collection.indexes[0];
     let Some(collation) = &index.collation else {
         return Ok(None);
     };
     let fields = key_encoding::id_key(collation.of(id).as_ref());
     let entry = keyspace::index_entry_key(index.id, index.unique, &fields, &[]);
-    let holder = overlay.get(&entry).or_fault()?;
-    let other = holder.filter(|holder| **holder != *keyspace::id_part_of(id));
-    Ok(other.map(|other| keyspace::document_key_from_id_part(collection.id, &other)))
+    let Some(holder) = overlay.get(&entry).or_fault()? else {
+        return Ok(None);
+    };
+    let key = keyspace::document_key_from_id_part(collection.id, &holder);
+    let stored = overlay.get(&key).or_fault()?;
+    let other = stored.and_then(|stored| IdKey::of_document(&stored));
+    Ok(other.filter(|other| *other != IdKey::of(id)))
 }
 
 /// The `_id` of a document.
@@ -63,20 +71,42 @@ pub(super) fn id_of(document: &RawDocument) -> Result<RawBsonRef<'_>, DocumentEr
         .ok_or_else(|| DocumentError::bad_value("a document to be stored has no _id"))
 }
 
-/// Puts a new document in.
+/// Inserts a new document.
 pub(super) fn insert(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
     document: Vec<u8>,
 ) -> Result<(), Stop> {
+    if collection.layout == Layout::Clustered {
+        return insert_at(overlay, collection, None, document);
+    }
+    let record_id = record_ids::next_record_id(collection.id, |key| overlay.get(key)).or_fault()?;
+    let key = keyspace::record_key(collection.id, record_id);
+    insert_at(overlay, collection, Some(key), document)?;
+    record_ids::consume(overlay, collection.id, record_id);
+    Ok(())
+}
+
+/// Inserts a document under a key that is free; `None` for that of its `_id`.
+pub(super) fn insert_at(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    key: Option<Vec<u8>>,
+    document: Vec<u8>,
+) -> Result<(), Stop> {
     let raw = RawDocument::from_bytes(&document).map_err(DocumentError::from)?;
     let id = id_of(raw)?;
-    let key = key_of(collection, id, overlay.edition)?;
-    if overlay.get(&key).or_fault()?.is_some() {
+    let lookup_key = collection.lookup_key(&id_key(collection, id, overlay.edition)?);
+    if overlay.get(&lookup_key).or_fault()?.is_some() {
         return Err(duplicate_key(&collection.namespace, &collection.indexes[0], &[id]).into());
     }
     check_size(raw)?;
+    let key = key.unwrap_or_else(|| lookup_key.clone());
     change_entries(overlay, collection, &key, None, Some(raw))?;
+    if collection.id_map().is_some() {
+        let entry = (lookup_key, Some(keyspace::id_part(&key).to_vec()));
+        write_edits(overlay, collection.id, [entry], &[]);
+    }
     overlay.budget.charge_documents(document.len());
     overlay.count(collection.id, 1, document.len() as i64);
     let write = DocumentWrite::Insert(raw);
@@ -95,7 +125,7 @@ pub(super) fn replace(
     form: UpdateForm,
 ) -> Result<(), Stop> {
     let raw = RawDocument::from_bytes(&new).map_err(DocumentError::from)?;
-    if key_of(collection, id_of(raw)?, overlay.edition)? != key {
+    if id_key(collection, id_of(raw)?, overlay.edition)? != IdKey::of(id_of(old)?) {
         return Err(DocumentError::new(
             document::ErrorKind::ImmutableField,
             "Performing an update on the path '_id' would modify the immutable field '_id'",
@@ -123,6 +153,10 @@ pub(super) fn remove(
     old: &RawDocument,
 ) -> Result<(), Stop> {
     change_entries(overlay, collection, key, Some(old), None)?;
+    if collection.id_map().is_some() {
+        let entry = (collection.lookup_key(&IdKey::of(id_of(old)?)), None);
+        write_edits(overlay, collection.id, [entry], &[]);
+    }
     overlay.budget.charge_documents(old.as_bytes().len());
     overlay.count(collection.id, -1, -(old.as_bytes().len() as i64));
     let write = DocumentWrite::Delete(old);
@@ -172,7 +206,10 @@ fn change_entries(
     let takes_long_keys = collection.takes_long_keys(overlay.edition);
     // Earlier editions count the prefix of a document's key towards the limit.
     let mut has_long_keys = key.len() > KEY_BYTES_MAX;
-    for index in collection.indexes.iter().filter(|index| !index.is_id()) {
+    // The callers maintain the `_id` map, which an update never changes.
+    let is_derived =
+        |index: &&Arc<IndexEntry>| !index.is_id() && Some(index.id) != collection.id_map();
+    for index in collection.indexes.iter().filter(is_derived) {
         let (added, multikey) = match &mut new_keys {
             Some(keys) => keys.for_write(overlay, index)?,
             None => (Vec::new(), false),
@@ -208,7 +245,7 @@ fn change_entries(
 fn write_edits(
     overlay: &mut Overlay<'_>,
     collection_id: u32,
-    edits: Vec<Edit>,
+    edits: impl IntoIterator<Item = Edit>,
     newly_multikey: &[u32],
 ) {
     for (entry, value) in edits {

@@ -15,6 +15,7 @@ mod index_build;
 mod index_keys;
 mod overlay;
 mod reclaim;
+mod record_ids;
 mod rules;
 mod sessions;
 mod validation_warning;
@@ -33,6 +34,7 @@ use crate::error::CommandError;
 use crate::reply::Reply;
 
 pub(crate) use reclaim::pending as reclaim_pending;
+pub(crate) use record_ids::next_record_id;
 pub(crate) use rules::{encode_next, read_next};
 pub(crate) use sessions::{SessionCache, latest_transaction};
 pub use validation_warning::ValidationWarning;

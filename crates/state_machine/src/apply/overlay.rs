@@ -12,7 +12,8 @@ use storage_engine::{Engine, Slice, StorageFault};
 use super::budget::Budget;
 use super::{Effect, ValidationWarning};
 use crate::catalog::{
-    Catalog, CollectionEntry, CountsChange, Namespace, encode_collection, encode_next_ids,
+    Catalog, CollectionEntry, CountsChange, IdKey, Layout, Namespace, StoredDocument,
+    encode_collection, encode_next_ids,
 };
 use crate::changes::ChangeRecord;
 use crate::keyspace::{self, DroppedSpace};
@@ -103,6 +104,14 @@ impl<'a> Overlay<'a> {
         }
     }
 
+    pub(super) fn find_by_id(
+        &self,
+        collection: &CollectionEntry,
+        id: &IdKey,
+    ) -> Result<Option<StoredDocument>, StorageFault> {
+        collection.find_by_id(id, |key| self.get(key))
+    }
+
     /// Keys and values between the bounds *without* this command's own writes.
     pub(super) fn range_before(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {
         self.below.range(from, to)
@@ -174,8 +183,11 @@ impl<'a> Overlay<'a> {
         if collection.has_write_journal {
             self.mark_dropped(DroppedSpace::WriteJournal(collection.id));
         }
-        for index in collection.indexes.iter().filter(|index| !index.is_id()) {
-            self.mark_dropped(DroppedSpace::Index(index.id));
+        if collection.layout != Layout::Clustered {
+            self.delete(keyspace::next_record_id_key(collection.id));
+        }
+        for index_id in collection.index_ids() {
+            self.mark_dropped(DroppedSpace::Index(index_id));
         }
         // Marks the counters as changed, so that they are deleted with the next rotation.
         self.count(collection.id, 0, 0);

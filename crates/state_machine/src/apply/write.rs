@@ -7,14 +7,13 @@ use document::{Collation, DocumentError, Edition};
 use query_language::Context;
 use query_language::filter::Filter;
 use query_language::update::{Update, UpdateContext, matched_element_of_first_edition};
-use storage_engine::Slice;
 
 use super::claim::{Claim, Pick};
 use super::overlay::Overlay;
 use super::rules::{self, RuleContext};
 use super::sessions::{Session, SessionCache};
 use super::{OrFault, Stop, ddl, documents};
-use crate::catalog::{CollectionEntry, Namespace};
+use crate::catalog::{CollectionEntry, IdKey, Namespace, StoredDocument};
 use crate::changes::UpdateForm;
 use crate::command::{Image, Operation, Upsert, WriteCommand};
 use crate::error::CommandError;
@@ -247,7 +246,7 @@ impl<'c> Selection<'c> {
             return self.unordered_candidates(overlay, collection);
         };
         let keys = match claim.pick(overlay, collection, &self.filter, &self.named, self.context)? {
-            Pick::Document(key) => vec![key],
+            Pick::Document(id) => vec![id],
             Pick::NoMatch => Vec::new(),
             Pick::Stale => return Ok(None),
         };
@@ -279,8 +278,8 @@ impl<'c> Selection<'c> {
                 plain = Filter::parse_in(&self.filter_document, &context.without_random())?;
                 let ids = plain.exact_ids();
                 for id in ids.iter().flatten() {
-                    if let Some(key) = documents::key_of_equivalent(overlay, collection, *id)?
-                        && matching(overlay, &self.filter, &key)?.is_some()
+                    if let Some(other) = documents::equivalent_id(overlay, collection, *id)?
+                        && matching(overlay, collection, &self.filter, &other)?.is_some()
                     {
                         return Ok(None);
                     }
@@ -295,7 +294,7 @@ impl<'c> Selection<'c> {
 
 /// The documents a statement may touch.
 struct Candidates {
-    keys: Vec<Vec<u8>>,
+    keys: Vec<IdKey>,
     /// The `_id`s of `keys`, if there are several and they come from the filter.
     filter_ids: Vec<RawBson>,
     /// The filter cannot match any other document: that none matches is final.
@@ -311,7 +310,7 @@ impl Candidates {
     ) -> Result<Candidates, Stop> {
         let mut keys = named
             .iter()
-            .map(|id| documents::key_of(collection, id.as_raw_bson_ref(), edition))
+            .map(|id| documents::id_key(collection, id.as_raw_bson_ref(), edition))
             .collect::<Result<Vec<_>, Stop>>()?;
         let Some(ids) = ids else {
             return Ok(Candidates {
@@ -324,19 +323,19 @@ impl Candidates {
         if named.is_empty() && ids.len() > 1 {
             let possible = ids
                 .iter()
-                .filter(|id| documents::key_if_any(collection, **id, edition).is_some());
+                .filter(|id| documents::id_key_if_any(collection, **id, edition).is_some());
             filter_ids.extend(possible.copied().map(RawBson::from));
         }
         let ids = ids.into_iter();
-        let exact: Vec<Vec<u8>> = match edition {
+        let exact: Vec<IdKey> = match edition {
             Edition::First => {
-                let keys = ids.map(|id| documents::key_of(collection, id, edition));
+                let keys = ids.map(|id| documents::id_key(collection, id, edition));
                 keys.collect::<Result<_, Stop>>()?
             }
             // No document has an `_id` that is too long for a key: there is nothing to find, and
             // nothing wrong.
             Edition::Second | Edition::Third => ids
-                .filter_map(|id| documents::key_if_any(collection, id, edition))
+                .filter_map(|id| documents::id_key_if_any(collection, id, edition))
                 .collect(),
         };
         if keys.is_empty() {
@@ -350,7 +349,7 @@ impl Candidates {
         Ok(Candidates {
             filter_ids: Vec::new(),
             exhaustive: {
-                let keys: BTreeSet<&Vec<u8>> = keys.iter().collect();
+                let keys: BTreeSet<&IdKey> = keys.iter().collect();
                 exact.iter().all(|key| keys.contains(key))
             },
             keys,
@@ -381,14 +380,19 @@ impl Candidates {
     }
 }
 
-/// The document at a key, if it still matches.
-fn matching(overlay: &Overlay<'_>, filter: &Filter, key: &[u8]) -> Result<Option<Slice>, Stop> {
-    let Some(stored) = overlay.get(key).or_fault()? else {
+/// The document with this `_id`, if it still matches.
+fn matching(
+    overlay: &Overlay<'_>,
+    collection: &CollectionEntry,
+    filter: &Filter,
+    id: &IdKey,
+) -> Result<Option<StoredDocument>, Stop> {
+    let Some(stored) = overlay.find_by_id(collection, id).or_fault()? else {
         return Ok(None);
     };
-    let matches = overlay
-        .budget
-        .evaluate(stored.len(), || filter.try_matches(raw(&stored)?))?;
+    let matches = overlay.budget.evaluate(stored.bytes.len(), || {
+        filter.try_matches(raw(&stored.bytes)?)
+    })?;
     Ok(matches.then_some(stored))
 }
 
@@ -421,7 +425,7 @@ impl UpdateStatement<'_> {
                 return Ok(StatementResult::Stale);
             };
             stale = candidates.are_stale();
-            for (position, key) in candidates.keys.iter().enumerate() {
+            for (position, id) in candidates.keys.iter().enumerate() {
                 // Whether an upsert inserts is decided within one entry.
                 let may_stop = self.multi && position > 0 && (matched > 0 || self.upsert.is_none());
                 if may_stop && overlay.budget.stops_documents() {
@@ -433,11 +437,12 @@ impl UpdateStatement<'_> {
                     };
                     return Ok(candidates.suspend(&self.selection.named, position, done));
                 }
-                let Some(stored) = matching(overlay, &self.selection.filter, key)? else {
+                let Some(stored) = matching(overlay, &collection, &self.selection.filter, id)?
+                else {
                     continue;
                 };
                 matched += 1;
-                let before = raw(&stored)?;
+                let before = raw(&stored.bytes)?;
                 let (after, context) = self.apply(overlay, before)?;
                 let after = match after {
                     Some(after) => Some(rules::replaced(
@@ -457,7 +462,7 @@ impl UpdateStatement<'_> {
                 if let Some(after) = after {
                     let form = self.form(&collection, before, &after, &context);
                     let after = after.into_bytes();
-                    documents::replace(overlay, &collection, key, before, after, form)?;
+                    documents::replace(overlay, &collection, &stored.key, before, after, form)?;
                     modified += 1;
                 }
                 if !self.multi {
@@ -582,16 +587,16 @@ fn delete(
             return Ok(StatementResult::Stale);
         };
         stale = candidates.are_stale();
-        for (position, key) in candidates.keys.iter().enumerate() {
+        for (position, id) in candidates.keys.iter().enumerate() {
             if multi && position > 0 && overlay.budget.stops_documents() {
                 let done = StatementResult::Deleted { n, image: removed };
                 return Ok(candidates.suspend(&selection.named, position, done));
             }
-            let Some(stored) = matching(overlay, &selection.filter, key)? else {
+            let Some(stored) = matching(overlay, &collection, &selection.filter, id)? else {
                 continue;
             };
-            let document = raw(&stored)?;
-            documents::remove(overlay, &collection, key, document)?;
+            let document = raw(&stored.bytes)?;
+            documents::remove(overlay, &collection, &stored.key, document)?;
             n += 1;
             if image == Image::Before {
                 removed = Some(document.to_owned());

@@ -7,7 +7,7 @@ use md5::{Digest, Md5};
 
 use super::{
     Attachment, Catalog, CollectionEntry, CountersCell, IndexEntry, IndexRequest, IndexState,
-    Namespace, Rules, collation,
+    Layout, Namespace, Rules, collation,
 };
 
 impl Catalog {
@@ -82,6 +82,7 @@ pub(crate) fn new_collection(
         rules: Arc::new(Rules::of(&options)),
         collation: collation::of_options(&options),
         options,
+        layout: Layout::Clustered,
         indexes: vec![Arc::new(id_index)],
         has_write_journal: false,
         has_long_keys: false,
@@ -109,7 +110,7 @@ impl CollectionEntry {
 
     /// This new collection with an `_id_` in its default collation, whose entries are kept under
     /// `index_id`.
-    pub(crate) fn with_collated_id(mut self, index_id: u32) -> CollectionEntry {
+    pub(crate) fn with_id_entries(mut self, index_id: u32) -> CollectionEntry {
         let request = IndexRequest {
             collation: self.collation.clone(),
             ..IndexRequest::of_id()

@@ -2,18 +2,20 @@
 //! that shares what did not change, and is published together with the applied index, so that a
 //! reader's catalog and data always agree.
 //!
-//! A database exists while it has a collection. Every collection has the index `_id_`, which is the
-//! order of the documents themselves and has no entries of its own. The exception is a collection
-//! with a default collation, created in the third edition: its documents are still keyed by the
-//! bytes of their `_id`, and `_id_` is a unique, collated index with entries like any other.
+//! A database exists while it has a collection. Every collection has the index `_id_`. In a
+//! clustered collection that is the order of the documents themselves and has no entries of its own.
+//! It is a unique index with entries like any other in a collection with record ids, and in one
+//! that was created with a default collation in the third edition.
 
 mod attachment;
 mod change;
 mod collation;
 mod counters;
+mod default_layout;
 mod expiry;
 mod keys;
 mod kind;
+mod layout;
 mod names;
 mod option_versions;
 mod options;
@@ -38,8 +40,10 @@ use document::{Collation, Edition};
 use parking_lot::Mutex;
 
 pub use attachment::Attachment;
+pub use default_layout::DefaultLayout;
 pub use expiry::parse_seconds as parse_expire_after_seconds;
 pub use kind::IndexKind;
+pub use layout::{IdKey, Layout, StoredDocument};
 pub use names::{validate_database_name, validate_namespace};
 pub use options::{OWN_OPTIONS, Rules, Sequence, Timestamps, ValidationLevel, Validator, View};
 pub use partial::PartialFilter;
@@ -164,6 +168,8 @@ pub struct CollectionEntry {
     pub rules: Arc<Rules>,
     /// How strings are compared where a request does not say it; `None` by their bytes.
     pub collation: Option<Collation>,
+    /// The order of its documents.
+    pub layout: Layout,
     /// `_id_` first, then in order of creation.
     pub indexes: Vec<Arc<IndexEntry>>,
     /// Whether a claim has ever started its write journal.
@@ -185,10 +191,10 @@ impl CollectionEntry {
         (counts.bytes / counts.documents.max(1)) as usize
     }
 
-    /// Whether an entry of `edition` may write long keys. Once the collection has one, entries of
-    /// earlier editions must maintain it; no member that would reject them can hold the collection.
+    /// Whether an entry of `edition` may write long keys. Once the collection has one, or record
+    /// ids, no member that would reject them can hold it, and entries of earlier editions may too.
     pub(crate) fn takes_long_keys(&self, edition: Edition) -> bool {
-        edition >= Edition::Third || self.has_long_keys
+        edition >= Edition::Third || self.has_long_keys || self.layout != Layout::Clustered
     }
 
     /// The index of this name.

@@ -12,6 +12,11 @@ const ACCESS_COLLECTIONS: [(&str, &str); 2] =
 const SETTINGS: (&str, &str) = ("config", "settings");
 
 impl Namespace {
+    /// The collection of cluster-wide settings.
+    pub fn settings() -> Namespace {
+        Namespace::new(SETTINGS.0, SETTINGS.1)
+    }
+
     /// Whether it holds what holds for all clients.
     pub fn is_about_settings(&self) -> bool {
         self.collection == SETTINGS.1 && self.database == SETTINGS.0

@@ -10,7 +10,7 @@ use storage_engine::{Engine, StorageFault};
 
 use super::spec::{parse_fields, reference_path};
 use super::{
-    Attachment, Catalog, CollectionEntry, CountersCell, IndexEntry, IndexKind, IndexState,
+    Attachment, Catalog, CollectionEntry, CountersCell, IndexEntry, IndexKind, IndexState, Layout,
     Namespace, PartialFilter, Rules, collation, expiry, option_versions,
 };
 use crate::command::{DecodeError, Input, Output};
@@ -30,6 +30,8 @@ const VERSION_OF_WRITE_JOURNALS: u8 = 5;
 /// A collection with long keys, a collated `_id_` or MongoDB's stop words. Each index ends with a
 /// flag for its stop words, and the record with one for long keys.
 const VERSION_OF_LONG_KEYS: u8 = 6;
+/// Ends with the layout: 0 for clustered, or 1 for record ids and then the id of the `_id` map.
+pub(super) const VERSION_OF_LAYOUTS: u8 = 7;
 
 /// What this machine stored cannot be what was written.
 pub(crate) fn damaged(action: &'static str, detail: impl ToString) -> StorageFault {
@@ -60,7 +62,33 @@ pub(crate) fn encode_collection(collection: &CollectionEntry) -> Vec<u8> {
     if version >= VERSION_OF_LONG_KEYS {
         output.bool(collection.has_long_keys);
     }
+    if version >= VERSION_OF_LAYOUTS {
+        encode_layout(&mut output, collection.layout);
+    }
     output.bytes
+}
+
+fn encode_layout(output: &mut Output, layout: Layout) {
+    match layout {
+        Layout::Clustered => output.u8(0),
+        Layout::RecordId { id_map } => {
+            output.u8(1);
+            output.u32(id_map);
+        }
+    }
+}
+
+fn decode_layout(input: &mut Input<'_>) -> Result<Layout, DecodeError> {
+    match input.u8("layout")? {
+        0 => Ok(Layout::Clustered),
+        1 => Ok(Layout::RecordId {
+            id_map: input.u32("id of the _id map")?,
+        }),
+        value => Err(DecodeError::UnknownValue {
+            field: "layout",
+            value,
+        }),
+    }
 }
 
 /// The oldest version whose readers maintain `collection` correctly.
@@ -77,6 +105,7 @@ fn version_of(collection: &CollectionEntry) -> u8 {
         .chain(options)
         .chain(journal)
         .chain(collection.has_long_keys.then_some(VERSION_OF_LONG_KEYS))
+        .chain((collection.layout != Layout::Clustered).then_some(VERSION_OF_LAYOUTS))
         .max()
         .unwrap_or(VERSION)
 }
@@ -127,7 +156,7 @@ pub(crate) fn decode_collection(
 ) -> Result<CollectionEntry, DecodeError> {
     let mut input = Input::new(bytes);
     let version = input.u8("version")?;
-    if !(VERSION..=VERSION_OF_LONG_KEYS).contains(&version) {
+    if !(VERSION..=VERSION_OF_LAYOUTS).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     let namespace: Namespace = input.namespace()?;
@@ -145,6 +174,11 @@ pub(crate) fn decode_collection(
         .collect::<Result<_, DecodeError>>()?;
     let has_write_journal = version >= VERSION_OF_WRITE_JOURNALS && input.bool("write journal")?;
     let has_long_keys = version >= VERSION_OF_LONG_KEYS && input.bool("long keys")?;
+    let layout = if version >= VERSION_OF_LAYOUTS {
+        decode_layout(&mut input)?
+    } else {
+        Layout::Clustered
+    };
     input.finish()?;
     Ok(CollectionEntry {
         id,
@@ -153,6 +187,7 @@ pub(crate) fn decode_collection(
         rules: Arc::new(Rules::of(&options)),
         collation: collation::of_options(&options),
         options,
+        layout,
         indexes,
         has_write_journal,
         has_long_keys,

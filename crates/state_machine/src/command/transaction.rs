@@ -30,7 +30,8 @@ pub struct CollectionChanges {
     pub namespace: Namespace,
     /// What the transaction knows of it.
     pub collection: KnownCollection,
-    /// One change a document, in order of key.
+    /// One change per document, in key order. With record ids, inserts therefore come last and in
+    /// insertion order, and one may reuse the `_id` of a delete before it.
     pub documents: Vec<DocumentChange>,
 }
 
@@ -55,7 +56,7 @@ pub enum DocumentChange {
     Insert(RawDocumentBuf),
     /// It takes the place of the one with its `_id`.
     Replace(RawDocumentBuf),
-    /// The one with this [`crate::keyspace::id_part`] goes.
+    /// The one with this [`crate::IdKey`] goes.
     Delete(Vec<u8>),
 }
 

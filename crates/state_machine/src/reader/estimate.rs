@@ -14,7 +14,7 @@ const SAMPLE: usize = 100;
 impl Snapshot {
     /// About how many bytes the entries of each of a collection's indexes have, before compression:
     /// the mean of the first entries of each, times the number of documents. Exact for small ones;
-    /// too high for sparse indexes, too low for indexed arrays. `_id_` has no entries of its own.
+    /// too high for sparse indexes, too low for indexed arrays. A clustered `_id_` has no entries.
     ///
     /// # Errors
     /// This machine's storage.

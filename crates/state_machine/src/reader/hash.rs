@@ -7,7 +7,7 @@ use super::{ScanProgress, Snapshot};
 use crate::catalog::{CollectionEntry, IndexState, Namespace};
 
 impl Snapshot {
-    /// MD5 over the collection's name, its indexes in order of name, and its documents in `_id`
+    /// MD5 over the collection's name, its indexes in order of name, and its documents in key
     /// order. `None` if there is no such collection. Reads the whole collection.
     pub fn collection_hash(&self, namespace: &Namespace) -> Result<Option<[u8; 16]>, StorageFault> {
         self.collection_hash_with(namespace, &mut ScanProgress::default())

@@ -17,6 +17,7 @@ mod verify;
 
 pub use extended::ExtendedSnapshot;
 pub(crate) use hash::begin_digest;
+pub use prefetch::PrefetchKey;
 pub use scan_progress::ScanProgress;
 pub(crate) use shared::{PublishedState, Shared};
 pub use snapshot::{RetainedVersion, Snapshot};
@@ -134,7 +135,7 @@ impl Reader {
 
     /// Keys of the documents that applying an encoded [`Command`] will look up, as far as it names
     /// them; for [`Reader::prefetch`].
-    pub fn keys_to_apply(&self, command: &[u8]) -> Vec<Vec<u8>> {
+    pub fn keys_to_apply(&self, command: &[u8]) -> Vec<PrefetchKey> {
         prefetch::keys(&self.shared, command)
     }
 
@@ -143,8 +144,8 @@ impl Reader {
     ///
     /// # Errors
     /// The engine's. It has been told to the engine's host as well, as every fault of a read.
-    pub fn prefetch(&self, key: &[u8]) -> Result<(), StorageFault> {
-        self.shared.engine.look_ahead(key)
+    pub fn prefetch(&self, key: &PrefetchKey) -> Result<(), StorageFault> {
+        key.look_ahead(&*self.shared.engine)
     }
 
     /// Work that the leader should propose when it has nothing better to do: the next step of an

@@ -9,7 +9,8 @@ use document::validate::{self, REQUEST_NESTING_MAX};
 use storage_engine::StorageFault;
 
 use super::{IndexVerification, ScanProgress, Snapshot};
-use crate::catalog::{CollectionEntry, IndexEntry};
+use crate::apply::next_record_id;
+use crate::catalog::{CollectionEntry, IdKey, IndexEntry};
 use crate::keyspace::{self, DroppedSpace};
 
 /// Places named of one kind.
@@ -39,13 +40,14 @@ pub(super) fn missing(index: &IndexEntry, document: &RawDocument, places: &mut V
 }
 
 impl Snapshot {
-    /// Whether every document is valid BSON and stands under the key of its `_id`.
+    /// Whether every document is valid BSON and is found by its `_id`.
     pub(super) fn verify_documents(
         &self,
         collection: &CollectionEntry,
         found: &mut IndexVerification,
         progress: &mut ScanProgress<'_>,
     ) -> Result<(), StorageFault> {
+        let next = next_record_id(collection.id, |key| self.get_key(key))?;
         for entry in self.scan(collection.id) {
             progress.advance();
             let (key, bytes) = entry?;
@@ -65,8 +67,22 @@ impl Snapshot {
                 name(place, kind, &mut found.places);
                 continue;
             }
-            let id = document.and_then(|document| document.get("_id").ok().flatten());
-            if id.is_some_and(|id| keyspace::document_key(collection.id, id)[..] == key[..]) {
+            let is_filed = match IdKey::of_document(&bytes) {
+                None => false,
+                // The next insert would overwrite it.
+                Some(_)
+                    if collection.id_map().is_some()
+                        && keyspace::record_id(&key).is_none_or(|id| id >= next) =>
+                {
+                    false
+                }
+                // Verifying `_id_` covers the rest.
+                Some(_) if collection.id_map() == Some(collection.indexes[0].id) => true,
+                Some(id) => {
+                    collection.locate(&id, |key| self.get_key(key))?.as_deref() == Some(&key[..])
+                }
+            };
+            if is_filed {
                 continue;
             }
             found.misfiled += 1;
@@ -119,7 +135,7 @@ impl Snapshot {
         let document_key = keyspace::document_key_from_id_part(collection.id, parts.id);
         let Some(bytes) = self.get_key(&document_key)? else {
             return Ok(Some(format!(
-                "for a missing document whose _id is encoded as {}",
+                "for a missing document whose key is {}",
                 digits(parts.id)
             )));
         };
@@ -142,7 +158,7 @@ impl Snapshot {
         let (mut collections, mut indexes) = (BTreeSet::new(), BTreeSet::new());
         for collection in self.catalog().collections() {
             collections.insert(collection.id);
-            indexes.extend(collection.indexes.iter().map(|index| index.id));
+            indexes.extend(collection.index_ids());
         }
         for entry in self.prefix(&[keyspace::DROPPED]) {
             match keyspace::dropped_of_key(&entry?.0) {

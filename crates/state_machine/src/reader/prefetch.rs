@@ -3,22 +3,48 @@
 //! A guess: commands before it may change what it reads. Nothing but memory depends on it.
 
 use query_language::filter::Filter;
+use storage_engine::{Engine, StorageFault};
 
 use super::Shared;
-use crate::catalog::CollectionEntry;
-use crate::command::{
-    CollectionChanges, Command, DocumentChange, KnownCollection, Operation, WriteCommand,
-};
-use crate::keyspace::{document_key, document_key_from_id_part};
+use crate::catalog::{CollectionEntry, IdKey};
+use crate::command::{Command, DocumentChange, KnownCollection, Operation, WriteCommand};
+use crate::keyspace;
 
-/// Keys of the documents that an encoded command names by their `_id`s; of those that are to be
-/// inserted, too: whether they are there already is looked up.
-pub(super) fn keys(shared: &Shared, command: &[u8]) -> Vec<Vec<u8>> {
+/// The lookup of one `_id`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PrefetchKey {
+    pub(crate) key: Vec<u8>,
+    /// Set if the value at `key` is a record id of this collection, whose document is read next.
+    record_of: Option<u32>,
+}
+
+impl PrefetchKey {
+    fn new(collection: &CollectionEntry, id: &IdKey) -> PrefetchKey {
+        PrefetchKey {
+            key: collection.lookup_key(id),
+            record_of: collection.id_map().map(|_| collection.id),
+        }
+    }
+
+    pub(super) fn look_ahead(&self, engine: &dyn Engine) -> Result<(), StorageFault> {
+        engine.look_ahead(&self.key)?;
+        if let Some(collection_id) = self.record_of
+            && let Some(record) = engine.get(&self.key, u64::MAX)?
+        {
+            engine.look_ahead(&keyspace::document_key_from_id_part(collection_id, &record))?;
+        }
+        Ok(())
+    }
+}
+
+/// The documents that an encoded command names by their `_id`s; those that are to be inserted,
+/// too: whether they are there already is looked up.
+pub(super) fn keys(shared: &Shared, command: &[u8]) -> Vec<PrefetchKey> {
     let mut keys = Vec::new();
+    let catalog = shared.published.read().catalog.clone();
     // What cannot be read is refused when it is applied.
     match Command::decode(command) {
         Ok(Command::Write(write)) => {
-            let catalog = shared.published.read().catalog.clone();
             if let Some(collection) = catalog.collection(&write.namespace) {
                 for statement in &write.statements {
                     collect(collection, &write, &statement.operation, &mut keys);
@@ -26,8 +52,14 @@ pub(super) fn keys(shared: &Shared, command: &[u8]) -> Vec<Vec<u8>> {
             }
         }
         Ok(Command::CommitTransaction(commit)) => {
-            for changes in &commit.collections {
-                collect_changes(changes, &mut keys);
+            for changes in commit.collections {
+                // A collection that the transaction has created has nothing to read.
+                if let KnownCollection::Present(id) = changes.collection
+                    && let Some(collection) = catalog.collection_by_id(id)
+                {
+                    let ids = changes.documents.into_iter().filter_map(changed_id);
+                    keys.extend(ids.map(|id| PrefetchKey::new(collection, &id)));
+                }
             }
         }
         _ => {}
@@ -35,28 +67,22 @@ pub(super) fn keys(shared: &Shared, command: &[u8]) -> Vec<Vec<u8>> {
     keys
 }
 
-/// What a transaction has changed; of a collection that it has created nothing is there.
-fn collect_changes(changes: &CollectionChanges, keys: &mut Vec<Vec<u8>>) {
-    let KnownCollection::Present(collection) = changes.collection else {
-        return;
-    };
-    let changes = changes.documents.iter();
-    keys.extend(changes.filter_map(|change| match change {
+fn changed_id(change: DocumentChange) -> Option<IdKey> {
+    match change {
         DocumentChange::Insert(document) | DocumentChange::Replace(document) => {
-            let id = document.get("_id").ok().flatten()?;
-            Some(document_key(collection, id))
+            IdKey::of_document(document.as_bytes())
         }
-        DocumentChange::Delete(id) => Some(document_key_from_id_part(collection, id)),
-    }));
+        DocumentChange::Delete(id) => Some(IdKey::from_bytes(id)),
+    }
 }
 
 fn collect(
     collection: &CollectionEntry,
     write: &WriteCommand,
     operation: &Operation,
-    keys: &mut Vec<Vec<u8>>,
+    keys: &mut Vec<PrefetchKey>,
 ) {
-    let mut add = |id| keys.push(document_key(collection.id, id));
+    let mut add = |id| keys.push(PrefetchKey::new(collection, &IdKey::of(id)));
     let (filter, candidates) = match operation {
         Operation::Insert { document } => {
             if let Ok(Some(id)) = document.get("_id") {

@@ -9,7 +9,7 @@ use storage_engine::{Engine, Slice, StorageFault};
 
 use super::{CollectionCounts, EntryScan, ReadableState, Shared};
 use crate::apply::latest_transaction;
-use crate::catalog::{Catalog, CollectionEntry, Namespace, load};
+use crate::catalog::{Catalog, CollectionEntry, IdKey, Namespace, load};
 use crate::cluster_time::{Clock, is_wall_time};
 use crate::keyspace;
 
@@ -208,7 +208,11 @@ impl Snapshot {
         collection_id: u32,
         id: RawBsonRef<'_>,
     ) -> Result<Option<Slice>, StorageFault> {
-        self.get_key(&keyspace::document_key(collection_id, id))
+        let Some(collection) = self.catalog().collection_by_id(collection_id) else {
+            return Ok(None);
+        };
+        let found = collection.find_by_id(&IdKey::of(id), |key| self.get_key(key))?;
+        Ok(found.map(|found| found.bytes))
     }
 
     /// The value at a key of [`crate::keyspace`].
@@ -227,7 +231,7 @@ impl Snapshot {
         latest_transaction(self, lsid)
     }
 
-    /// All documents of a collection in `_id` order.
+    /// All documents of a collection in key order.
     pub fn scan(&self, collection_id: u32) -> EntryScan {
         self.prefix(&keyspace::documents_prefix(collection_id))
     }

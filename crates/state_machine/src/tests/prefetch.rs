@@ -3,23 +3,28 @@
 use bson::{doc, rawdoc};
 
 use super::host::{Host, delete, id, insert, places, update, write};
-use crate::keyspace::document_key;
-use crate::{Command, Namespace, Operation, SessionStamp, Transaction, WriteCommand};
+use crate::{
+    Command, IdKey, Namespace, Operation, PrefetchKey, SessionStamp, Transaction, WriteCommand,
+};
 
 /// Keys that applying this is expected to look up, of a collection that is there.
 fn keys(operations: Vec<Operation>) -> Vec<Vec<u8>> {
     let mut host = Host::new();
     host.write(write(vec![insert(doc! { "_id": 1 })]));
     let command = Command::Write(write(operations)).encode();
-    host.machine.reader().keys_to_apply(&command)
+    bytes(host.machine.reader().keys_to_apply(&command))
+}
+
+fn bytes(keys: Vec<PrefetchKey>) -> Vec<Vec<u8>> {
+    keys.into_iter().map(|it| it.key).collect()
 }
 
 fn keys_of(ids: &[i32]) -> Vec<Vec<u8>> {
     let mut host = Host::new();
     host.write(write(vec![insert(doc! { "_id": 1 })]));
     let snapshot = host.machine.reader().snapshot();
-    let collection = snapshot.collection(&places()).expect("it is there").id;
-    let key = |id: &i32| document_key(collection, bson::raw::RawBsonRef::Int32(*id));
+    let collection = snapshot.collection(&places()).expect("it is there");
+    let key = |id: &i32| collection.lookup_key(&IdKey::of(bson::raw::RawBsonRef::Int32(*id)));
     ids.iter().map(key).collect()
 }
 
@@ -72,7 +77,10 @@ fn so_are_those_that_a_transaction_has_changed() {
     let commit = Command::CommitTransaction(commit.expect("it has written"));
     let reader = host.machine.reader();
     // Of a collection that is yet to be made nothing can be there.
-    assert_eq!(reader.keys_to_apply(&commit.encode()), keys_of(&[1, 2, 3]));
+    assert_eq!(
+        bytes(reader.keys_to_apply(&commit.encode())),
+        keys_of(&[1, 2, 3])
+    );
 }
 
 #[test]
@@ -95,7 +103,8 @@ fn a_key_may_be_looked_up_whether_it_is_there_or_not() {
     let mut host = Host::new();
     host.write(write(vec![insert(doc! { "_id": 1 })]));
     let reader = host.machine.reader();
-    for key in keys_of(&[1, 2]) {
+    let inserts = [1, 2].map(|id| insert(doc! { "_id": id }));
+    for key in reader.keys_to_apply(&Command::Write(write(inserts.into())).encode()) {
         reader.prefetch(&key).expect("memory has no faults");
     }
 }

@@ -22,12 +22,12 @@ mod write_set;
 
 use std::ops::Bound;
 
-use bson::{RawDocument, RawDocumentBuf};
+use bson::RawDocumentBuf;
 use document::Edition;
 use storage_engine::{Slice, StorageFault};
 
 use crate::apply::{self, Effect, SessionCache, encode_next};
-use crate::catalog::{CollectionEntry, Namespace};
+use crate::catalog::{CollectionEntry, IdKey, Namespace, StoredDocument};
 use crate::changes::{ChangeRecord, PendingEvent};
 use crate::command::{
     CollectionChanges, Command, DocumentChange, KnownCollection, Operation, SessionStamp,
@@ -107,7 +107,11 @@ impl Transaction {
     }
 
     /// Whether a document that came, went, or was like this is in what was read of its collection.
-    pub fn has_met(&self, namespace: &Namespace, document: &RawDocument) -> bool {
+    pub fn has_met(
+        &self,
+        namespace: &Namespace,
+        document: &StoredDocument,
+    ) -> Result<bool, StorageFault> {
         self.view.has_met(namespace, document)
     }
 
@@ -162,11 +166,10 @@ impl Transaction {
             ChangeRecord::pending(),
         )?;
         let catalog = effect.catalog.as_ref().unwrap_or(view.catalog());
-        let keys = effect.batch.iter().map(|(key, _)| key.as_slice());
         Ok(Executed {
             edition,
             reply: effect.reply.clone(),
-            written: WriteSet::of_keys(keys, catalog),
+            written: WriteSet::of_batch(&effect.batch, catalog),
             effect,
         })
     }
@@ -282,7 +285,9 @@ impl Transaction {
                 (Some(old), Some(new)) if self.reports_statements || *old != **new => {
                     document(new).map(DocumentChange::Replace)
                 }
-                (Some(_), None) => Some(DocumentChange::Delete(keyspace::id_part(key).to_vec())),
+                (Some(old), None) => {
+                    IdKey::of_document(&old).map(|id| DocumentChange::Delete(id.into_bytes()))
+                }
                 _ => None,
             };
             if let Some(change) = change {

@@ -13,15 +13,17 @@ use parking_lot::Mutex;
 use storage_engine::{Slice, StorageFault};
 
 use super::key_ranges::KeyRanges;
-use crate::catalog::CollectionEntry;
+use crate::catalog::{CollectionEntry, IdKey};
 use crate::keyspace;
 use crate::reader::EntryScan;
 
 /// The keys that were read.
 #[derive(Debug, Default)]
 pub(super) struct ReadSet {
-    /// Documents that were looked up, whether they were there or not.
-    pub documents: BTreeSet<Vec<u8>>,
+    /// The collection id and `_id` of documents that were looked up, whether they existed or not.
+    pub documents: BTreeSet<(u32, IdKey)>,
+    /// Index entries that were looked up.
+    entries: BTreeSet<Vec<u8>>,
     ranges: KeyRanges,
 }
 
@@ -30,44 +32,59 @@ pub(super) type ReadLog = Arc<Mutex<ReadSet>>;
 
 impl ReadSet {
     /// A key was looked up. Only documents and entries of indexes are anything that clients see.
-    pub fn look_up(&mut self, key: &[u8]) {
-        match key.first() {
-            Some(&keyspace::DOCUMENTS) => {
-                self.documents.insert(key.to_vec());
+    pub fn look_up(&mut self, key: &[u8], value: Option<&[u8]>) {
+        match (key.first(), keyspace::catalog_id(key)) {
+            (Some(&keyspace::DOCUMENTS), Some(collection_id)) => {
+                // A record id comes from an index entry, so only a clustered key can be absent.
+                let id = value.and_then(IdKey::of_document);
+                let id = id.unwrap_or_else(|| IdKey::from_bytes(keyspace::id_part(key).to_vec()));
+                self.documents.insert((collection_id, id));
             }
-            Some(&keyspace::INDEX_ENTRIES) => {
-                let key = key.to_vec();
-                self.ranges
-                    .add(Bound::Included(key.clone()), Bound::Included(key));
+            (Some(&keyspace::INDEX_ENTRIES), _) => {
+                self.entries.insert(key.to_vec());
             }
             _ => {}
         }
     }
 
+    /// The encoded fields of the entries that were looked up in an index.
+    pub fn looked_up_in(&self, index_id: u32) -> impl Iterator<Item = &[u8]> {
+        let prefix = keyspace::index_prefix(index_id);
+        let bounds = (
+            Bound::Included(prefix.to_vec()),
+            keyspace::prefix_end(&prefix),
+        );
+        self.entries.range(bounds).map(|key| keyspace::id_part(key))
+    }
+
     /// Whether more than single documents of a collection was read.
     pub fn has_scanned(&self, collection: &CollectionEntry) -> bool {
-        let indexes = collection.indexes.iter().filter(|index| !index.is_id());
-        let mut prefixes = indexes.map(|index| keyspace::index_prefix(index.id));
+        // A lookup in the `_id` map reads a single document.
+        let has_looked_up =
+            |id| Some(id) != collection.id_map() && self.looked_up_in(id).next().is_some();
         self.ranges
             .touch(&keyspace::documents_prefix(collection.id))
-            || prefixes.any(|prefix| self.ranges.touch(&prefix))
+            || collection
+                .index_ids()
+                .any(|id| self.ranges.touch(&keyspace::index_prefix(id)) || has_looked_up(id))
     }
 
     /// Whether a document that came, went, or was like this lies in what was read through.
-    pub fn has_met(&self, collection: &CollectionEntry, document: &RawDocument) -> bool {
-        let Ok(Some(id)) = document.get("_id") else {
+    pub fn has_met(&self, collection: &CollectionEntry, id: &[u8], document: &[u8]) -> bool {
+        let Ok(document) = RawDocument::from_bytes(document) else {
             return true;
         };
-        let key = keyspace::document_key(collection.id, id);
-        if self.ranges.hold(&key) {
+        if self
+            .ranges
+            .hold(&keyspace::document_key_from_id_part(collection.id, id))
+        {
             return true;
         }
-        let id = keyspace::id_part(&key);
         let mut indexes = collection.indexes.iter().filter(|index| !index.is_id());
         indexes.any(|index| match index.keys(document) {
             Ok((fields, _)) => fields.iter().any(|fields| {
                 let entry = keyspace::index_entry_key(index.id, index.unique, fields, id);
-                self.ranges.hold(&entry)
+                self.ranges.hold(&entry) || self.entries.contains(&entry)
             }),
             Err(_) => true,
         })

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use bson::RawDocument;
 use storage_engine::{Slice, StorageFault};
 
 use super::merged_scan::{MergedScan, OwnWrites};
 use super::read_set::{NotedScan, ReadLog};
 use super::write_set::WriteSet;
-use crate::apply::{Base, Effect};
-use crate::catalog::{Catalog, CollectionEntry, CountsChange, Namespace};
-use crate::keyspace::{self, KeySpace};
+use crate::apply::{Base, Effect, next_record_id};
+use crate::catalog::{Catalog, CollectionEntry, CountsChange, Namespace, StoredDocument};
+use crate::keyspace;
 use crate::reader::{CollectionCounts, EntryScan, ReadableState, Snapshot};
 
 /// Keys and their new values; `None` where there is nothing any more.
@@ -84,12 +83,22 @@ impl TransactionView {
             documents: vec![WriteSet::CATALOG, WriteSet::EXPIRY],
             places: Vec::new(),
         };
-        for key in &log.documents {
-            let id = keyspace::catalog_id(key);
-            if let Some(collection) = id.and_then(|id| self.catalog.collection_by_id(id)) {
-                reads.documents.push(WriteSet::document(collection, key));
+        for (collection_id, id) in &log.documents {
+            if let Some(collection) = self.catalog.collection_by_id(*collection_id) {
+                let hash = WriteSet::document(&collection.namespace, id.as_bytes());
+                reads.documents.push(hash);
             }
         }
+        for collection in self.catalog.collections() {
+            let ids = collection
+                .id_map()
+                .into_iter()
+                .flat_map(|id| log.looked_up_in(id));
+            let hashes = ids.map(|id| WriteSet::document(&collection.namespace, id));
+            reads.documents.extend(hashes);
+        }
+        reads.documents.sort_unstable();
+        reads.documents.dedup();
         if let Some(looked_up) = &self.catalog.looked_up {
             for name in looked_up.lock().iter() {
                 reads.documents.push(if self.was_there(name) {
@@ -104,11 +113,22 @@ impl TransactionView {
         Some(reads)
     }
 
-    pub(super) fn has_met(&self, namespace: &Namespace, document: &RawDocument) -> bool {
-        match (&self.log, self.snapshot.collection(namespace)) {
-            (Some(log), Some(collection)) => log.lock().has_met(collection, document),
-            _ => false,
+    pub(super) fn has_met(
+        &self,
+        namespace: &Namespace,
+        document: &StoredDocument,
+    ) -> Result<bool, StorageFault> {
+        let (Some(log), Some(collection)) = (&self.log, self.snapshot.collection(namespace)) else {
+            return Ok(false);
+        };
+        let mut id = keyspace::id_part(&document.key);
+        let first_own;
+        if collection.id_map().is_some() {
+            // What others insert after the snapshot will precede this transaction's own inserts.
+            first_own = next_record_id(collection.id, |key| self.before(key))?.to_be_bytes();
+            id = id.min(&first_own[..]);
         }
+        Ok(log.lock().has_met(collection, id, &document.bytes))
     }
 
     pub(super) fn writes(&self) -> &Writes {
@@ -149,9 +169,10 @@ impl TransactionView {
     /// stay reserved.
     pub(super) fn undo_of<'k>(&self, keys: impl Iterator<Item = &'k Vec<u8>>) -> ViewUndo {
         let is_shared_sequence = |key: &[u8]| {
-            key.first() == Some(&(KeySpace::Sequences as u8))
-                && keyspace::catalog_id(key)
-                    .is_some_and(|id| self.snapshot.catalog().collection_by_id(id).is_some())
+            keyspace::catalog_id(key).is_some_and(|id| {
+                key == keyspace::sequence_key(id)
+                    && self.snapshot.catalog().collection_by_id(id).is_some()
+            })
         };
         let keys = keys.filter(|key| !is_shared_sequence(key));
         ViewUndo {
@@ -202,13 +223,14 @@ impl ReadableState for TransactionView {
     }
 
     fn get_key(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault> {
+        let value = match self.writes.get(key) {
+            Some(own) => own.clone(),
+            None => self.snapshot.get_key(key)?,
+        };
         if let Some(log) = &self.log {
-            log.lock().look_up(key);
+            log.lock().look_up(key, value.as_deref());
         }
-        match self.writes.get(key) {
-            Some(own) => Ok(own.clone()),
-            None => self.snapshot.get_key(key),
-        }
+        Ok(value)
     }
 
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {

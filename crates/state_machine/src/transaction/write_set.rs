@@ -1,13 +1,14 @@
 //! What commands write to, as numbers that the leader compares: while a transaction is open,
 //! nobody else may write to what it has written.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bson::{RawBsonRef, RawDocumentBuf};
 use query_language::filter::Filter;
 use query_language::update::{Update, UpdateContext};
 
-use crate::catalog::{Catalog, CollectionEntry, Namespace};
+use crate::catalog::{Catalog, IdKey, Namespace};
 use crate::command::{CollectionChanges, Command, DocumentChange, Operation, WriteCommand};
 use crate::keyspace;
 
@@ -28,6 +29,8 @@ pub struct WriteSet {
     /// more than single documents.
     pub places: Vec<u64>,
 }
+
+type Batch = [(Vec<u8>, Option<Vec<u8>>)];
 
 /// Hashes within one collection.
 struct Hashes(DefaultHasher);
@@ -51,7 +54,7 @@ impl Hashes {
         hasher.finish()
     }
 
-    /// Of the document with this [`keyspace::id_part`].
+    /// Of the document with this [`IdKey`].
     fn document(&self, id: &[u8]) -> u64 {
         let mut hasher = self.0.clone();
         hasher.write(id);
@@ -111,14 +114,11 @@ impl WriteSet {
             .unwrap_or_default()
     }
 
-    /// What an applied entry has changed, given its keys and the catalog before and after it.
-    pub(crate) fn of_applied<'k>(
-        keys: impl Iterator<Item = &'k [u8]> + Clone,
-        before: &Catalog,
-        after: &Catalog,
-    ) -> WriteSet {
-        let mut written = WriteSet::of_keys(keys.clone(), after);
+    /// What an applied entry has changed, given its batch and the catalog before and after it.
+    pub(crate) fn of_applied(batch: &Batch, before: &Catalog, after: &Catalog) -> WriteSet {
+        let mut written = WriteSet::of_batch(batch, after);
         written.collections.clear();
+        let keys = batch.iter().map(|(key, _)| key.as_slice());
         let records = keys.filter(|key| key.first() == Some(&keyspace::CATALOG));
         for id in records.filter_map(keyspace::catalog_id) {
             // Indexes are left out: they change no document.
@@ -148,27 +148,41 @@ impl WriteSet {
         all
     }
 
-    /// The documents among these keys, and their collections.
-    pub(super) fn of_keys<'k>(keys: impl Iterator<Item = &'k [u8]>, catalog: &Catalog) -> WriteSet {
+    /// The documents that a batch in key order writes, and their collections.
+    pub(super) fn of_batch(batch: &Batch, catalog: &Catalog) -> WriteSet {
         let mut written = WriteSet::default();
-        let mut current: Option<(u32, Hashes)> = None;
-        for key in keys.filter(|key| key.first() == Some(&keyspace::DOCUMENTS)) {
-            let Some(id) = keyspace::catalog_id(key) else {
-                continue;
-            };
-            if current.as_ref().is_none_or(|(last, _)| *last != id) {
-                let Some(collection) = catalog.collection_by_id(id) else {
-                    continue;
-                };
-                let hashes = Hashes::of(&collection.namespace);
-                written.collections.push(hashes.collection());
-                written.places.push(hashes.place());
-                current = Some((id, hashes));
-            }
-            if let Some((_, hashes)) = &current {
-                written
-                    .documents
-                    .push(hashes.document(keyspace::id_part(key)));
+        let mut id_maps = BTreeMap::new();
+        let prefix_of = |key: &[u8]| (key.first().copied(), keyspace::catalog_id(key));
+        for writes in batch.chunk_by(|(a, _), (b, _)| prefix_of(a) == prefix_of(b)) {
+            let by_key = |hashes: &Hashes, key| hashes.document(keyspace::id_part(key));
+            match prefix_of(&writes[0].0) {
+                (Some(keyspace::DOCUMENTS), Some(id)) => {
+                    let Some(collection) = catalog.collection_by_id(id) else {
+                        continue;
+                    };
+                    let hashes = Hashes::of(&collection.namespace);
+                    written.collections.push(hashes.collection());
+                    written.places.push(hashes.place());
+                    let Some(id_map) = collection.id_map() else {
+                        let documents = writes.iter().map(|(key, _)| by_key(&hashes, key));
+                        written.documents.extend(documents);
+                        continue;
+                    };
+                    let stored = writes.iter().filter_map(|(_, value)| value.as_deref());
+                    let ids = stored.filter_map(IdKey::of_document);
+                    let documents = ids.map(|id| hashes.document(id.as_bytes()));
+                    written.documents.extend(documents);
+                    id_maps.insert(id_map, hashes);
+                }
+                // Only its entry in the `_id` map shows the `_id` of a deleted record.
+                (Some(keyspace::INDEX_ENTRIES), Some(id)) => {
+                    if let Some(hashes) = id_maps.get(&id) {
+                        let deleted = writes.iter().filter(|(_, value)| value.is_none());
+                        let documents = deleted.map(|(key, _)| by_key(hashes, key));
+                        written.documents.extend(documents);
+                    }
+                }
+                _ => {}
             }
         }
         written
@@ -176,9 +190,9 @@ impl WriteSet {
 }
 
 impl WriteSet {
-    /// What stands for a document, by its key.
-    pub(super) fn document(collection: &CollectionEntry, key: &[u8]) -> u64 {
-        Hashes::of(&collection.namespace).document(keyspace::id_part(key))
+    /// The hash of the document with this encoded [`IdKey`].
+    pub(super) fn document(namespace: &Namespace, id: &[u8]) -> u64 {
+        Hashes::of(namespace).document(id)
     }
 
     /// The hash of a collection's name and options.

@@ -1,7 +1,7 @@
 //! Options of `create` that say how a collection lies on the disk.
 //!
-//! All collections are clustered by `_id` here, so `clusteredIndex` asks for what is so anyway. What
-//! is meant for MongoDB's engine is kept and shown, as a member with another engine does there.
+//! `clusteredIndex` chooses the clustered layout. Options for MongoDB's storage engine are stored
+//! and listed without effect, as on a MongoDB member with another engine.
 
 use bson::raw::{CStr, RawDocument, cstr};
 use bson::{RawDocumentBuf, rawdoc};

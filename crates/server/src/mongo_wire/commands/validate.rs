@@ -67,7 +67,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// The documents themselves are the entries of the `_id` index.
+/// In a clustered collection the documents themselves are the entries of the `_id` index.
 fn write_indexes(
     collection: &CollectionEntry,
     found: &IndexVerification,
@@ -81,7 +81,7 @@ fn write_indexes(
     fields.close();
     fields.open_document("indexDetails");
     for index in collection.ready_indexes() {
-        let is_misfiled = index.is_id() && found.misfiled > 0;
+        let is_misfiled = index.is_primary_key() && found.misfiled > 0;
         fields.open_document(&index.name);
         fields.bool("valid", !is_misfiled && found.is_index_sound(&index.name));
         fields.close();

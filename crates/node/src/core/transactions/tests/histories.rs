@@ -11,8 +11,8 @@ use bson::{Document, RawBson, RawBsonRef, RawDocumentBuf, doc};
 use consensus::{EntryKind, PersistPosition};
 use proptest::prelude::*;
 use state_machine::{
-    Command, Image, Namespace, Operation, ReadableState, Reply, SessionStamp, StateMachine,
-    Statement, Transaction, Upsert, WriteCommand, keyspace,
+    Command, IdKey, Image, Namespace, Operation, ReadableState, Reply, SessionStamp, Slice,
+    StateMachine, Statement, Transaction, Upsert, WriteCommand, keyspace,
 };
 use storage_engine::MemoryEngine;
 
@@ -141,9 +141,7 @@ impl Change {
             },
             Change::Upsert(id) => update(doc! { "other": id }, doc! { "_id": id, "n": 200 }),
             Change::CountOn { from, to } => {
-                let found = state
-                    .get_key(&key(state, from))
-                    .expect("no faults in memory");
+                let found = get(state, from);
                 let next = after(found.map(|value| document(&value).1));
                 update(doc! { "_id": to }, doc! { "$set": { "n": next } })
             }
@@ -190,8 +188,12 @@ fn collection(state: &dyn ReadableState) -> u32 {
     found.expect("it is there").id
 }
 
-fn key(state: &dyn ReadableState, id: i32) -> Vec<u8> {
-    keyspace::document_key(collection(state), RawBsonRef::Int32(id))
+fn get(state: &dyn ReadableState, id: i32) -> Option<Slice> {
+    let collection = state.catalog().collection(&places()).expect("it is there");
+    let found = collection.find_by_id(&IdKey::of(RawBsonRef::Int32(id)), |key| state.get_key(key));
+    found
+        .expect("memory has no faults")
+        .map(|found| found.bytes)
 }
 
 fn document(stored: &[u8]) -> (i32, i32) {

@@ -1,0 +1,30 @@
+//! The counter that numbers the documents of a collection in insertion order. Record ids begin at
+//! 1 and are never reused.
+//!
+//! A transaction counts on from its snapshot in its own view. Those ids are provisional: its commit
+//! inserts the documents again, in the same order.
+
+use storage_engine::{Slice, StorageFault};
+
+use super::overlay::Overlay;
+use crate::catalog::damaged;
+use crate::keyspace;
+
+/// The record id that the next document of the collection gets.
+pub(crate) fn next_record_id(
+    collection_id: u32,
+    read: impl Fn(&[u8]) -> Result<Option<Slice>, StorageFault>,
+) -> Result<u64, StorageFault> {
+    let Some(stored) = read(&keyspace::next_record_id_key(collection_id))? else {
+        return Ok(1);
+    };
+    let bytes = stored[..].try_into();
+    let bytes = bytes.map_err(|error| damaged("reading the next record id", error))?;
+    Ok(u64::from_be_bytes(bytes))
+}
+
+/// Advances the counter past `record_id`.
+pub(super) fn consume(overlay: &mut Overlay<'_>, collection_id: u32, record_id: u64) {
+    let next = (record_id + 1).to_be_bytes().to_vec();
+    overlay.put(keyspace::next_record_id_key(collection_id), next);
+}

@@ -1,0 +1,117 @@
+//! The order in which a collection stores its documents, and the lookup of one by its `_id`.
+//!
+//! Commands, locks and change events name a document by its [`IdKey`] in either layout. Indexes,
+//! scans and the write journal refer to the key under which it is stored.
+
+use bson::{RawBsonRef, RawDocument};
+use storage_engine::{Slice, StorageFault};
+
+use super::CollectionEntry;
+use crate::keyspace;
+
+/// What the keys of a collection's documents are made of. Fixed when the collection is created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Layout {
+    /// The `_id`, so scans return `_id` order.
+    Clustered,
+    /// A counter that apply assigns, so scans return insertion order.
+    RecordId {
+        /// The id of the index entries that map an [`IdKey`] to its record id. These are the
+        /// entries of `_id_`, unless that index has a collation.
+        id_map: u32,
+    },
+}
+
+/// An `_id` in its stored encoding. Equal values of different numeric types have the same one.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct IdKey(Vec<u8>);
+
+impl IdKey {
+    /// Encodes an `_id`.
+    pub fn of(id: RawBsonRef<'_>) -> IdKey {
+        IdKey(keyspace::id_part_of(id))
+    }
+
+    /// Of a stored document; `None` if it has no `_id`.
+    pub fn of_document(document: &[u8]) -> Option<IdKey> {
+        let document = RawDocument::from_bytes(document).ok()?;
+        document::raw::field(document, "_id").map(IdKey::of)
+    }
+
+    /// From the result of [`keyspace::id_part_of`].
+    pub fn from_bytes(encoded: Vec<u8>) -> IdKey {
+        IdKey(encoded)
+    }
+
+    /// The encoding.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// The encoding.
+    pub fn into_bytes(self) -> Vec<u8> {
+        self.0
+    }
+}
+
+/// A document with the key under which it is stored.
+#[derive(Debug, Clone)]
+pub struct StoredDocument {
+    /// A key of [`keyspace`].
+    pub key: Vec<u8>,
+    /// Raw BSON.
+    pub bytes: Slice,
+}
+
+impl CollectionEntry {
+    /// The key that exists exactly if a document with this `_id` does.
+    pub fn lookup_key(&self, id: &IdKey) -> Vec<u8> {
+        match self.layout {
+            Layout::Clustered => keyspace::document_key_from_id_part(self.id, &id.0),
+            Layout::RecordId { id_map } => [&keyspace::index_prefix(id_map)[..], &id.0].concat(),
+        }
+    }
+
+    /// The key of the document with this `_id`. A clustered collection reads nothing, and returns
+    /// a key whether or not the document exists.
+    pub fn locate(
+        &self,
+        id: &IdKey,
+        read: impl Fn(&[u8]) -> Result<Option<Slice>, StorageFault>,
+    ) -> Result<Option<Vec<u8>>, StorageFault> {
+        let key = self.lookup_key(id);
+        Ok(match self.layout {
+            Layout::Clustered => Some(key),
+            Layout::RecordId { .. } => {
+                read(&key)?.map(|record| keyspace::document_key_from_id_part(self.id, &record))
+            }
+        })
+    }
+
+    /// The document with this `_id`.
+    pub fn find_by_id(
+        &self,
+        id: &IdKey,
+        read: impl Fn(&[u8]) -> Result<Option<Slice>, StorageFault>,
+    ) -> Result<Option<StoredDocument>, StorageFault> {
+        let Some(key) = self.locate(id, &read)? else {
+            return Ok(None);
+        };
+        Ok(read(&key)?.map(|bytes| StoredDocument { key, bytes }))
+    }
+
+    /// See [`Layout::RecordId`].
+    pub(crate) fn id_map(&self) -> Option<u32> {
+        match self.layout {
+            Layout::Clustered => None,
+            Layout::RecordId { id_map } => Some(id_map),
+        }
+    }
+
+    /// The ids under which it has index entries, each once.
+    pub(crate) fn index_ids(&self) -> impl Iterator<Item = u32> {
+        let indexes = self.indexes.iter().filter(|index| !index.is_id());
+        let separate_map = self.id_map().filter(|id| self.index_by_id(*id).is_none());
+        indexes.map(|index| index.id).chain(separate_map)
+    }
+}

@@ -90,7 +90,7 @@ pub async fn create_indexes(
     }
 }
 
-async fn build(database: &Database, index_id: u32) -> Result<(), Error> {
+pub(crate) async fn build(database: &Database, index_id: u32) -> Result<(), Error> {
     let mut step = Command::IndexBuildChunk {
         index_id,
         limit: STEP_DOCUMENTS,

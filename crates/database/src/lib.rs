@@ -21,6 +21,7 @@ mod context;
 pub mod cursors;
 mod error;
 pub mod fsync_lock;
+pub mod index_changes;
 mod instance;
 pub mod limits;
 pub mod pipeline_output;

@@ -26,7 +26,7 @@ use crate::row::Row;
 use crate::scan::step::ScanCounts;
 
 /// The different values at a path, in their order. Members of an array count one by
-/// one; a missing field is no value. Refused when the values outgrow one document.
+/// one; a missing field is no value, unless a hinted index has it as null. Refused when the values outgrow one document.
 pub fn distinct(
     state: &dyn ReadableState,
     request: DistinctRequest,
@@ -67,6 +67,7 @@ pub(crate) fn distinct_values(
     path: &Path,
 ) -> Result<(Values, ScanCounts), QueryError> {
     let mut values = Values::new(planned.find.collation.clone());
+    values.missing_is_null = reads_hinted_keys(&planned, path);
     if let Some(scan) = scan {
         let mut skipping = SkippingScan {
             state,
@@ -88,6 +89,28 @@ pub(crate) fn distinct_values(
     }
     let counts = rows.counts();
     Ok((values, counts))
+}
+
+/// Whether MongoDB would take the values from the keys of the hinted index, where a missing field is
+/// null. It does so without a hint too, but then the result would depend on the choice of a plan.
+fn reads_hinted_keys(planned: &PlannedFind, path: &Path) -> bool {
+    let Access::Index(scan) = &planned.plan.access else {
+        return false;
+    };
+    let index = &scan.index;
+    let Some(position) = index.fields.iter().position(|(field, _)| field == path) else {
+        return false;
+    };
+    let is_covered = if planned.find.filter.is_always_true() {
+        position == 0
+    } else {
+        // MongoDB reads the documents to test for null.
+        let mut intervals = scan.bounds.iter().flatten();
+        planned.plan.covers_filter
+            && scan.bounds[0] != bounds::everything()
+            && !intervals.any(|it| it.as_point() == Some(RawBsonRef::Null))
+    };
+    planned.find.hint.is_some() && index.kind.is_ordered() && !index.sparse && is_covered
 }
 
 /// A scan of an index that looks at one entry for each value.
@@ -236,6 +259,7 @@ pub(crate) struct Values {
     /// In the order in which they were first met.
     found: RawArrayBuf,
     collation: Option<Collation>,
+    missing_is_null: bool,
 }
 
 impl Values {
@@ -244,6 +268,7 @@ impl Values {
             positions: BTreeMap::new(),
             found: RawArrayBuf::new(),
             collation,
+            missing_is_null: false,
         }
     }
 
@@ -274,6 +299,7 @@ impl Values {
         let mut result = Ok(());
         path.any(document, LeafArrays::Whole, &mut |value| {
             result = match value {
+                None if self.missing_is_null => self.add(RawBsonRef::Null),
                 None => Ok(()),
                 Some(RawBsonRef::Array(members)) => members
                     .into_iter()

@@ -310,7 +310,29 @@ fn case_about(focus: Focus) -> impl Strategy<Value = Case> {
         2 => Just(doc! {}),
         1 => Just(doc! { "collation": { "locale": "en", "strength": 2 } }),
     ];
-    let index = prop_oneof![6 => index, 1 => (wildcard, collated)];
+    let compound = prop::sample::select(vec![
+        (doc! { "b": 1, "a.$**": 1 }, doc! {}),
+        (doc! { "b": -1, "a.$**": -1, "c": 1 }, doc! {}),
+        (doc! { "a.$**": 1, "b": -1 }, doc! {}),
+        (doc! { "a.x": 1, "a.y.$**": 1 }, doc! {}),
+        (
+            doc! { "a": 1, "$**": 1 },
+            doc! { "wildcardProjection": { "a": 0 } },
+        ),
+        (
+            doc! { "c": 1, "a": -1, "$**": 1 },
+            doc! { "wildcardProjection": { "b": 1 } },
+        ),
+        (
+            doc! { "b": 1, "a.$**": 1 },
+            doc! { "partialFilterExpression": { "b": { "$gt": 2 } } },
+        ),
+    ]);
+    let compound = (compound, collated.clone()).prop_map(|((key, mut options), collation)| {
+        options.extend(collation);
+        (key, options)
+    });
+    let index = prop_oneof![6 => index, 1 => (wildcard, collated), 2 => compound];
     let skip = prop_oneof![3 => Just(0), 1 => 0..5u64];
     let find = (
         filter(focus),
@@ -510,14 +532,12 @@ fn check_case(case: &Case) -> Result<(), TestCaseError> {
     let snapshot = database.reader().snapshot();
     let verified = snapshot.verify_indexes(&namespace()).unwrap();
     prop_assert!(verified.is_none_or(|it| it.is_sound()));
-    let indexes: Vec<String> = snapshot
+    let indexes: Vec<(String, bool)> = snapshot
         .collection(&namespace())
         .into_iter()
         .flat_map(|collection| collection.ready_indexes())
         .filter(|index| !index.sparse && index.partial.is_none())
-        // Not every filter has a plan with one of these.
-        .filter(|index| !matches!(index.kind, IndexKind::Wildcard(_)))
-        .map(|index| index.name.clone())
+        .map(|it| (it.name.clone(), matches!(it.kind, IndexKind::Wildcard(_))))
         .collect();
     // The second time with what is remembered of the first.
     for find in case.finds.iter().chain(&case.finds) {
@@ -532,17 +552,16 @@ fn check_case(case: &Case) -> Result<(), TestCaseError> {
             continue;
         }
         check(&stored, find, &found, case.collated)?;
-        for name in &indexes {
+        for (name, is_wildcard) in &indexes {
             let hinted = FindRequest {
                 hint: Some(Hint::Name(name.clone())),
                 ..request.clone()
             };
-            check(
-                &stored,
-                find,
-                &rows(query::find(&snapshot, hinted)).unwrap(),
-                case.collated,
-            )?;
+            match rows(query::find(&snapshot, hinted)) {
+                // Not every filter has a plan with such an index.
+                Err(QueryError::Command(_)) if *is_wildcard => {}
+                found => check(&stored, find, &found.unwrap(), case.collated)?,
+            }
         }
         let count = query::count(
             &snapshot,

@@ -239,6 +239,7 @@ impl From<CommandError> for Failure {
             CommandError::InvalidIndexSpecificationOption { .. } => {
                 Code::InvalidIndexSpecificationOption
             }
+            CommandError::CannotConvertIndexToUnique => Code::CannotConvertIndexToUnique,
             CommandError::NotSupported { .. } => Code::CommandNotSupported,
             CommandError::InvalidOptions { .. } => Code::InvalidOptions,
             CommandError::IllegalOperation { .. } => Code::IllegalOperation,

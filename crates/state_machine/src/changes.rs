@@ -11,6 +11,7 @@
 
 mod decoder;
 mod description;
+mod index_modification;
 mod pending;
 
 use bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
@@ -25,6 +26,7 @@ use crate::command::{DecodeError, Input, Output, SessionStamp};
 pub use decoder::ChangeDecoder;
 pub use description::UpdateDescription;
 pub(crate) use description::{DocumentWrite, UpdateForm};
+pub use index_modification::IndexModification;
 pub(crate) use pending::{PendingEvent, PendingEvents};
 
 const VERSION: u8 = 1;
@@ -101,6 +103,8 @@ pub enum ChangeKind {
         options: RawDocumentBuf,
         /// All that it had.
         before: RawDocumentBuf,
+        /// What changed in one of its indexes.
+        index: Option<Box<IndexModification>>,
     },
     /// The collection is gone.
     Drop,
@@ -141,6 +145,8 @@ mod kind {
     pub(super) const DROP_INDEXES: u8 = 11;
     /// With a nested diff; from the third edition on.
     pub(super) const UPDATE_DIFF: u8 = 12;
+    /// [`MODIFY`] with the change of an index; from the third edition on.
+    pub(super) const MODIFY_INDEX: u8 = 13;
 }
 
 /// How many changes of each sort an entry has made.
@@ -500,7 +506,9 @@ fn read_kind(input: &mut Input<'_>, kind: u8) -> Result<ChangeKind, DecodeError>
         kind::MODIFY => ChangeKind::Modify {
             options: input.document("options")?.to_owned(),
             before: input.document("options before")?.to_owned(),
+            index: None,
         },
+        kind::MODIFY_INDEX => index_modification::decode(input)?,
         kind::DROP => ChangeKind::Drop,
         kind::DROP_DATABASE => ChangeKind::DropDatabase,
         kind::RENAME => ChangeKind::Rename {

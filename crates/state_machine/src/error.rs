@@ -68,6 +68,11 @@ pub enum CommandError {
         /// Why.
         message: String,
     },
+    /// An index that is to become unique has duplicates (MongoDB's 359).
+    #[error(
+        "Cannot convert the index to unique. Please resolve conflicting documents before running collMod again."
+    )]
+    CannotConvertIndexToUnique,
     /// A field of an index specification is not known (MongoDB's 197).
     #[error("{message}")]
     InvalidIndexSpecificationOption {

@@ -40,7 +40,8 @@ pub use catalog::{
     Validator, View, check_index_specs, parse_expire_after_seconds,
 };
 pub use changes::{
-    Change, ChangeCounts, ChangeDecoder, ChangeKind, ChangedEntry, UpdateDescription,
+    Change, ChangeCounts, ChangeDecoder, ChangeKind, ChangedEntry, IndexModification,
+    UpdateDescription,
 };
 pub use cluster_time::{
     CLOCK_STEP_SECONDS_MAX, ChangeTimes, ClockReading, index_of, is_wall_time, timestamp_of,

@@ -101,6 +101,10 @@ pub enum IndexBuildProgress {
 pub struct IndexBefore {
     /// Whether queries could not choose it.
     pub hidden: bool,
+    /// Whether it was unique.
+    pub unique: bool,
+    /// Whether it had `prepareUnique`.
+    pub prepare_unique: bool,
     /// Seconds after its field's date at which documents expired.
     pub expire_after_seconds: Option<i32>,
 }
@@ -114,6 +118,8 @@ pub enum CatalogReply {
     Modified {
         /// What the named index was like before.
         index_before: Option<IndexBefore>,
+        /// The change of its uniqueness takes effect when `IndexBuildChunk`s for this id are done.
+        building: Option<u32>,
     },
     /// The collection is gone.
     Dropped {

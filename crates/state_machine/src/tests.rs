@@ -21,6 +21,7 @@ mod transaction_limits;
 mod transaction_view;
 mod transactions;
 mod transfer;
+mod uniqueness;
 mod upgrades;
 mod verification;
 mod write;

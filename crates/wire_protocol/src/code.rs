@@ -128,6 +128,7 @@ codes! {
     APIStrictError = 323,
     MechanismUnavailable = 334,
     UnsupportedOpQueryCommand = 352,
+    CannotConvertIndexToUnique = 359,
     IngressRequestRateLimitExceeded = 462,
     SocketException = 9001,
     NotWritablePrimary = 10107,

@@ -23,6 +23,8 @@ _SETS: dict[str, list[Document]] = {
     ],
     "hashed": [{"key": {"n": "hashed"}}, {"key": {"g": 1, "s": "hashed"}}],
     "wildcard": [{"key": {"$**": 1}}],
+    "wildcard_prefix": [{"key": {"g": 1, "$**": 1, "s": -1}, "wildcardProjection": {"g": 0, "s": 0}}, {"key": {"n": -1, "o.$**": 1}}],
+    "wildcard_suffix": [{"key": {"$**": 1, "n": 1}, "wildcardProjection": {"a": 1, "d": 1, "l": 1}}],
     "collated": [{"key": {path: 1}, "collation": CASE_INSENSITIVE} for path in ("a", "s")],
     UNIQUE: [{"key": {"a": 1}, "unique": True, "sparse": True}],
 }

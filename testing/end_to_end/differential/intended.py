@@ -167,10 +167,6 @@ RULES = [
         lambda it: _has_unsatisfiable_predicate(it) and _mongod_says(it, "without a top-level field name in arrayFilters"),
     ),
     Rule(
-        "$pull accepts $not as its condition, as earlier releases did.",
-        lambda it: "$pull" in names(it.case.request) and _mongod_says(it, "unknown top level operator: $not"),
-    ),
-    Rule(
         "A path collision with $slice is reported as such. MongoDB reports why $slice is not a valid expression either.",
         lambda it: it.codes[1] in (31249, 31250) and _mongod_says(it, "Invalid $slice syntax"),
     ),

@@ -78,10 +78,13 @@ impl DeferredIndexes {
         for index in indexes.filter(|index| is_named(index, &named)) {
             for (option, value) in &change {
                 match (option.as_str(), value) {
-                    ("prepareUnique", _) | (_, Bson::Boolean(false)) => index.remove(option),
+                    (_, Bson::Boolean(false)) => index.remove(option),
                     ("forceNonUnique", _) => index.remove("unique"),
                     _ => index.insert(option, value),
                 };
+            }
+            if index.get_bool("unique").unwrap_or(false) {
+                index.remove("prepareUnique");
             }
         }
     }

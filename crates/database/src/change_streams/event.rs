@@ -172,12 +172,11 @@ fn write_rest(
             let is_view = options.get("viewOn")?.is_some();
             event.string("nsType", if is_view { "view" } else { "collection" });
         }
-        ChangeKind::Modify { options, before } => {
-            event.document("operationDescription", options);
-            event.open_document("stateBeforeChange");
-            event.document("collectionOptions", before);
-            event.close();
-        }
+        ChangeKind::Modify {
+            options,
+            before,
+            index,
+        } => write_modification(event, options, before, index.as_deref())?,
         ChangeKind::CreateIndexes { indexes } | ChangeKind::DropIndexes { indexes } => {
             event.open_document("operationDescription");
             event.open_array("indexes");
@@ -187,6 +186,32 @@ fn write_rest(
         }
         ChangeKind::Drop | ChangeKind::DropDatabase => {}
     }
+    Ok(())
+}
+
+fn write_modification(
+    event: &mut DocumentWriter,
+    options: &RawDocument,
+    before: &RawDocument,
+    index: Option<&state_machine::IndexModification>,
+) -> Result<(), Error> {
+    event.open_document("operationDescription");
+    if index.is_none() || options != before {
+        for option in options {
+            let (name, value) = option?;
+            event.value(name.as_str(), value);
+        }
+    }
+    if let Some(index) = index {
+        event.document("index", &index.change);
+    }
+    event.close();
+    event.open_document("stateBeforeChange");
+    event.document("collectionOptions", before);
+    if let Some(index) = index {
+        event.document("indexOptions", &index.before);
+    }
+    event.close();
     Ok(())
 }
 

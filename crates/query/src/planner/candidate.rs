@@ -94,17 +94,19 @@ impl Candidate {
                 && index_kind::value_fields(index).any(|(_, field)| field == conjunct.path)
         };
         // What is the same in all entries does not make the search any shorter.
-        let given = index_kind::given_fields(index);
+        let searched = |fields| fields - index_kind::given_fields(index, fields);
         Candidate {
             unique_key: index.unique && point_fields == index.fields.len(),
-            leaves_out: index.sparse && conjunction.needs(index.fields[0].0.as_str()),
+            leaves_out: index.sparse && conjunction.needs(index.fields[0].0.as_str())
+                || index_kind::narrows_prefix(index) && (point_fields > 0 || has_range),
             sound: is_sound(index, conjunction),
             bounds_all: !index.multikey
+                && !index_kind::repeats_documents(index)
                 && suitable.len() == conjunction.bounds.len()
                 && conjunction.bounds.iter().all(on_index),
             scan,
-            point_fields: point_fields - given,
-            single_point_fields: single_point_fields - given,
+            point_fields: searched(point_fields),
+            single_point_fields: searched(single_point_fields),
             has_range,
             gives_order: order.is_some() && sort.is_some_and(|sort| !sort.is_empty()),
             exploded,
@@ -231,7 +233,7 @@ pub(crate) fn index_scan(
 fn field_bounds(index: &IndexEntry, conjuncts: &[&PathBounds<'_>]) -> Vec<Vec<Interval>> {
     let mut all: Vec<Vec<Interval>> = Vec::with_capacity(index.fields.len());
     let mut arrays_bounded: Vec<&str> = Vec::new();
-    for (field, _) in &index.fields {
+    for (position, (field, _)) in index.fields.iter().enumerate() {
         let on_field = conjuncts
             .iter()
             .filter(|conjunct| conjunct.path == field.as_str());
@@ -240,7 +242,7 @@ fn field_bounds(index: &IndexEntry, conjuncts: &[&PathBounds<'_>]) -> Vec<Vec<In
             all.push(bounds::everything());
             continue;
         }
-        if !index.multikey {
+        if !index_kind::is_multikey(index, position) {
             let everything = bounds::everything();
             all.push(on_field.fold(everything, |common, conjunct| {
                 bounds::intersect(&common, &conjunct.intervals)

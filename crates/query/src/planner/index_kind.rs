@@ -30,8 +30,8 @@ pub(crate) fn usable(
         .collect()
 }
 
-/// The index itself, or a wildcard index over each path that it can be used for; none for a text
-/// index.
+/// The index itself, or a wildcard index over each path that it can be used for and then over its
+/// leading regular fields; none for a text index.
 pub(crate) fn forms(
     index: &Arc<IndexEntry>,
     conjunction: &Conjunction<'_>,
@@ -47,16 +47,29 @@ pub(crate) fn forms(
         .bounds
         .iter()
         .filter(|bounds| conjunction.suits(bounds, index));
+    let prefix = index.over_prefix();
+    let first = index.fields[0].0.as_str();
+    if prefix.is_some() && !suitable.clone().any(|bounds| bounds.path == first) {
+        return forms;
+    }
     for bounds in suitable.filter(|bounds| bounds.intervals.iter().all(is_of_one_class)) {
         if forms.len() == WILDCARD_PATHS_MAX {
             break;
         }
-        let is_there = |form: &Arc<IndexEntry>| form.fields[1].0.as_str() == bounds.path;
+        let is_there = |form: &Arc<IndexEntry>| wildcard_path(form) == Some(bounds.path);
         if !forms.iter().any(is_there) {
             forms.extend(index.over_path(bounds.path));
         }
     }
+    forms.extend(prefix);
     forms
+}
+
+fn wildcard_path(index: &IndexEntry) -> Option<&str> {
+    match &index.kind {
+        IndexKind::WildcardPath { path, .. } => Some(path),
+        _ => None,
+    }
 }
 
 /// MongoDB's answer where a hint leaves no plan.
@@ -72,24 +85,46 @@ pub(crate) fn no_plan() -> QueryError {
 /// Whether these bounds can be looked for in `index`, or in the one that it is a view of.
 pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
     match &index.kind {
-        IndexKind::WildcardPath { path } => {
-            path == bounds.path && bounds.intervals.iter().all(is_of_one_class)
+        IndexKind::WildcardPath { path, .. } if path == bounds.path => {
+            bounds.intervals.iter().all(is_of_one_class)
+        }
+        IndexKind::WildcardPrefix { position } => {
+            let mut prefix = index.fields[..*position].iter();
+            prefix.any(|(path, _)| path.as_str() == bounds.path)
         }
         _ => true,
     }
 }
 
 /// The path that stands in this field of every entry.
-pub(crate) fn given_path(index: &IndexEntry, position: usize) -> Option<&str> {
+pub(crate) fn given_path(index: &IndexEntry, field: usize) -> Option<&str> {
     match &index.kind {
-        IndexKind::WildcardPath { path } if position == 0 => Some(path),
+        IndexKind::WildcardPath { path, position } if *position == field => Some(path),
         _ => None,
     }
 }
 
-/// Leading fields that have one value in every entry a scan of this form looks at.
-pub(crate) fn given_fields(index: &IndexEntry) -> usize {
-    usize::from(matches!(index.kind, IndexKind::WildcardPath { .. }))
+/// How many of the first `fields` fields have the same value in every entry of this form.
+pub(crate) fn given_fields(index: &IndexEntry, fields: usize) -> usize {
+    usize::from(matches!(index.kind, IndexKind::WildcardPath { position, .. } if position < fields))
+}
+
+/// Whether this form skips the entries of other paths, which the form over the prefix reads too.
+pub(crate) fn narrows_prefix(index: &IndexEntry) -> bool {
+    matches!(index.kind, IndexKind::WildcardPath { position, .. } if position > 0)
+}
+
+/// Whether a document may have several values in this field.
+pub(crate) fn is_multikey(index: &IndexEntry, field: usize) -> bool {
+    match index.kind {
+        IndexKind::WildcardPath { position, .. } => index.multikey && field == position + 1,
+        _ => index.multikey,
+    }
+}
+
+/// Whether a scan meets a document once for each of its wildcard values.
+pub(crate) fn repeats_documents(index: &IndexEntry) -> bool {
+    matches!(index.kind, IndexKind::WildcardPrefix { .. })
 }
 
 /// Turns intervals of values into intervals of what the index holds.
@@ -97,8 +132,9 @@ pub(crate) fn adapt(index: &IndexEntry, bounds: &mut [Vec<Interval>]) {
     match &index.kind {
         IndexKind::Ordered | IndexKind::Wildcard(_) | IndexKind::Text(_) => {}
         IndexKind::Hashed { field } => bounds[*field] = hashes(&bounds[*field]),
-        IndexKind::WildcardPath { path } => {
-            bounds[0] = vec![Interval::point(RawBson::String(path.clone()))];
+        IndexKind::WildcardPrefix { .. } => {}
+        IndexKind::WildcardPath { path, position } => {
+            bounds[*position] = vec![Interval::point(RawBson::String(path.clone()))];
         }
     }
 }

@@ -8,6 +8,7 @@ use state_machine::catalog::IndexEntry;
 
 use super::bounds::{self, KeyRange};
 use super::covering::Covering;
+use super::index_kind;
 use crate::request::ScanDirection;
 use crate::scan::key_check::KeyCheck;
 
@@ -104,7 +105,7 @@ impl IndexScan {
 
     /// Whether one document may come up more than once.
     pub fn may_repeat(&self) -> bool {
-        self.index.multikey
+        self.index.multikey || index_kind::repeats_documents(&self.index)
     }
 }
 

@@ -11,6 +11,7 @@ use super::long_keys::{self, RunSorter, Span};
 use super::range::RangeScan;
 use super::step::ScanStep;
 use crate::planner::bounds::KeyRange;
+use crate::planner::index_kind;
 use crate::planner::plan::IndexScan;
 use crate::request::{QueryError, ScanDirection};
 
@@ -39,6 +40,9 @@ pub(crate) struct Entries {
     unique: bool,
     /// Keys of documents that came up already; `None` when none can come up twice.
     seen: Option<BTreeSet<Vec<u8>>>,
+    /// Documents whose long key was checked already, where all their entries would fare alike.
+    /// Each check generates all keys of the document.
+    checked_long: Option<BTreeSet<Vec<u8>>>,
 }
 
 /// A document and the id part of its key.
@@ -56,6 +60,7 @@ impl Entries {
         let needs_full_keys = !has_whole_keys && !is_rechecked;
         Entries {
             seen: scan.may_repeat().then(BTreeSet::new),
+            checked_long: index_kind::repeats_documents(&scan.index).then(BTreeSet::new),
             ranges: scan.ranges.into(),
             current: None,
             span: Span::default(),
@@ -129,7 +134,8 @@ impl Entries {
         if let Some(current) = &mut self.current {
             current.suspend();
         }
-        self.ranges.capacity() * size_of::<KeyRange>() + self.seen.as_ref().map_or(0, id_set_bytes)
+        let sets = self.seen.iter().chain(&self.checked_long);
+        self.ranges.capacity() * size_of::<KeyRange>() + sets.map(id_set_bytes).sum::<usize>()
     }
 
     fn checked(
@@ -171,6 +177,11 @@ impl Entries {
         parts: IndexEntryParts<'_>,
         state: &dyn ReadableState,
     ) -> Result<bool, QueryError> {
+        if let Some(checked) = &mut self.checked_long
+            && !checked.insert(parts.id.to_vec())
+        {
+            return Ok(false);
+        }
         let fields = if self.is_id {
             long_keys::full_id(value)?
         } else {

@@ -24,6 +24,7 @@ impl Update {
     ) -> Option<Diff> {
         let modifiers = match &self.body {
             Body::Replacement(_) => return None,
+            Body::Pipeline(_) if before == after => return None,
             Body::Pipeline(_) => return Diff::between(before, after),
             Body::Modifiers(modifiers) => modifiers,
         };

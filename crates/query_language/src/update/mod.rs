@@ -155,7 +155,7 @@ impl Update {
                 return replace(document, replacement).map(Some);
             }
             Body::Modifiers(modifiers) => modifiers.apply(document, context, self.edition)?,
-            Body::Pipeline(stages) => pipeline::apply(stages, document)?,
+            Body::Pipeline(stages) => return pipeline::apply(stages, document, self.edition),
         };
         Ok((updated.as_bytes() != document.as_bytes()).then_some(updated))
     }

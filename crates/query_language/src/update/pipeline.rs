@@ -3,7 +3,7 @@
 use bson::RawDocumentBuf;
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter, elements};
-use document::{DocumentError, ErrorKind, display, order, validate};
+use document::{DocumentError, Edition, ErrorKind, display, order, validate};
 
 use crate::aggregation::Pipeline;
 use crate::context::Context;
@@ -52,18 +52,23 @@ fn check(names: &[&str], is_allowed: impl Fn(&str) -> bool) -> Result<(), Docume
     }
 }
 
+/// The updated document, if that counts as a modification. From the third edition on it does when
+/// the stages only drop or move `_id`, as in MongoDB.
 pub(super) fn apply(
     stages: &Pipeline,
     document: &RawDocument,
-) -> Result<RawDocumentBuf, DocumentError> {
+    edition: Edition,
+) -> Result<Option<RawDocumentBuf>, DocumentError> {
     let input = Box::new(std::iter::once(Ok(document.to_owned())));
     let updated = stages
         .run(input)
         .next()
         .expect("every stage of an update gives one document for one")?;
+    let differs = |updated: &RawDocument| updated.as_bytes() != document.as_bytes();
+    let is_rewritten = edition >= Edition::Third && differs(&updated);
     let updated = keep_id(document, updated)?;
     validate::well_formed(&updated, validate::NESTING_MAX)?;
-    Ok(updated)
+    Ok((is_rewritten || differs(&updated)).then_some(updated))
 }
 
 /// `_id` comes back when a stage took it away; it must not change.

@@ -83,6 +83,7 @@ const NAMES: &[&str] = &[
     "planCacheIndexFilter",
     "planCacheRead",
     "planCacheWrite",
+    "querySettings",
     "queryStatsRead",
     "queryStatsReadTransformed",
     "reIndex",

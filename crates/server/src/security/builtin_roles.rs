@@ -125,6 +125,7 @@ const CLUSTER_MANAGER: Actions = Actions::of(&[
     "getDefaultRWConcern",
     "listSessions",
     "listShards",
+    "querySettings",
     "removeShard",
     "replSetConfigure",
     "replSetGetConfig",

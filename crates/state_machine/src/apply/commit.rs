@@ -17,7 +17,7 @@ use storage_engine::Slice;
 use super::commit_events::EventRecorder;
 use super::overlay::Overlay;
 use super::sessions::{Session, SessionCache};
-use super::{OrFault, Stop, ddl, documents, rules};
+use super::{OrFault, Stop, ddl, documents, rules, shadow_entries};
 use crate::catalog::{CollectionEntry, IdKey, Namespace, StoredDocument};
 use crate::changes::{DocumentWrite, UpdateForm};
 use crate::command::{
@@ -43,7 +43,11 @@ pub(super) fn run(
         if commit.term != overlay.position.1 {
             return Err(CommandError::TransactionLost(number).into());
         }
+        overlay.added_by_commit = Some(Vec::new());
         write(overlay, commit.collections, &commit.order)?;
+        if let Some(namespace) = shadow_entries::new_duplicate(overlay)? {
+            return Err(conflict(&namespace));
+        }
         session.record_commit();
     }
     session.finish(overlay, sessions);

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::Edition;
 
-use super::Stop;
 use super::overlay::Overlay;
+use super::{Stop, uniqueness};
 use crate::catalog::{
     CollectionEntry, DefaultLayout, IndexEntry, IndexRequest, IndexState, Layout, Namespace, Rules,
-    describe, new_collection, option_versions, parse_index_spec, validate_namespace,
+    Shadow, describe, new_collection, option_versions, parse_index_spec, validate_namespace,
 };
 use crate::command::{IndexChange, IndexSelection};
 use crate::error::CommandError;
@@ -153,12 +153,14 @@ pub(super) fn modify_collection(
             overlay.delete(keyspace::sequence_key(collection.id));
         }
     }
-    let index_before = match index {
-        Some(change) => Some(change_index(overlay, &collection, &change)?),
-        None => None,
-    };
+    if let Some(change) = index {
+        return change_index(overlay, &collection, &before, &change, !changes.is_empty());
+    }
     overlay.changes.modify(&collection, &before);
-    Ok(CatalogReply::Modified { index_before })
+    Ok(CatalogReply::Modified {
+        index_before: None,
+        building: None,
+    })
 }
 
 /// The options with some replaced, added, or taken away by null.
@@ -184,12 +186,14 @@ fn merged(
     Ok(merged)
 }
 
-/// What the index was like before.
+/// The rest of a `collMod` that names an index.
 fn change_index(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
+    options_before: &RawDocument,
     change: &IndexChange,
-) -> Result<IndexBefore, Stop> {
+    changes_options: bool,
+) -> Result<CatalogReply, Stop> {
     let index = collection
         .index(&change.name)
         .ok_or_else(|| CommandError::IndexNotFound {
@@ -200,9 +204,12 @@ fn change_index(
         })?;
     let before = IndexBefore {
         hidden: index.hidden,
+        unique: index.unique,
+        prepare_unique: index.prepares_unique(),
         expire_after_seconds: index.expire_after_seconds,
     };
-    let mut changed = IndexEntry::clone(index);
+    let mut changed =
+        uniqueness::change(overlay, IndexEntry::clone(index), change, changes_options)?;
     if let Some(hidden) = change.hidden {
         if index.is_primary_key() {
             return Err(document::DocumentError::bad_value("can't hide _id index").into());
@@ -226,10 +233,22 @@ fn change_index(
         }
         changed = changed.expiring_after(seconds);
     }
-    if changed.spec != index.spec {
-        overlay.put_collection(collection.with_index(changed));
+    let needs_shadow = change.prepare_unique == Some(true) && !index.unique
+        || change.unique == Some(false) && index.unique;
+    let building = changed.unfinished_ids().next().filter(|_| needs_shadow);
+    // A change that waits for its shadow has its event when it takes effect.
+    if building.is_none() || changes_options || changed.spec != index.spec {
+        overlay
+            .changes
+            .modify_index(collection, options_before, index, &changed);
     }
-    Ok(before)
+    if changed.spec != index.spec || changed.shadow != index.shadow {
+        overlay.put_collection(collection.with_index_replacing(index.id, changed));
+    }
+    Ok(CatalogReply::Modified {
+        index_before: Some(before),
+        building,
+    })
 }
 
 fn existing(
@@ -330,24 +349,20 @@ pub(super) fn create_indexes(
     let (mut building, mut ready) = (Vec::new(), Vec::new());
     for request in requests {
         let request = request.of_collection(&collection)?;
-        match request.existing(&collection)? {
-            Some(id) => {
-                let unready = |index: &&Arc<_>| -> bool {
-                    let index: &crate::catalog::IndexEntry = index;
-                    !index.is_ready()
-                };
-                if collection.index_by_id(id).as_ref().is_some_and(unready) {
-                    building.push(id);
-                }
-            }
+        let id = match request.existing(&collection)? {
+            Some(id) => id,
             None => {
                 let (changed, id) = add_index(overlay, &collection, request, empty)?;
                 collection = changed;
-                match collection.index_by_id(id) {
-                    Some(index) if empty => ready.push(index.spec.clone()),
-                    _ => building.push(id),
-                }
+                let added = collection.index_by_id(id).filter(|_| empty);
+                ready.extend(added.map(|index| index.spec.clone()));
+                id
             }
+        };
+        if let Some(index) = collection.index_by_id(id) {
+            // A shadow that the specification does not ask for belongs to a `collMod`.
+            let is_asked_for = |unfinished: &u32| *unfinished == id || index.prepares_unique();
+            building.extend(index.unfinished_ids().filter(is_asked_for));
         }
     }
     if !ready.is_empty() {
@@ -386,8 +401,11 @@ fn add_index(
             complete: false,
         }
     };
-    let changed = collection.with_index(request.into_entry(id, state));
-    Ok((overlay.put_collection(changed), id))
+    let mut index = request.into_entry(id, state);
+    if index.prepares_unique() {
+        index.shadow = Some(Shadow::new(overlay.catalog_mut().take_index_id(), empty));
+    }
+    Ok((overlay.put_collection(collection.with_index(index)), id))
 }
 
 fn is_empty(overlay: &Overlay<'_>, collection: &CollectionEntry) -> Result<bool, Stop> {
@@ -427,6 +445,9 @@ pub(super) fn drop_index(
     index_id: u32,
 ) -> Arc<CollectionEntry> {
     overlay.mark_dropped(DroppedSpace::Index(index_id));
+    if let Some(index) = collection.index_by_id(index_id) {
+        uniqueness::drop_shadow(overlay, index);
+    }
     overlay.put_collection(collection.without_index(index_id))
 }
 

@@ -10,7 +10,7 @@ use document::{DocumentError, Edition, key_encoding};
 
 use super::index_keys::{self, NewKeys};
 use super::overlay::Overlay;
-use super::{OrFault, Stop, record_ids};
+use super::{OrFault, Stop, record_ids, shadow_entries};
 use crate::catalog::{CollectionEntry, IdKey, IndexEntry, Layout, duplicate_key};
 use crate::changes::{DocumentWrite, UpdateForm};
 use crate::error::CommandError;
@@ -235,6 +235,7 @@ fn change_entries(
             edits.push(entry_for(overlay, collection, index, fields, key, new)?);
         }
     }
+    shadow_entries::follow(overlay, collection, id, &edits)?;
     write_edits(overlay, collection.id, edits, &newly_multikey);
     if takes_long_keys && has_long_keys {
         set_long_keys(overlay, collection.id);
@@ -281,6 +282,9 @@ pub(super) fn entry_for(
         && let Some(holder) = overlay.get(&entry).or_fault()?
         && *holder != *value
     {
+        return Err(collision(collection, index, fields, document).into());
+    }
+    if shadow_entries::is_taken(overlay, index, fields)? {
         return Err(collision(collection, index, fields, document).into());
     }
     Ok((entry, Some(value)))

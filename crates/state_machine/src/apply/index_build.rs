@@ -13,7 +13,7 @@ use document::DocumentError;
 
 use super::index_keys::NewKeys;
 use super::overlay::Overlay;
-use super::{OrFault, Stop, ddl, documents};
+use super::{OrFault, Stop, ddl, documents, uniqueness};
 use crate::catalog::{CollectionEntry, IndexEntry, IndexState};
 use crate::error::CommandError;
 use crate::keyspace;
@@ -31,13 +31,16 @@ struct BuiltChunk {
 
 pub(super) fn chunk(overlay: &mut Overlay<'_>, index_id: u32, limit: u32) -> Result<Reply, Stop> {
     let (collection, index) = find(overlay, index_id)?;
+    let limit = limit.clamp(1, INDEX_BUILD_CHUNK_MAX);
+    if index.id != index_id {
+        return uniqueness::chunk(overlay, &collection, &index, limit).map(progress);
+    }
     let IndexState::Building { scanned, complete } = index.state.clone() else {
         return Ok(progress(IndexBuildProgress::Ready));
     };
     if complete {
         return Ok(progress(IndexBuildProgress::Complete));
     }
-    let limit = limit.clamp(1, INDEX_BUILD_CHUNK_MAX);
     match scan(overlay, &collection, &index, scanned, limit) {
         Ok(BuiltChunk { last, complete }) => {
             advance(overlay, index_id, last, complete)?;
@@ -80,6 +83,7 @@ fn progress(progress: IndexBuildProgress) -> Reply {
     Reply::Catalog(CatalogReply::IndexBuild(progress))
 }
 
+/// The index that has this id, or whose shadow has it.
 fn find(
     overlay: &Overlay<'_>,
     index_id: u32,
@@ -88,9 +92,8 @@ fn find(
         .catalog()
         .collections()
         .find_map(|collection| {
-            let index = collection
-                .index_by_id(index_id)
-                .filter(|index| !index.is_id())?;
+            let mut indexes = collection.indexes.iter().filter(|index| !index.is_id());
+            let index = indexes.find(|it| it.id == index_id || it.shadow_id() == Some(index_id))?;
             Some((collection.clone(), index.clone()))
         })
         .ok_or_else(|| CommandError::IndexNotFound {

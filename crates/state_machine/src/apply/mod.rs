@@ -18,6 +18,8 @@ mod reclaim;
 mod record_ids;
 mod rules;
 mod sessions;
+mod shadow_entries;
+mod uniqueness;
 mod validation_warning;
 mod write;
 

@@ -10,6 +10,7 @@ use query_language::filter::Filter;
 use storage_engine::{Engine, Slice, StorageFault};
 
 use super::budget::Budget;
+use super::shadow_entries::AddedEntry;
 use super::{Effect, ValidationWarning};
 use crate::catalog::{
     Catalog, CollectionEntry, CountsChange, IdKey, Layout, Namespace, StoredDocument,
@@ -71,6 +72,8 @@ pub(super) struct Overlay<'a> {
     /// The validator of a collection, parsed for this command.
     pub(super) validator: Option<(u32, Filter)>,
     pub(super) validation_warning: Option<ValidationWarning>,
+    /// Set during a commit, which checks `prepareUnique` after its last write.
+    pub(super) added_by_commit: Option<Vec<AddedEntry>>,
 }
 
 impl<'a> Overlay<'a> {
@@ -93,6 +96,7 @@ impl<'a> Overlay<'a> {
             changes: ChangeRecord::default(),
             validator: None,
             validation_warning: None,
+            added_by_commit: None,
         }
     }
 

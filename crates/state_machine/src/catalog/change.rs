@@ -24,10 +24,8 @@ impl Catalog {
     /// Puts a collection in, replacing the one with its id (under its old name, if that changed).
     pub(crate) fn put(&mut self, collection: Arc<CollectionEntry>) {
         self.remove(collection.id);
-        for index in &collection.indexes {
-            if !index.is_ready() {
-                self.building.insert(index.id, collection.id);
-            }
+        for id in collection.indexes.iter().flat_map(|it| it.unfinished_ids()) {
+            self.building.insert(id, collection.id);
         }
         self.names
             .insert(collection.id, collection.namespace.clone());
@@ -40,7 +38,9 @@ impl Catalog {
         if let Some(namespace) = self.names.remove(&collection_id) {
             let removed = self.collections.remove(&namespace);
             for index in removed.iter().flat_map(|collection| &collection.indexes) {
-                self.building.remove(&index.id);
+                for id in index.unfinished_ids() {
+                    self.building.remove(&id);
+                }
             }
         }
     }
@@ -95,12 +95,17 @@ pub(crate) fn new_collection(
 impl CollectionEntry {
     /// This collection with one index replaced (by id) or added.
     pub(crate) fn with_index(&self, index: IndexEntry) -> CollectionEntry {
+        self.with_index_replacing(index.id, index)
+    }
+
+    /// The same where the index had the id `old_id` until now.
+    pub(crate) fn with_index_replacing(&self, old_id: u32, index: IndexEntry) -> CollectionEntry {
         let mut changed = self.clone();
         changed.attached = Attachment::default();
         let place = changed
             .indexes
             .iter()
-            .position(|existing| existing.id == index.id);
+            .position(|existing| existing.id == old_id);
         match place {
             Some(place) => changed.indexes[place] = Arc::new(index),
             None => changed.indexes.push(Arc::new(index)),

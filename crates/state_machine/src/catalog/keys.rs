@@ -45,15 +45,9 @@ impl IndexEntry {
                 index_keys_by(document, &self.fields, &rules)?
             }
             IndexKind::Hashed { field } => self.keys_with_hash(document, *field, edition)?,
-            IndexKind::Wildcard(wildcard) => wildcard.keys(
-                document,
-                self.fields[0].1,
-                self.collation.as_ref(),
-                bytes_max,
-                long_keys,
-            ),
+            IndexKind::Wildcard(wildcard) => wildcard.keys(self, document, bytes_max, long_keys)?,
             IndexKind::Text(text) => text.keys(self, document, bytes_max, long_keys)?,
-            IndexKind::WildcardPath { .. } => {
+            IndexKind::WildcardPath { .. } | IndexKind::WildcardPrefix { .. } => {
                 unreachable!("a view of an index for a plan; documents are indexed by the whole")
             }
         };

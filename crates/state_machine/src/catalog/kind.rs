@@ -22,8 +22,16 @@ pub enum IndexKind {
     Wildcard(Wildcard),
     /// A wildcard index as plans see it for one path. Not in the catalog.
     WildcardPath {
-        /// Which path: what all entries of concern begin with.
+        /// Which path.
         path: String,
+        /// The field that holds the path's name; the next one holds its values.
+        position: usize,
+    },
+    /// A compound wildcard index as plans see it for its leading regular fields, which all entries
+    /// of a document share. Not in the catalog.
+    WildcardPrefix {
+        /// The number of those fields.
+        position: usize,
     },
     /// The terms of its text fields, between the values of the others.
     Text(Arc<TextIndex>),
@@ -48,6 +56,11 @@ pub(super) fn is_of_format_3(spec: &RawDocument) -> bool {
     fields.any(|(name, kind)| {
         kind == RawBsonRef::String(HASHED) || wildcard::is_wildcard(name.as_str())
     }) || matches!(spec.get(wildcard::PROJECTION), Ok(Some(_)))
+}
+
+/// Whether a specification asks for a compound wildcard index.
+pub(super) fn is_compound_wildcard(spec: &RawDocument) -> bool {
+    !text::is_asked_for(spec) && spec.get_document("key").is_ok_and(wildcard::is_compound)
 }
 
 impl IndexKind {
@@ -101,7 +114,9 @@ impl IndexKind {
     fn name(&self) -> &'static str {
         match self {
             IndexKind::Ordered => "",
-            IndexKind::Wildcard(_) | IndexKind::WildcardPath { .. } => "wildcard",
+            IndexKind::Wildcard(_)
+            | IndexKind::WildcardPath { .. }
+            | IndexKind::WildcardPrefix { .. } => "wildcard",
             IndexKind::Hashed { .. } => HASHED,
             IndexKind::Text(_) => text::TEXT,
         }

@@ -112,6 +112,7 @@ impl CollectionEntry {
     pub(crate) fn index_ids(&self) -> impl Iterator<Item = u32> {
         let indexes = self.indexes.iter().filter(|index| !index.is_id());
         let separate_map = self.id_map().filter(|id| self.index_by_id(*id).is_none());
-        indexes.map(|index| index.id).chain(separate_map)
+        let shadows = self.indexes.iter().filter_map(|index| index.shadow_id());
+        indexes.map(|it| it.id).chain(shadows).chain(separate_map)
     }
 }

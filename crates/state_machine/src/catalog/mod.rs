@@ -21,6 +21,7 @@ mod option_versions;
 mod options;
 mod partial;
 mod record;
+mod shadow;
 mod spec;
 mod spec_check;
 #[cfg(test)]
@@ -58,6 +59,7 @@ pub(crate) use option_versions::option_versions;
 pub(crate) use record::{
     damaged, decode_collection, encode_collection, encode_counts, encode_next_ids, load,
 };
+pub(crate) use shadow::{Holders, Shadow, ShadowState};
 pub(crate) use spec::{IndexRequest, duplicate_key, format_of, parse_index_spec};
 
 /// A database and a collection in it.
@@ -129,6 +131,8 @@ pub struct IndexEntry {
     /// Whether any document ever had an array along a field: one document may then have several
     /// entries, and bounds need care. Never goes back to false.
     pub multikey: bool,
+    /// Its entries in the other layout, while its uniqueness is being changed.
+    pub(crate) shadow: Option<Shadow>,
     /// What `listIndexes` shows: `{v: 2, key, name, …}`.
     pub spec: RawDocumentBuf,
     /// What readers on this member keep about it.
@@ -218,7 +222,7 @@ impl CollectionEntry {
 pub struct Catalog {
     collections: BTreeMap<Namespace, Arc<CollectionEntry>>,
     names: BTreeMap<u32, Namespace>,
-    /// Building indexes and their collections.
+    /// Building indexes and shadows, and their collections.
     building: BTreeMap<u32, u32>,
     pub(crate) next_collection_id: u32,
     pub(crate) next_index_id: u32,
@@ -273,7 +277,7 @@ impl Catalog {
         names
     }
 
-    /// Indexes that are being built: index id and collection.
+    /// Indexes and shadows that are being built: index id and collection.
     pub fn building_indexes(&self) -> impl Iterator<Item = (u32, &Arc<CollectionEntry>)> {
         self.building
             .iter()

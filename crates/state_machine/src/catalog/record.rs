@@ -11,7 +11,7 @@ use storage_engine::{Engine, StorageFault};
 use super::spec::{parse_fields, reference_path};
 use super::{
     Attachment, Catalog, CollectionEntry, CountersCell, IndexEntry, IndexKind, IndexState, Layout,
-    Namespace, PartialFilter, Rules, collation, expiry, option_versions,
+    Namespace, PartialFilter, Rules, Shadow, ShadowState, collation, expiry, kind, option_versions,
 };
 use crate::command::{DecodeError, Input, Output};
 use crate::keyspace;
@@ -32,6 +32,9 @@ const VERSION_OF_WRITE_JOURNALS: u8 = 5;
 const VERSION_OF_LONG_KEYS: u8 = 6;
 /// Ends with the layout: 0 for clustered, or 1 for record ids and then the id of the `_id` map.
 pub(super) const VERSION_OF_LAYOUTS: u8 = 7;
+
+/// In the place of an index's state: its shadow comes first.
+const SHADOW_TAG: u8 = 2;
 
 /// What this machine stored cannot be what was written.
 pub(crate) fn damaged(action: &'static str, detail: impl ToString) -> StorageFault {
@@ -113,7 +116,9 @@ fn version_of(collection: &CollectionEntry) -> u8 {
 /// The oldest version whose programs keep `index` rightly.
 fn version_for(index: &IndexEntry) -> u8 {
     let is_unique_text = index.unique && matches!(index.kind, IndexKind::Text(_));
-    if has_mongo_stop_words(index) || (index.is_primary_key() && !index.is_id()) {
+    if index.shadow.is_some() || kind::is_compound_wildcard(&index.spec) {
+        VERSION_OF_LAYOUTS
+    } else if has_mongo_stop_words(index) || (index.is_primary_key() && !index.is_id()) {
         VERSION_OF_LONG_KEYS
     } else if is_unique_text || reference_path(&index.fields).is_some() {
         VERSION_OF_SECOND_EDITION
@@ -139,6 +144,15 @@ fn encode_index(output: &mut Output, index: &IndexEntry) {
     output.bool(index.sparse);
     output.bool(index.hidden);
     output.bool(index.multikey);
+    if let Some(shadow) = &index.shadow {
+        output.u8(SHADOW_TAG);
+        output.u32(shadow.id);
+        let last = match &shadow.state {
+            ShadowState::Copying { last } => Some(last.as_slice()),
+            ShadowState::Complete => None,
+        };
+        output.optional(last, Output::bytes);
+    }
     match &index.state {
         IndexState::Ready => output.u8(0),
         IndexState::Building { scanned, complete } => {
@@ -221,6 +235,7 @@ fn decode_index(input: &mut Input<'_>) -> Result<IndexEntry, DecodeError> {
         sparse: input.bool("sparse")?,
         hidden: input.bool("hidden")?,
         multikey: input.bool("multikey")?,
+        shadow: decode_shadow(input)?,
         state: match input.u8("index state")? {
             0 => IndexState::Ready,
             1 => IndexState::Building {
@@ -235,6 +250,17 @@ fn decode_index(input: &mut Input<'_>) -> Result<IndexEntry, DecodeError> {
             }
         },
     })
+}
+
+fn decode_shadow(input: &mut Input<'_>) -> Result<Option<Shadow>, DecodeError> {
+    if input.remaining().first() != Some(&SHADOW_TAG) {
+        return Ok(None);
+    }
+    input.u8("shadow")?;
+    let id = input.u32("shadow id")?;
+    let last = input.optional("copied", |input| Ok(input.bytes("copied")?.to_vec()))?;
+    let state = last.map_or(ShadowState::Complete, |last| ShadowState::Copying { last });
+    Ok(Some(Shadow { id, state }))
 }
 
 pub(crate) fn encode_next_ids(catalog: &Catalog) -> Vec<u8> {

@@ -12,7 +12,7 @@ use document::{Collation, Edition};
 
 use super::{
     Attachment, CollectionEntry, IndexEntry, IndexKind, IndexState, Namespace, PartialFilter,
-    collation, expiry, kind, partial, text, wildcard,
+    collation, expiry, kind, partial, shadow, text, wildcard,
 };
 use crate::CommandError;
 use crate::limits::INDEX_FIELDS_MAX;
@@ -25,7 +25,6 @@ const UNSUPPORTED: &[&str] = &[
     "min",
     "max",
     "bucketSize",
-    "prepareUnique",
     "clustered",
 ];
 
@@ -36,7 +35,9 @@ const OF_FORMAT_2: &[&str] = &[collation::OPTION, expiry::OPTION, partial::OPTIO
 /// The oldest command format whose members do not refuse what `spec` asks for.
 pub(crate) fn format_of(spec: &RawDocument) -> u8 {
     let mut names = spec.iter().flatten().map(|(name, _)| name);
-    if kind::is_of_format_3(spec) {
+    if kind::is_compound_wildcard(spec) || matches!(spec.get(shadow::PREPARE), Ok(Some(_))) {
+        6
+    } else if kind::is_of_format_3(spec) {
         3
     } else if names.any(|name| OF_FORMAT_2.contains(&name.as_str())) {
         2
@@ -55,6 +56,7 @@ pub(crate) struct IndexRequest {
     /// As given.
     pub(crate) wildcard_projection: Option<RawDocumentBuf>,
     pub(crate) unique: bool,
+    pub(crate) prepare_unique: bool,
     pub(crate) sparse: bool,
     pub(crate) partial: Option<PartialFilter>,
     pub(crate) collation: Option<Collation>,
@@ -73,6 +75,7 @@ pub(super) fn is_known_option(name: &str) -> bool {
         "key",
         "name",
         "unique",
+        shadow::PREPARE,
         "sparse",
         "hidden",
         "background",
@@ -91,9 +94,16 @@ pub(crate) fn parse_index_spec(
     spec: &RawDocument,
     edition: Edition,
 ) -> Result<IndexRequest, CommandError> {
+    // A transaction evaluates its commands without encoding them.
+    if edition < Edition::Third && format_of(spec) >= 6 {
+        return Err(CommandError::NotSupported {
+            what: format!("below feature level 7, the index {}", describe(spec)),
+        });
+    }
     let mut key = None;
     let mut name = None;
     let (mut unique, mut sparse, mut hidden) = (false, false, false);
+    let mut prepare_unique = false;
     let mut background = None;
     let mut expire_after_seconds = None;
     let mut partial = None;
@@ -105,6 +115,7 @@ pub(crate) fn parse_index_spec(
             ("key", RawBsonRef::Document(pattern)) => key = Some(pattern.to_owned()),
             ("name", RawBsonRef::String(given)) => name = Some(given.to_owned()),
             ("unique", value) => unique = truth(value, "unique")?,
+            (shadow::PREPARE, value) => prepare_unique = truth(value, shadow::PREPARE)?,
             ("sparse", value) => sparse = truth(value, "sparse")?,
             ("hidden", value) => hidden = truth(value, "hidden")?,
             ("background", value) => background = Some(truth(value, "background")?),
@@ -155,6 +166,14 @@ pub(crate) fn parse_index_spec(
         return Err(no_field_name(path.as_str()));
     }
     kind.check_options(unique, expire_after_seconds.is_some(), edition)?;
+    if prepare_unique {
+        kind.check_prepare_unique(unique)?;
+    }
+    if sparse && kind::is_compound_wildcard(spec) {
+        return Err(cannot_create(
+            "Index type 'wildcard' does not support the sparse option",
+        ));
+    }
     let name = name.ok_or_else(|| missing("name", spec))?;
     if name.is_empty() || name.contains('\0') {
         return Err(cannot_create(
@@ -174,6 +193,7 @@ pub(crate) fn parse_index_spec(
         kind,
         wildcard_projection,
         unique,
+        prepare_unique,
         sparse,
         partial,
         collation,
@@ -311,6 +331,7 @@ impl IndexRequest {
             kind: IndexKind::Ordered,
             wildcard_projection: None,
             unique: true,
+            prepare_unique: false,
             sparse: false,
             partial: None,
             collation: None,
@@ -341,6 +362,9 @@ impl IndexRequest {
         }
         if self.hidden {
             spec.append(cstr!("hidden"), true);
+        }
+        if self.prepare_unique {
+            spec.append(cstr!("prepareUnique"), true);
         }
         if let Some(projection) = &self.wildcard_projection {
             spec.append(cstr!("wildcardProjection"), &**projection);
@@ -382,6 +406,7 @@ impl IndexRequest {
             expire_after_seconds: self.expire_after_seconds,
             state,
             multikey: false,
+            shadow: None,
             attached: Attachment::default(),
         }
     }
@@ -441,6 +466,7 @@ impl IndexRequest {
             match (index.name == self.name, same_key, same_options) {
                 (true, true, true)
                     if index.hidden != self.hidden
+                        || index.prepares_unique() != self.prepare_unique
                         || index.expire_after_seconds != self.expire_after_seconds =>
                 {
                     return Err(CommandError::IndexOptionsConflict {

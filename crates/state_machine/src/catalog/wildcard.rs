@@ -4,18 +4,22 @@
 //!
 //! The index has no entry for what is missing, and none for embedded documents other than empty
 //! ones: only conditions that hold for neither can use it.
+//!
+//! In a compound index, the values of the regular fields surround the path and its value. They
+//! cannot be arrays. If regular fields come first, a document without any wildcard value has one
+//! entry with `MinKey` as path and value, so that those fields alone find every document.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bson::raw::{CString, cstr};
+use bson::raw::CString;
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
 use document::key_encoding::{self, Direction};
 use document::path::{KeySet, LongKeyBudget, Path};
 use document::{Collation, DocumentError};
 
-use super::spec::describe;
+use super::spec::{cannot_create, describe};
 use super::{IndexEntry, IndexKind};
 use crate::CommandError;
 use crate::limits::KEY_BYTES_MAX;
@@ -30,6 +34,8 @@ pub struct Wildcard {
     projection: Option<(BTreeSet<String>, bool)>,
     /// Whether `_id` is in it where the projection does not name it.
     has_id: bool,
+    /// The number of regular fields before the wildcard term.
+    position: usize,
 }
 
 /// The option that chooses among all paths.
@@ -44,6 +50,12 @@ pub(super) fn is_wildcard(name: &str) -> bool {
     name == "$**" || name.ends_with(".$**")
 }
 
+/// Whether a key pattern has a wildcard term and other fields.
+pub(super) fn is_compound(key: &RawDocument) -> bool {
+    let names = || key.iter().flatten().map(|(name, _)| name.as_str());
+    names().count() > 1 && names().any(is_wildcard)
+}
+
 impl Wildcard {
     /// Reads a key pattern and the projection, if there is one. `None` for a key of other fields.
     pub(super) fn parse(
@@ -52,7 +64,7 @@ impl Wildcard {
     ) -> Result<Option<Wildcard>, CommandError> {
         let names = key.iter().flatten().map(|(name, _)| name.as_str());
         let names: Vec<&str> = names.collect();
-        let Some(name) = names.iter().find(|name| is_wildcard(name)) else {
+        let Some(position) = names.iter().position(|name| is_wildcard(name)) else {
             return match projection {
                 None => Ok(None),
                 Some(_) => Err(DocumentError::bad_value(format!(
@@ -61,21 +73,21 @@ impl Wildcard {
                 .into()),
             };
         };
-        if names.len() > 1 {
-            return Err(CommandError::NotSupported {
-                what: "a compound wildcard index".to_owned(),
-            });
+        if names[position + 1..].iter().any(|name| is_wildcard(name)) {
+            let message = "Index Key can contain only one wildcard index field";
+            return Err(DocumentError::location(7246201, message).into());
         }
-        let prefix = name.strip_suffix("$**").unwrap_or_default();
+        let prefix = names[position].strip_suffix("$**").unwrap_or_default();
         let mut wildcard = Wildcard {
             prefix: prefix.trim_end_matches('.').to_owned(),
             projection: None,
             has_id: !prefix.is_empty(),
+            position,
         };
         match projection {
             None => {}
             Some(RawBsonRef::Document(projection)) if prefix.is_empty() => {
-                wildcard.project(projection)?;
+                wildcard.project(projection, names.len() > 1)?;
             }
             Some(RawBsonRef::Document(_)) => {
                 return Err(DocumentError::failed_to_parse(format!(
@@ -90,10 +102,52 @@ impl Wildcard {
                 .into());
             }
         }
+        if names.len() > 1 {
+            wildcard.check_compound(key, projection.and_then(RawBsonRef::as_document))?;
+        }
         Ok(Some(wildcard))
     }
 
-    fn project(&mut self, projection: &RawDocument) -> Result<(), CommandError> {
+    /// Rejects regular fields that are not ordered, or that the wildcard term indexes too.
+    fn check_compound(
+        &self,
+        key: &RawDocument,
+        projection: Option<&RawDocument>,
+    ) -> Result<(), CommandError> {
+        if key.iter().flatten().any(|(_, it)| it.as_str().is_some()) {
+            return Err(cannot_create(
+                "Can't use more than one index plugin for a single index.",
+            ));
+        }
+        if self.prefix.is_empty() && projection.is_none() {
+            return Err(cannot_create(format!(
+                "Compound wildcard indexes on all fields must also specify '{PROJECTION}' option"
+            )));
+        }
+        let names = key.iter().flatten().map(|(name, _)| name.as_str());
+        for name in names.filter(|name| !is_wildcard(name)) {
+            // `_id` is left out by default, but MongoDB wants that to be explicit here.
+            let is_implicit_id = lies_at(name, "_id")
+                && matches!(self.projection, Some((_, false)))
+                && projection.is_some_and(|it| matches!(it.get("_id"), Ok(None)));
+            if !self.has(name) && !is_implicit_id {
+                continue;
+            }
+            let code = match &self.projection {
+                None => 7246204,
+                Some((_, true)) => 7246208,
+                Some((paths, false)) if paths.is_empty() => 7246210,
+                Some((_, false)) => 7246209,
+            };
+            let message = format!(
+                "the regular field '{name}' of a compound wildcard index overlaps with the wildcard term; exclude it"
+            );
+            return Err(DocumentError::location(code, message).into());
+        }
+        Ok(())
+    }
+
+    fn project(&mut self, projection: &RawDocument, is_compound: bool) -> Result<(), CommandError> {
         let mut named = Vec::new();
         flatten(projection, "", PROJECTION_NESTING_MAX, &mut named)
             .ok_or_else(|| mixed(projection))?;
@@ -105,7 +159,12 @@ impl Wildcard {
                 continue;
             }
             if *includes.get_or_insert(included) != included {
-                return Err(mixed(projection));
+                return Err(match mixed(projection) {
+                    error if is_compound => {
+                        DocumentError::location(7246211, error.to_string()).into()
+                    }
+                    error => error,
+                });
             }
             paths.insert(path);
         }
@@ -147,16 +206,18 @@ impl Wildcard {
     /// among its values.
     pub(super) fn keys(
         &self,
+        index: &IndexEntry,
         document: &RawDocument,
-        direction: Direction,
-        collation: Option<&Collation>,
         bytes_max: usize,
         long_keys: Option<&LongKeyBudget>,
-    ) -> (Vec<Vec<u8>>, bool) {
+    ) -> Result<(Vec<Vec<u8>>, bool), DocumentError> {
+        let collation = index.collation.as_ref();
         let mut found = KeyCollector {
             wildcard: self,
-            direction,
+            direction: index.fields[self.position].1,
             collation,
+            before: encode_regular(document, &index.fields[..self.position], collation)?,
+            after: encode_regular(document, &index.fields[self.position + 1..], collation)?,
             keys: KeySet::new(bytes_max),
             values: 0,
             multikey: false,
@@ -165,11 +226,40 @@ impl Wildcard {
             too_long: None,
         };
         found.fields(document);
-        if let Some(key) = found.too_long {
-            return (vec![key], found.multikey);
+        if self.position > 0 && found.values == 0 && found.too_long.is_none() {
+            found.insert(found.key(RawBsonRef::MinKey, RawBsonRef::MinKey));
         }
-        (found.keys.into_sorted(), found.multikey)
+        if let Some(key) = found.too_long {
+            return Ok((vec![key], found.multikey));
+        }
+        Ok((found.keys.into_sorted(), found.multikey))
     }
+}
+
+/// The encoded values of regular fields, with null for a missing one.
+fn encode_regular(
+    document: &RawDocument,
+    fields: &[(Path, Direction)],
+    collation: Option<&Collation>,
+) -> Result<Vec<u8>, DocumentError> {
+    let mut encoded = Vec::new();
+    for (path, direction) in fields {
+        let mut value = RawBsonRef::Document(document);
+        for name in path.components() {
+            value = match value {
+                RawBsonRef::Document(parent) => parent.get(name)?.unwrap_or(RawBsonRef::Null),
+                _ => RawBsonRef::Null,
+            };
+            if let RawBsonRef::Array(_) = value {
+                let path = path.as_str();
+                let message = format!("field {path} cannot be indexed as an array (multikey)");
+                return Err(DocumentError::location(7246301, message));
+            }
+        }
+        let value = collated(collation, value);
+        key_encoding::encode(value.as_ref(), *direction, &mut encoded);
+    }
+    Ok(encoded)
 }
 
 /// Whether `path` is `above` or below it.
@@ -229,6 +319,9 @@ struct KeyCollector<'w> {
     wildcard: &'w Wildcard,
     direction: Direction,
     collation: Option<&'w Collation>,
+    /// The encoded regular fields on either side of the wildcard term.
+    before: Vec<u8>,
+    after: Vec<u8>,
     keys: KeySet,
     /// Values indexed so far, including duplicates.
     values: usize,
@@ -285,9 +378,19 @@ impl KeyCollector<'_> {
         if self.too_long.is_some() || self.keys.is_full() || !self.wildcard.has(&self.path) {
             return;
         }
-        let mut key = key_encoding::id_key(RawBsonRef::String(&self.path));
+        self.insert(self.key(RawBsonRef::String(&self.path), value));
+    }
+
+    fn key(&self, path: RawBsonRef<'_>, value: RawBsonRef<'_>) -> Vec<u8> {
+        let mut key = self.before.clone();
+        key_encoding::encode(path, Direction::Ascending, &mut key);
         let value = collated(self.collation, value);
         key_encoding::encode(value.as_ref(), self.direction, &mut key);
+        key.extend_from_slice(&self.after);
+        key
+    }
+
+    fn insert(&mut self, key: Vec<u8>) {
         let fits = |budget: &LongKeyBudget| budget.spend(key.len());
         if key.len() > KEY_BYTES_MAX && !self.long_keys.is_some_and(fits) {
             self.too_long = Some(key);
@@ -299,8 +402,8 @@ impl KeyCollector<'_> {
 }
 
 impl IndexEntry {
-    /// A wildcard index as one over `path`: its fields are the path's name, which is fixed, and the
-    /// path. `None` if it is none, or if the path is not in it.
+    /// A wildcard index as one over `path`: the path's name, which is fixed, and the path take the
+    /// place of the wildcard term. `None` for another kind of index, or if the path is not in it.
     pub fn over_path(&self, path: &str) -> Option<Arc<IndexEntry>> {
         let IndexKind::Wildcard(wildcard) = &self.kind else {
             return None;
@@ -309,23 +412,43 @@ impl IndexEntry {
         if !wildcard.has(path) || Path::parse(path).has_positions() {
             return None;
         }
-        let direction = self.fields[0].1;
-        let mut key = RawDocumentBuf::new();
-        key.append(cstr!("$_path"), 1i32);
-        let sign = match direction {
-            Direction::Ascending => 1i32,
-            Direction::Descending => -1,
+        let position = wildcard.position;
+        let kind = IndexKind::WildcardPath {
+            path: path.to_owned(),
+            position,
         };
-        key.append(CString::try_from(path).ok()?, sign);
+        self.view(position, Some(path), kind)
+    }
+
+    /// A compound wildcard index as one over the regular fields that it starts with, if any.
+    pub fn over_prefix(&self) -> Option<Arc<IndexEntry>> {
+        match self.kind {
+            IndexKind::Wildcard(Wildcard { position, .. }) if position > 0 => {
+                self.view(position, None, IndexKind::WildcardPrefix { position })
+            }
+            _ => None,
+        }
+    }
+
+    fn view(&self, position: usize, path: Option<&str>, kind: IndexKind) -> Option<Arc<Self>> {
+        let name = (Path::parse(PATH_FIELD), Direction::Ascending);
+        let value = path.map(|path| (Path::parse(path), self.fields[position].1));
+        let mut fields = self.fields.clone();
+        fields.splice(position..=position, [name].into_iter().chain(value));
+        let mut key = RawDocumentBuf::new();
+        for (path, direction) in &fields {
+            let sign = match direction {
+                Direction::Ascending => 1i32,
+                Direction::Descending => -1,
+            };
+            key.append(CString::try_from(path.as_str()).ok()?, sign);
+        }
         Some(Arc::new(IndexEntry {
             key,
-            fields: vec![
-                (Path::parse(PATH_FIELD), Direction::Ascending),
-                (Path::parse(path), direction),
-            ],
-            kind: IndexKind::WildcardPath {
-                path: path.to_owned(),
-            },
+            fields,
+            // Regular fields hold no arrays.
+            multikey: self.multikey && path.is_some(),
+            kind,
             ..self.clone()
         }))
     }

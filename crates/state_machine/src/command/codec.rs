@@ -27,6 +27,8 @@ const VERSION_OF_TERMS: u8 = 2;
 const VERSION_OF_CLAIMS: u8 = 6;
 /// From here on there is [`Command::SetClock`].
 const VERSION_OF_CLOCK: u8 = 6;
+/// From here on an [`IndexChange`] ends with the changes of its uniqueness.
+pub(super) const VERSION_OF_UNIQUENESS: u8 = 6;
 
 mod kind {
     pub(super) const WRITE: u8 = 1;
@@ -86,6 +88,10 @@ impl Command {
                     output.str(&index.name);
                     output.optional(index.hidden, Output::bool);
                     output.optional(index.expire_after_seconds, Output::i32);
+                    if version >= VERSION_OF_UNIQUENESS {
+                        output.optional(index.prepare_unique, Output::bool);
+                        output.optional(index.unique, Output::bool);
+                    }
                 });
             }
             Command::DropCollection { namespace } => {
@@ -240,6 +246,20 @@ impl Command {
     }
 }
 
+fn decode_index_change(input: &mut Input<'_>, version: u8) -> Result<IndexChange, DecodeError> {
+    let mut change = IndexChange {
+        name: input.str("index name")?.to_owned(),
+        hidden: input.optional("hidden", |input| input.bool("hidden"))?,
+        expire_after_seconds: input.optional("expiry", |input| input.i32("expiry"))?,
+        ..IndexChange::default()
+    };
+    if version >= VERSION_OF_UNIQUENESS {
+        change.prepare_unique = input.optional("prepare", |input| input.bool("prepare"))?;
+        change.unique = input.optional("unique", |input| input.bool("unique"))?;
+    }
+    Ok(change)
+}
+
 fn decode_kind(input: &mut Input<'_>, kind: u8, version: u8) -> Result<Command, DecodeError> {
     Ok(match kind {
         kind::WRITE => Command::Write(decode_write(input, version)?),
@@ -250,13 +270,7 @@ fn decode_kind(input: &mut Input<'_>, kind: u8, version: u8) -> Result<Command, 
         kind::MODIFY_COLLECTION => Command::ModifyCollection {
             namespace: input.namespace()?,
             changes: input.document("changes")?.to_owned(),
-            index: input.optional("index", |input| {
-                Ok(IndexChange {
-                    name: input.str("index name")?.to_owned(),
-                    hidden: input.optional("hidden", |input| input.bool("hidden"))?,
-                    expire_after_seconds: input.optional("expiry", |input| input.i32("expiry"))?,
-                })
-            })?,
+            index: input.optional("index", |input| decode_index_change(input, version))?,
         },
         kind::DROP_COLLECTION => Command::DropCollection {
             namespace: input.namespace()?,

@@ -180,7 +180,7 @@ pub enum IndexSelection {
 }
 
 /// A change of one index.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct IndexChange {
     /// Its name.
     pub name: String,
@@ -188,6 +188,10 @@ pub struct IndexChange {
     pub hidden: Option<bool>,
     /// Seconds after its field's date at which documents expire from now on.
     pub expire_after_seconds: Option<i32>,
+    /// Whether it rejects new duplicates while it is not unique. (Version 6.)
+    pub prepare_unique: Option<bool>,
+    /// Whether it is unique from now on; false is `forceNonUnique`. (Version 6.)
+    pub unique: Option<bool>,
 }
 
 /// Everything that can change the state.
@@ -406,6 +410,11 @@ impl Command {
                 ..
             }) => statements::VERSION_OF_STATEMENTS,
             Command::CommitTransaction(_) | Command::DrawNumbers { .. } => 5,
+            Command::ModifyCollection {
+                index: Some(index), ..
+            } if index.prepare_unique.is_some() || index.unique.is_some() => {
+                codec::VERSION_OF_UNIQUENESS
+            }
             Command::ExpireDocuments { .. } | Command::ModifyCollection { .. } => 2,
             Command::CreateCollection { options, .. } if !options.is_empty() => 2,
             // Made by the first write to it, since the second rules.

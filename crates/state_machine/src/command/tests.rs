@@ -205,11 +205,14 @@ fn selection() -> impl Strategy<Value = IndexSelection> {
 
 fn index_change() -> impl Strategy<Value = IndexChange> {
     let expiry = prop::option::of(0..=i32::MAX);
-    ("[a-z_]{0,4}", prop::option::of(any::<bool>()), expiry).prop_map(
-        |(name, hidden, expire_after_seconds)| IndexChange {
+    let flag = || prop::option::of(any::<bool>());
+    ("[a-z_]{0,4}", flag(), expiry, flag(), flag()).prop_map(
+        |(name, hidden, expire_after_seconds, prepare_unique, unique)| IndexChange {
             name,
             hidden,
             expire_after_seconds,
+            prepare_unique,
+            unique,
         },
     )
 }

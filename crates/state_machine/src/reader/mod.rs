@@ -14,6 +14,7 @@ mod shared;
 mod snapshot;
 mod state;
 mod verify;
+mod verify_shadow;
 
 pub use extended::ExtendedSnapshot;
 pub(crate) use hash::begin_digest;

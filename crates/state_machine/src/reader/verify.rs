@@ -114,6 +114,7 @@ impl Snapshot {
                 self.verify_documents(collection, &mut found, &mut ScanProgress::default())?;
             }
             self.verify_index(collection, index, &mut found, progress)?;
+            self.verify_shadow(index, &mut found)?;
         }
         Ok(Some(found))
     }

@@ -237,7 +237,11 @@ fn what_is_not_supported_is_refused_by_name() {
     for (key, options, named) in [
         (doc! { "a": "2d" }, doc! {}, "2d"),
         (doc! { "a": "2dsphere" }, doc! {}, "2dsphere"),
-        (doc! { "a": 1, "$**": 1 }, doc! {}, "wildcard"),
+        (
+            doc! { "a": "text" },
+            doc! { "prepareUnique": true },
+            "uniqueness",
+        ),
     ] {
         let error = host.refused(&create_index(key, "x", options));
         assert!(

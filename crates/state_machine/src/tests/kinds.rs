@@ -30,8 +30,8 @@ fn expire(name: &str) -> Command {
         changes: raw(doc! {}),
         index: Some(IndexChange {
             name: name.to_owned(),
-            hidden: None,
             expire_after_seconds: Some(5),
+            ..IndexChange::default()
         }),
     }
 }

@@ -47,7 +47,7 @@ def _observe(server: Server, case: Case) -> list[Any]:
     server.mark_modified(collection)
     reply = summary(server.run(_command(collection, case.request)))
     read = {"find": collection, "sort": {"_id": 1}}
-    is_indexed = case.indexes not in (indexes.NONE, "wildcard")
+    is_indexed = case.indexes != indexes.NONE and not case.indexes.startswith("wildcard")
     return [reply, server.rows(read), server.rows(read | {"hint": "index0"}) if is_indexed else None]
 
 

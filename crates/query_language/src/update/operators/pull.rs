@@ -2,7 +2,7 @@
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
-use document::{DocumentError, raw};
+use document::{DocumentError, Edition, raw};
 
 use crate::context::Comparison;
 use crate::filter::Filter;
@@ -32,7 +32,7 @@ pub(super) fn parse(
     changes: &mut Vec<PathChange>,
 ) -> ParseResult {
     let pull = match argument {
-        RawBsonRef::Document(condition) if !is_value_predicate(condition) => {
+        RawBsonRef::Document(condition) if !is_value_predicate(condition, comparison.edition()) => {
             Pull::Documents(condition_on_members(condition, comparison)?)
         }
         RawBsonRef::Document(_) | RawBsonRef::RegularExpression(_) => {
@@ -65,10 +65,12 @@ pub(super) fn parse_all(
     Ok(())
 }
 
-/// `{$gt: 5}` speaks of the member itself; `{a: 5}` and `{$or: [...]}` of its fields.
-fn is_value_predicate(condition: &RawDocument) -> bool {
+/// `{$gt: 5}` speaks of the member itself; `{a: 5}` and `{$or: [...]}` of its fields. So does
+/// a leading `$not` from the third edition on, which makes it an error, as in MongoDB.
+fn is_value_predicate(condition: &RawDocument, edition: Edition) -> bool {
     raw::elements(condition).next().is_some_and(|first| {
         first.name.starts_with('$')
+            && (first.name != "$not" || edition < Edition::Third)
             && !matches!(
                 first.name,
                 "$and" | "$or" | "$nor" | "$expr" | "$where" | "$comment" | "$jsonSchema" | "$text"

@@ -1,10 +1,11 @@
 //! `collMod`: other options for a collection or a view, and for one of its indexes.
 
 use bson::raw::{RawBsonRef, RawDocument};
-use database::{catalog, values, write_path};
+use database::index_changes::{self, Modification, Violations};
+use database::{catalog, values};
 use document::raw::DocumentWriter;
 use state_machine::{
-    CatalogReply, Command as Replicated, CommandError, IndexChange, Namespace, OWN_OPTIONS, Reply,
+    Command as Replicated, CommandError, IndexBefore, IndexChange, Namespace, OWN_OPTIONS,
     Snapshot, parse_expire_after_seconds,
 };
 
@@ -27,6 +28,7 @@ pub(super) static COMMAND: Command = Command {
             "viewOn",
             "pipeline",
             "index",
+            "dryRun",
             IMAGES,
             OWN_OPTIONS,
         ],
@@ -37,7 +39,6 @@ pub(super) static COMMAND: Command = Command {
             "timeseries",
             "timeseriesBucketsMayHaveMixedSchemaData",
             "recordPreImages",
-            "dryRun",
         ],
     }),
     access: Access::Write,
@@ -69,6 +70,10 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     };
     Ok(Prepared::new(need, async move {
         let snapshot = read_point::leader_snapshot(&invocation.server.database).await?;
+        let is_dry_run = request.boolean("dryRun")?;
+        if is_dry_run {
+            check_dry_run(request.document("index")?)?;
+        }
         let index = match request.document("index")? {
             Some(index) => Some(read_index(index, &snapshot, &namespace)?),
             None => None,
@@ -83,30 +88,106 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             index: index.clone(),
             namespace,
         };
-        match write_path::propose_for(&invocation.context, &command).await? {
-            Reply::Catalog(CatalogReply::Modified { index_before }) => {
+        let outcome = if is_dry_run {
+            dry_run(invocation, &snapshot, &command)?
+        } else {
+            // The conversion of an index can take long, and must not keep old versions alive.
+            drop(snapshot);
+            index_changes::modify(&invocation.context, &command).await?
+        };
+        match outcome {
+            Modification::Done(before) => {
                 let mut fields = DocumentWriter::new();
-                if let (Some(before), Some(after)) = (index_before, index) {
-                    if let Some(after) = after.expire_after_seconds {
-                        if let Some(before) = before.expire_after_seconds {
-                            fields.i64("expireAfterSeconds_old", i64::from(before));
-                        }
-                        fields.i64("expireAfterSeconds_new", i64::from(after));
-                    }
-                    if let Some(after) = after.hidden.filter(|hidden| *hidden != before.hidden) {
-                        fields.bool("hidden_old", before.hidden);
-                        fields.bool("hidden_new", after);
-                    }
+                if let (Some(before), Some(after)) = (before, index) {
+                    write_index_change(&mut fields, before, &after);
                 }
                 Ok(fields.into())
             }
-            Reply::Failed(error) => Err(error.into()),
-            other => Err(write_path::unexpected(&other).into()),
+            Modification::Duplicates(violations) => Err(cannot_convert(violations)),
         }
     }))
 }
 
-/// `index: {name or keyPattern, hidden, expireAfterSeconds}`.
+fn write_index_change(fields: &mut DocumentWriter, before: IndexBefore, after: &IndexChange) {
+    if let Some(after) = after.expire_after_seconds {
+        if let Some(before) = before.expire_after_seconds {
+            fields.i64("expireAfterSeconds_old", i64::from(before));
+        }
+        fields.i64("expireAfterSeconds_new", i64::from(after));
+    }
+    if let Some(after) = after.hidden.filter(|hidden| *hidden != before.hidden) {
+        fields.bool("hidden_old", before.hidden);
+        fields.bool("hidden_new", after);
+    }
+    match (before.unique, after.unique) {
+        (false, Some(true)) => fields.bool("unique_new", true),
+        (true, Some(false)) => fields.bool("forceNonUnique_new", true),
+        _ => {}
+    }
+    if !before.unique && after.prepare_unique == Some(!before.prepare_unique) {
+        fields.bool("prepareUnique_old", before.prepare_unique);
+        fields.bool("prepareUnique_new", !before.prepare_unique);
+    }
+}
+
+fn check_dry_run(index: Option<&RawDocument>) -> Result<(), Failure> {
+    match index
+        .map(|index| index.get("unique"))
+        .transpose()?
+        .flatten()
+    {
+        Some(unique) if unique != RawBsonRef::Null && values::boolean("index.unique", unique)? => {
+            Ok(())
+        }
+        _ => Err(Failure::new(
+            Code::InvalidOptions,
+            "dry run mode requires an index modification with unique: true.",
+        )),
+    }
+}
+
+fn dry_run(
+    invocation: &Invocation<'_>,
+    snapshot: &Snapshot,
+    command: &Replicated,
+) -> Result<Modification, Failure> {
+    match command {
+        Replicated::ModifyCollection {
+            namespace,
+            changes,
+            index:
+                Some(IndexChange {
+                    name,
+                    hidden: None,
+                    expire_after_seconds: None,
+                    prepare_unique: None,
+                    ..
+                }),
+        } if changes.is_empty() => {
+            let found = index_changes::dry_run(&invocation.context, snapshot, namespace, name)?;
+            Ok(found.map_or(Modification::Done(None), Modification::Duplicates))
+        }
+        _ => Err(Failure::new(
+            Code::InvalidOptions,
+            "unique: true cannot be combined with any other modification in dry run mode.",
+        )),
+    }
+}
+
+fn cannot_convert(violations: Violations) -> Failure {
+    let mut failure = Failure::from(CommandError::CannotConvertIndexToUnique);
+    if violations.is_truncated {
+        failure.message =
+            "Cannot convert the index to unique. Too many conflicting documents were \
+                           detected. Please resolve them and rerun collMod."
+                .to_owned();
+    }
+    failure.report = Some(Box::new(bson::rawdoc! { "violations": violations.groups }));
+    failure
+}
+
+/// `index: {name or keyPattern, hidden, expireAfterSeconds, prepareUnique, unique,
+/// forceNonUnique}`.
 fn read_index(
     index: &RawDocument,
     snapshot: &Snapshot,
@@ -117,6 +198,7 @@ fn read_index(
         return Err(Failure::new(Code::InvalidOptions, message));
     }
     let (mut name, mut key, mut hidden, mut expire_after_seconds) = (None, None, None, None);
+    let (mut prepare_unique, mut unique, mut force_non_unique) = (None, None, None);
     let optional = &[
         "name",
         "keyPattern",
@@ -124,6 +206,7 @@ fn read_index(
         "expireAfterSeconds",
         "unique",
         "prepareUnique",
+        "forceNonUnique",
     ];
     for element in values::given(index, optional) {
         let (field, value) = element?;
@@ -146,14 +229,12 @@ fn read_index(
                         .map_err(|error| Failure::new(Code::InvalidOptions, error.to_string()))?,
                 );
             }
-            "unique" if !values::boolean("index.unique", value)? => {
-                return Err(Failure::bad_value("an index cannot be made non-unique"));
+            "prepareUnique" => {
+                prepare_unique = Some(values::boolean("index.prepareUnique", value)?);
             }
-            option @ ("prepareUnique" | "unique") => {
-                values::boolean(option, value)?;
-                return Err(Failure::not_supported(format!(
-                    "option 'index.{option}' of 'collMod'"
-                )));
+            "unique" => unique = Some(values::boolean("index.unique", value)?),
+            "forceNonUnique" => {
+                force_non_unique = Some(values::boolean("index.forceNonUnique", value)?);
             }
             other => return Err(unknown_field("collMod.index", other)),
         }
@@ -174,7 +255,22 @@ fn read_index(
             ));
         }
     };
-    if hidden.is_none() && expire_after_seconds.is_none() {
+    let unique = match (unique, force_non_unique) {
+        (Some(_), Some(_)) => {
+            return Err(Failure::new(
+                Code::InvalidOptions,
+                "collMod does not support 'unique' and 'forceNonUnique' options at the same time",
+            ));
+        }
+        (Some(false), _) => return Err(Failure::bad_value("an index cannot be made non-unique")),
+        (_, Some(false)) => {
+            return Err(Failure::bad_value(
+                "'forceNonUnique: false' is not supported",
+            ));
+        }
+        (unique, force_non_unique) => unique.or(force_non_unique.map(|_| false)),
+    };
+    if hidden.or(prepare_unique).or(unique).is_none() && expire_after_seconds.is_none() {
         return Err(Failure::new(
             Code::InvalidOptions,
             "no expireAfterSeconds, hidden, unique, or prepareUnique field",
@@ -184,6 +280,8 @@ fn read_index(
         name,
         hidden,
         expire_after_seconds,
+        prepare_unique,
+        unique,
     })
 }
 

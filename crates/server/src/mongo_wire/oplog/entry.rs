@@ -285,9 +285,18 @@ fn write_command(
             entry.string("create", collection);
             write_fields(entry, options)?;
         }
-        ChangeKind::Modify { options, .. } => {
+        ChangeKind::Modify {
+            options,
+            before,
+            index,
+        } => {
             entry.string("collMod", collection);
-            write_fields(entry, options)?;
+            if index.is_none() || options != before {
+                write_fields(entry, options)?;
+            }
+            if let Some(index) = index {
+                entry.document("index", &index.change);
+            }
         }
         ChangeKind::Drop => entry.string("drop", collection),
         ChangeKind::DropDatabase => entry.i32("dropDatabase", 1),

@@ -127,6 +127,21 @@ impl Derivative {
     }
 }
 
+/// `operation`, where a double that meets a decimal has the digits of its exact value instead of
+/// being padded to 15.
+fn without_padding(
+    operation: fn(Numeric, Numeric) -> Numeric,
+    left: Numeric,
+    right: Numeric,
+) -> Numeric {
+    let exact = |double| Numeric::Decimal(decimal::normalized(decimal::from_double(double, 34)));
+    match (left, right) {
+        (Numeric::Double(left), Numeric::Decimal(_)) => operation(exact(left), right),
+        (Numeric::Decimal(_), Numeric::Double(right)) => operation(left, exact(right)),
+        _ => operation(left, right),
+    }
+}
+
 /// `$integral`: the area below consecutive points, by the trapezoidal rule.
 #[derive(Debug, Clone)]
 pub(super) struct Area {
@@ -182,7 +197,11 @@ impl Area {
     /// This area, the one after it, and the trapezoid between them.
     pub fn joined(&self, later: &Area) -> Area {
         let (left, right) = (self.last, later.first);
-        let twice = multiply(add(left.y, right.y), subtract(right.x, left.x));
+        let (heights, width) = (
+            without_padding(add, left.y, right.y),
+            without_padding(subtract, right.x, left.x),
+        );
+        let twice = without_padding(multiply, heights, width);
         let between = term(twice.divide(Numeric::Int32(2)));
         let order = ValueOrder::default();
         Area {

@@ -11,9 +11,27 @@ use crate::failure::{Code, Failure};
 use crate::mongo_wire::commands::sessions::uid_of;
 use crate::mongo_wire::invocation::Invocation;
 use crate::request::unknown_field;
+use crate::security::{Need, actions};
 
 const STAGE: &str = "$listLocalSessions";
 const USERS: &str = "$listLocalSessions.users";
+
+/// Asking for the sessions of other users takes a privilege. [`rows`] reports invalid options.
+pub(super) fn need(invocation: &Invocation<'_>, options: RawBsonRef<'_>) -> Need {
+    let Some(options) = options.as_document() else {
+        return Need::LOGIN;
+    };
+    let login = invocation.session.login();
+    let own = login
+        .as_ref()
+        .map(|it| (&*it.name.user, &*it.name.database));
+    let users = selected_users(options).unwrap_or_default();
+    if options.get_bool("allUsers").unwrap_or(false) || users.iter().any(|it| Some(*it) != own) {
+        Need::cluster(actions!("listSessions"))
+    } else {
+        Need::LOGIN
+    }
+}
 
 /// The command's session, if it has one and `users` selects its user.
 pub(super) fn rows(

@@ -131,8 +131,10 @@ impl<'a> SourcePipeline<'a> {
             Source::PlanCacheStats => on_collection(actions!("planCacheRead")),
             Source::SearchIndexes => on_collection(actions!("listSearchIndexes")),
             Source::ClusterCatalog => cluster_catalog::need(request.database),
-            // These stages restrict their rows to what the user may see.
-            Source::CurrentOp | Source::LocalSessions | Source::QuerySettings => Need::LOGIN,
+            Source::LocalSessions => local_sessions::need(invocation, self.options),
+            Source::QuerySettings => Need::cluster(actions!("querySettings")),
+            // The stage restricts its rows to what the user may see.
+            Source::CurrentOp => Need::LOGIN,
         };
         let rest = super::foreign_need(
             invocation.server,

@@ -134,8 +134,13 @@ fn case(values: impl Strategy<Value = Bson>) -> impl Strategy<Value = Case> {
         })
 }
 
-fn database(case: &Case) -> Database {
+fn database(case: &Case, is_clustered: bool) -> Database {
     let mut database = Database::new();
+    if is_clustered {
+        let options = raw(&doc! { "clusteredIndex": { "key": { "_id": 1 }, "unique": true } });
+        let namespace = namespace();
+        database.apply(state_machine::Command::CreateCollection { namespace, options });
+    }
     for (id, fields) in case.documents.iter().enumerate() {
         // `_id`s that an entry tells exactly, and some that it does not.
         let id = match id % 5 {
@@ -322,7 +327,7 @@ proptest! {
 
     #[test]
     fn covered_rows_are_those_of_the_documents(case in case(doubtful())) {
-        let database = database(&case);
+        let database = database(&case, case.documents.len() % 2 == 0);
         let snapshot = database.reader().snapshot();
         for query in &case.queries {
             check(&snapshot, query)?;
@@ -341,7 +346,7 @@ fn exact_values_are_read_off_the_entries() {
         indexes: vec![(doc! { "a": 1, "b": -1 }, doc! {})],
         queries: Vec::new(),
     };
-    let mut database = database(&case);
+    let mut database = database(&case, true);
     let query = Query {
         filter: doc! { "a": { "$gte": "2" } },
         sort: Some(doc! { "a": 1, "b": -1 }),

@@ -10,6 +10,7 @@ mod extended;
 mod host;
 mod index_build;
 mod kinds;
+mod layouts;
 mod long_keys;
 mod model;
 mod prefetch;

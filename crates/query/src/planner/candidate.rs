@@ -13,7 +13,7 @@ use document::key_encoding::Direction;
 use document::path::Path;
 use query_language::filter::{Interval, PathBounds};
 use query_language::sort::SortSpec;
-use state_machine::catalog::{CollectionEntry, IndexEntry};
+use state_machine::catalog::{CollectionEntry, IndexEntry, Layout};
 use state_machine::keyspace;
 
 use super::bounds;
@@ -143,10 +143,15 @@ impl Candidate {
 
     /// Lets its entries give the rows, where they have all that is `needed`, and what rows that are
     /// not in order yet have to be sorted by.
-    pub fn covering(mut self, needed: &BTreeSet<String>, sort: Option<&SortSpec>) -> Candidate {
+    pub fn covering(
+        mut self,
+        layout: Layout,
+        needed: &BTreeSet<String>,
+        sort: Option<&SortSpec>,
+    ) -> Candidate {
         if self.bounds_all && self.exploded.is_none() {
             let sort = sort.filter(|_| !self.gives_order);
-            self.covering = Covering::new(&self.scan.index, needed, sort);
+            self.covering = Covering::new(layout, &self.scan.index, needed, sort);
         }
         self
     }

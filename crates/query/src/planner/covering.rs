@@ -3,7 +3,7 @@
 //! An entry tells exactly what stands in a document only for some values (`key_encoding::exact`),
 //! and never whether a field is null or missing. So this is decided entry by entry: where one value
 //! is in doubt the document is read, and the row made of it has the same fields in the same order.
-//! The order is that of the index, after `_id`, as MongoDB gives it.
+//! The order is that of the index, as MongoDB gives it; in a clustered collection `_id` is first.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use bson::raw::{CString, cstr};
 use bson::{RawDocument, RawDocumentBuf};
 use document::key_encoding::{self, Direction};
 use query_language::sort::SortSpec;
-use state_machine::catalog::IndexEntry;
+use state_machine::catalog::{IndexEntry, Layout};
 use state_machine::keyspace;
 
 /// How rows come out of the entries of one index.
@@ -19,7 +19,7 @@ use state_machine::keyspace;
 pub(crate) struct Covering {
     /// Fields of the index up to the last one that is wanted: the name is there for those that are.
     fields: Vec<(Direction, Option<CString>)>,
-    /// Whether `_id` is wanted: every entry has it.
+    /// Whether `_id` is wanted from the end of the entry, where a clustered collection has it.
     id: bool,
     unique: bool,
     /// Whether rows have fields that only the sort wants.
@@ -30,6 +30,7 @@ impl Covering {
     /// For rows with the fields of `needed` that are then sorted by `sort`; `None` where the index
     /// does not have them all, whole and for each document once.
     pub fn new(
+        layout: Layout,
         index: &IndexEntry,
         needed: &BTreeSet<String>,
         sort: Option<&SortSpec>,
@@ -41,9 +42,10 @@ impl Covering {
         let sorted = sort.iter().flat_map(|sort| sort.fields());
         let sorted: BTreeSet<&str> = sorted.map(|field| field.path.as_str()).collect();
         let wanted = |name: &str| needed.contains(name) || sorted.contains(name);
+        let is_suffix = |name: &str| name == "_id" && layout == Layout::Clustered;
         let is_there = |name: &str| {
             let mut fields = index.fields.iter();
-            name == "_id" || !name.contains('.') && fields.any(|(path, _)| path.as_str() == name)
+            is_suffix(name) || !name.contains('.') && fields.any(|(path, _)| path.as_str() == name)
         };
         let mut all = needed
             .iter()
@@ -55,7 +57,7 @@ impl Covering {
         let mut fields: Vec<(Direction, Option<CString>)> = Vec::new();
         for (path, direction) in &index.fields {
             let name = path.as_str();
-            let name = match name != "_id" && wanted(name) {
+            let name = match !is_suffix(name) && wanted(name) {
                 true => Some(CString::try_from(name).ok()?),
                 false => None,
             };
@@ -66,7 +68,7 @@ impl Covering {
         }
         Some(Covering {
             fields,
-            id: wanted("_id"),
+            id: is_suffix("_id") && wanted("_id"),
             unique: index.unique,
             has_more: sorted.iter().any(|name| !needed.contains(*name)),
         })

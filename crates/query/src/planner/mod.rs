@@ -197,7 +197,9 @@ fn candidate(
 ) -> Candidate {
     let candidate = Candidate::new(collection, index, conjunction, wanted.sort);
     match &wanted.needed {
-        Some(needed) if tests_all(conjunction, wanted) => candidate.covering(needed, wanted.sort),
+        Some(needed) if tests_all(conjunction, wanted) => {
+            candidate.covering(collection.layout, needed, wanted.sort)
+        }
         _ => candidate,
     }
 }

@@ -61,8 +61,14 @@ fn insert_all(database: &mut Database, documents: impl Iterator<Item = Document>
     database.history_bytes.clear();
 }
 
+/// Options with which every index entry repeats the document's `_id`.
+fn clustered() -> Document {
+    doc! { "clusteredIndex": { "key": { "_id": 1 }, "unique": true } }
+}
+
 fn with_pre_images() -> Database {
-    let options = doc! { "changeStreamPreAndPostImages": { "enabled": true } };
+    let mut options = clustered();
+    options.insert("changeStreamPreAndPostImages", doc! { "enabled": true });
     prepare(&Case {
         options,
         upsert: true,
@@ -193,6 +199,7 @@ fn index_entries_of_one_document_are_limited_in_bytes() {
         let set = doc! { "$set": { &long: array(18_000, word) } };
         let case = Case {
             index: Some((key, doc! {})),
+            options: clustered(),
             ..update(doc! { "_id": &long, "k": &long }, set)
         };
         assert_fails(case, "bytes of index entries");
@@ -202,7 +209,10 @@ fn index_entries_of_one_document_are_limited_in_bytes() {
 #[test]
 fn an_index_build_counts_the_other_indexes_of_a_document() {
     let before = doc! { "_id": "n".repeat(2_000), "a": array(18_000, number) };
-    let mut database = prepare(&update(before, doc! {}));
+    let mut database = prepare(&Case {
+        options: clustered(),
+        ..update(before, doc! {})
+    });
     let mut build = |name: &str, direction: i32| {
         database.create_index(raw(&doc! { "key": { "a": direction }, "name": name }))
     };
@@ -489,7 +499,10 @@ fn a_document_over_the_limits_from_an_earlier_edition_stays_writable() {
 
 #[test]
 fn deleting_an_oversized_document_during_a_build_writes_no_index_entries() {
-    let mut database = prepare(&update(oversized(), doc! {}));
+    let mut database = prepare(&Case {
+        options: clustered(),
+        ..update(oversized(), doc! {})
+    });
     database.apply(Command::CreateIndexes {
         namespace: namespace(),
         specs: vec![raw(&doc! { "key": { "a": 1 }, "name": "a" })],

@@ -22,11 +22,6 @@ use crate::request::{Request, write_concern, write_w};
 /// The `_id` of the document.
 pub(crate) const ID: &str = "ReadWriteConcernDefaults";
 
-/// The collection that holds it.
-pub(crate) fn namespace() -> Namespace {
-    Namespace::new("config", "settings")
-}
-
 /// What was set.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Concerns {
@@ -57,7 +52,7 @@ impl Concerns {
     /// What stands in a state. What somebody has written there that makes no sense counts for
     /// nothing.
     fn read(snapshot: &Snapshot) -> Result<Concerns, Failure> {
-        let Some(collection) = snapshot.collection(&namespace()) else {
+        let Some(collection) = snapshot.collection(&Namespace::settings()) else {
             return Ok(Concerns::default());
         };
         let stored = snapshot.get(collection.id, RawBsonRef::String(ID))?;

@@ -102,6 +102,7 @@ const NAMES: &[&str] = &[
     "rotateCertificates",
     "serverStatus",
     "setAuthenticationRestriction",
+    "setClusterParameter",
     "setDefaultRWConcern",
     "setFeatureCompatibilityVersion",
     "setFreeMonitoring",

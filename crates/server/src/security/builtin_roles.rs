@@ -86,7 +86,6 @@ const USER_ADMIN: Actions = Actions::of(&[
 const CLUSTER_MONITOR: Actions = Actions::of(&[
     "checkFreeMonitoringStatus",
     "connPoolStats",
-    "getClusterParameter",
     "getCmdLineOpts",
     "getDefaultRWConcern",
     "getLog",
@@ -131,6 +130,7 @@ const CLUSTER_MANAGER: Actions = Actions::of(&[
     "replSetGetStatus",
     "replSetStateChange",
     "resync",
+    "setClusterParameter",
     "setDefaultRWConcern",
     "setFeatureCompatibilityVersion",
     "setFreeMonitoring",
@@ -142,7 +142,6 @@ const HOST_MANAGER: Actions = Actions::of(&[
     "dropConnections",
     "flushRouterConfig",
     "fsync",
-    "getClusterParameter",
     "invalidateUserCache",
     "killAnyCursor",
     "killAnySession",

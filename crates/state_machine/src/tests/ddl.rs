@@ -143,8 +143,8 @@ fn dropped_data_is_reclaimed_and_ids_are_not_reused() {
     assert!(steps >= 10);
     assert_eq!(host.machine.reader().background_command(), None);
     assert_eq!(host.documents().len(), 1);
-    // Two records of the catalog and one document.
-    assert_eq!(host.contents().len(), 3, "{:?}", host.contents());
+    // Two records of the catalog, one document, its `_id_` entry and the next record id.
+    assert_eq!(host.contents().len(), 5, "{:?}", host.contents());
     assert_eq!(super::host::documents(&before, &places()).len(), 50);
 }
 
@@ -262,7 +262,7 @@ fn what_is_not_supported_is_refused_by_name() {
 
 #[test]
 fn a_partial_index_holds_the_documents_of_its_filter_and_no_others() {
-    let mut host = Host::new();
+    let mut host = Host::new().clustered();
     let adults = doc! { "partialFilterExpression": { "age": { "$gte": 18 } }, "unique": true };
     host.apply(&create_index(doc! { "name": 1 }, "name_1", adults.clone()));
     for (id, age) in [(1, 3), (2, 4), (3, 30)] {
@@ -307,7 +307,7 @@ fn a_command_of_the_first_format_knows_no_partial_index() {
 
 #[test]
 fn the_bytes_of_indexes_are_estimated() {
-    let mut host = Host::new();
+    let mut host = Host::new().clustered();
     host.apply(&create_index(doc! { "n": 1 }, "n", doc! {}));
     let estimate = |host: &Host| {
         let snapshot = host.snapshot();
@@ -357,7 +357,7 @@ fn a_collection_has_at_most_64_indexes() {
 
 #[test]
 fn indexes_are_dropped_by_name_key_or_all() {
-    let mut host = Host::new();
+    let mut host = Host::new().clustered();
     for name in ["a", "b", "c", "d"] {
         let mut key = bson::Document::new();
         key.insert(name, -1);

@@ -175,7 +175,7 @@ fn keys_that_no_index_takes_are_not_worked_out() {
         ),
     ];
     for (key, document) in documents {
-        let mut host = Host::new();
+        let mut host = Host::new().clustered();
         host.apply(&create_index(key, "i", doc! {}));
         let before = document::steps::taken().expect("tests count steps");
         let result = run(&mut host, Edition::Second, vec![insert(document)]).remove(0);

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use bson::{RawBsonRef, RawDocument, doc};
+use bson::{RawDocument, doc};
 
 use super::host::{Host, documents, insert, places, raw};
 use crate::{CollectionCounts, Namespace, ReadableState, keyspace};
@@ -43,7 +43,7 @@ fn what_is_added_is_read_beside_what_is_there() {
 
     // The others are as before, and the snapshot knows nothing of it.
     let stored = extended.catalog().collection(&places()).expect("stored");
-    let key = keyspace::document_key(stored.id, RawBsonRef::Int32(1));
+    let key = keyspace::record_key(stored.id, 1);
     assert!(extended.get_key(&key).expect("sound").is_some());
     assert_eq!(extended.counts(&places()), snapshot.counts(&places()));
     assert!(snapshot.collection(&own).is_none());

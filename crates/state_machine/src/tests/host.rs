@@ -121,6 +121,16 @@ impl Host {
         Host::on(Arc::new(MemoryEngine::new()))
     }
 
+    /// With [`places`] as an earlier release created it: empty and clustered.
+    pub(super) fn clustered(mut self) -> Host {
+        let (namespace, options) = (places(), RawDocumentBuf::new());
+        self.apply_in(
+            Edition::Second,
+            &Command::CreateCollection { namespace, options },
+        );
+        self
+    }
+
     pub(super) fn on(engine: Arc<dyn Engine>) -> Host {
         Host {
             machine: StateMachine::open(engine.clone()).expect("the engine is sound"),

@@ -123,7 +123,7 @@ fn a_build_that_meets_a_duplicate_fails_and_drops_the_index() {
         !host
             .contents()
             .iter()
-            .any(|(key, _)| key[0] == crate::keyspace::INDEX_ENTRIES)
+            .any(|(key, _)| key.starts_with(&crate::keyspace::index_prefix(id)))
     );
     host.check();
 }

@@ -52,7 +52,7 @@ fn check_format(host: &mut Host, command: &Command) {
 
 #[test]
 fn a_hashed_index_takes_no_arrays_and_knows_no_order() {
-    let mut host = Host::new();
+    let mut host = Host::new().clustered();
     let hashed = create_index(doc! { "a": "hashed", "b": 1 }, "a", doc! {});
     check_format(&mut host, &hashed);
     host.apply(&create_index(doc! { "b": 1 }, "b", doc! {}));
@@ -112,7 +112,7 @@ fn a_build_of_a_hashed_index_fails_at_an_array() {
 
 #[test]
 fn a_wildcard_index_follows_every_path_and_is_told_by_its_key() {
-    let mut host = Host::new();
+    let mut host = Host::new().clustered();
     let wildcard = create_index(doc! { "$**": 1 }, "w", doc! {});
     check_format(&mut host, &wildcard);
     let projection = doc! { "wildcardProjection": { "b": 0 } };
@@ -155,7 +155,7 @@ fn a_wildcard_index_follows_every_path_and_is_told_by_its_key() {
 
 #[test]
 fn a_collection_has_one_text_index_and_it_is_stored_as_mongodb_shows_it() {
-    let mut host = Host::new();
+    let mut host = Host::new().clustered();
     let text = create_index(
         doc! { "a": 1, "t": "text", "b": -1 },
         "t",

@@ -62,7 +62,7 @@ fn earlier_editions_reject_long_keys_with_their_full_length() {
 
 #[test]
 fn long_keys_are_unique_by_their_whole_value_and_maintained_by_every_edition() {
-    let mut host = Host::new();
+    let mut host = Host::new().clustered();
     host.apply(&create_index(doc! { "u": 1 }, "u", doc! { "unique": true }));
     host.apply(&create_index(doc! { "m": -1, "u": 1 }, "m", doc! {}));
     host.apply(&create_index(doc! { "$**": 1 }, "w", doc! {}));
@@ -130,7 +130,7 @@ fn repeating_a_long_value_in_many_keys_is_bounded() {
 
 #[test]
 fn only_a_collection_of_the_third_edition_collates_its_ids() {
-    for (edition, version) in [(Edition::Second, 1), (Edition::Third, 6)] {
+    for (edition, version) in [(Edition::Second, 1), (Edition::Third, 7)] {
         let mut host = Host::new();
         let options = raw(doc! { "collation": { "locale": "en", "strength": 2 } });
         host.apply_in(
@@ -167,7 +167,7 @@ fn a_text_index_keeps_the_stop_words_that_it_was_created_with() {
         (Edition::Second, 3, ["ought"].as_slice()),
         (Edition::Third, 6, &["just", "will"]),
     ] {
-        let mut host = Host::new();
+        let mut host = Host::new().clustered();
         let create = create_index(doc! { "t": "text" }, "t", doc! {});
         host.apply_in(edition, &create);
         assert!(!matches!(host.apply(&create), Reply::Failed(_)));

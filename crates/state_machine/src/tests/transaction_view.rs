@@ -124,7 +124,7 @@ fn check_scan(view: &dyn ReadableState, collection: u32, model: &Model, scan: &S
 }
 
 fn run(engine: Arc<dyn Engine>, before: &[Change], own: &[Vec<Change>], scans: &[Scan]) {
-    let mut host = Host::on(engine);
+    let mut host = Host::on(engine).clustered();
     let mut model = Model::new();
     host.one(insert(doc! { "_id": -1, "n": 0 }));
     model.insert(-1, 0);

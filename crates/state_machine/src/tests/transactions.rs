@@ -292,7 +292,7 @@ fn two_may_both_be_the_first_to_write_to_a_collection() {
     change(&mut transaction, places(), vec![insert(doc! { "_id": 1 })]);
     host.one(insert(doc! { "_id": 2 }));
     assert_eq!(commit(&mut host, &transaction), Reply::Committed);
-    assert_eq!(host.documents(), [doc! { "_id": 1 }, doc! { "_id": 2 }]);
+    assert_eq!(host.documents(), [doc! { "_id": 2 }, doc! { "_id": 1 }]);
     host.check();
 }
 
@@ -344,7 +344,7 @@ fn documents_may_exchange_values_that_only_one_may_have() {
     assert_eq!(commit(&mut host, &transaction), Reply::Committed);
     assert_eq!(
         host.documents(),
-        [doc! { "_id": 0, "u": 1 }, doc! { "_id": 1, "u": 2 }]
+        [doc! { "_id": 1, "u": 2 }, doc! { "_id": 0, "u": 1 }]
     );
     host.check();
 }
@@ -453,7 +453,7 @@ fn fields_that_count_up_give_no_number_twice() {
     let numbers: Vec<_> = numbers
         .map(|(id, n)| (id.expect("an id"), n.expect("a number")))
         .collect();
-    assert_eq!(numbers, [(1, 10), (2, 15), (4, 25), (5, 30), (6, 35)]);
+    assert_eq!(numbers, [(4, 25), (1, 10), (2, 15), (5, 30), (6, 35)]);
     host.check();
 }
 
@@ -482,7 +482,7 @@ fn a_transaction_that_brings_numbers_counts_on_behind_them() {
     assert_eq!(commit(&mut host, &transaction), Reply::Committed);
     let documents = host.documents();
     let numbers = documents.iter().map(|it| it.get("n").cloned());
-    let expected = [20.into(), 25_i64.into(), 30_i64.into(), 35_i64.into()];
+    let expected = [35_i64.into(), 20.into(), 25_i64.into(), 30_i64.into()];
     assert_eq!(numbers.collect::<Vec<_>>(), expected.map(Some::<Bson>));
 }
 

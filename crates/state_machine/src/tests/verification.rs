@@ -7,7 +7,7 @@ use super::host::{Host, create_index, insert, places};
 use crate::{IndexVerification, keyspace};
 
 fn host() -> Host {
-    let mut host = Host::new();
+    let mut host = Host::new().clustered();
     host.apply(&create_index(doc! { "a": 1 }, "a", doc! {}));
     host.apply(&create_index(doc! { "u": 1 }, "u", doc! { "unique": true }));
     for id in 0..20i32 {

@@ -183,7 +183,7 @@ fn an_index_that_lacks_an_entry_is_found_in_a_stopped_directory() {
     let sound = examine_directory_with(&OsDisk, &config.data_dir, &progress).expect("readable");
     assert_eq!(told.take(), [(0, 60), (60, 60)]);
     assert!(sound.damage.is_empty(), "{sound:?}");
-    let compared = "30 documents, 30 index entries";
+    let compared = "30 documents, 60 index entries";
     assert!(
         sound.lines.iter().any(|line| line.contains(compared)),
         "{sound:?}"

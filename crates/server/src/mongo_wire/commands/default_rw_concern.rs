@@ -4,11 +4,12 @@ use bson::raw::{RawBsonRef, RawDocument};
 use database::{Acknowledgement, ReadLevel, WriteConcern, values, wall_ms, write_path};
 use document::raw::DocumentWriter;
 use node::FEATURE_LEVEL_NON_VOTING;
+use state_machine::Namespace;
 
 use super::{Command, CommandFuture};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
-use crate::mongo_wire::concern_defaults::{self, Concerns, DefaultWriteConcern, ID, write_level};
+use crate::mongo_wire::concern_defaults::{Concerns, DefaultWriteConcern, ID, write_level};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::write_concern::Requirement;
 use crate::request::{Fields, Type, unknown_field, write_concern};
@@ -101,12 +102,7 @@ fn set<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let time = server.node.reader().clock().time;
         concerns.updated = Some((time, bson::DateTime::from_millis(wall_ms())));
         let operation = write_path::replacement(ID, concerns.to_document()?);
-        write_path::write_one(
-            &invocation.context,
-            concern_defaults::namespace(),
-            operation,
-        )
-        .await?;
+        write_path::write_one(&invocation.context, Namespace::settings(), operation).await?;
         answer(invocation, false).map(Into::into)
     })
 }

@@ -8,6 +8,7 @@ mod aggregate;
 mod apply_ops;
 mod build_info;
 mod bulk_write;
+mod cluster_parameters;
 mod coll_mod;
 mod collection_options;
 mod collection_stats;
@@ -174,6 +175,8 @@ pub(super) static COMMANDS: &[&Command] = &[
     &data_size::COMMAND,
     &db_hash::COMMAND,
     &db_stats::COMMAND,
+    &cluster_parameters::GET,
+    &cluster_parameters::SET,
     &default_rw_concern::GET,
     &default_rw_concern::SET,
     &drop::COMMAND,

@@ -103,6 +103,7 @@ const NAMES: &[&str] = &[
     "rotateCertificates",
     "serverStatus",
     "setAuthenticationRestriction",
+    "setClusterParameter",
     "setDefaultRWConcern",
     "setFeatureCompatibilityVersion",
     "setFreeMonitoring",

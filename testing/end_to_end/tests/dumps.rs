@@ -22,7 +22,8 @@ async fn fill(database: &Database) {
         doc! { "create": "with/blank and slash", "validator": { "n": { "$gte": 0_i64 } } },
         doc! { "create": "many", "viewOn": "people", "pipeline": [{ "$match": { "n": { "$gt": 5 } } }] },
         doc! { "create": "counted", "cstore": { "autoIncrement": { "field": "no" } } },
-        doc! { "insert": "counted", "documents": [{ "a": 1 }, { "a": 2 }] },
+        doc! { "insert": "counted", "documents": [{ "a": 1 }, { "a": 1 }] },
+        doc! { "createIndexes": "counted", "indexes": [{ "key": { "a": 1 }, "name": "a", "prepareUnique": true }] },
     ] {
         database.run_command(command).await.expect("done");
     }

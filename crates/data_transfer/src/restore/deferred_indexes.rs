@@ -1,4 +1,5 @@
-//! The indexes of a dump with an oplog, which are built when that has been applied.
+//! The indexes of a dump with an oplog, which are built when that has been applied, and those with
+//! `prepareUnique`.
 //!
 //! Until then documents are of different moments: two may have one unique key, and one may look expired
 //! whose life was prolonged since. What the oplog does to indexes is done to this list meanwhile.

@@ -205,20 +205,26 @@ fn restore(
         false => "",
     };
     access::take_over(&mut client, &filled, of_database, dump.drop)?;
-    if oplog.is_some() {
-        let mut indexes = DeferredIndexes::default();
-        for target in &plan.targets {
-            for index in &target.indexes {
-                indexes.add(&target.database, &target.collection, index.clone());
-            }
-        }
-        progress.say("applying the oplog");
-        restored.entries = oplog::replay(&mut client, entries, &mut indexes, progress)?;
-        if !dump.no_index_restore {
-            restored.refused_indexes = build(&mut client, &indexes, progress)?;
+    let mut indexes = DeferredIndexes::default();
+    for target in &plan.targets {
+        for index in target.indexes.iter().filter(|it| is_deferred(it, dump)) {
+            indexes.add(&target.database, &target.collection, index.clone());
         }
     }
+    if oplog.is_some() {
+        progress.say("applying the oplog");
+        restored.entries = oplog::replay(&mut client, entries, &mut indexes, progress)?;
+    }
+    if !dump.no_index_restore && indexes.iter().next().is_some() {
+        restored.refused_indexes = build(&mut client, &indexes, progress)?;
+    }
     Ok(restored)
+}
+
+/// Whether an index is built after the documents. One with `prepareUnique` would reject the
+/// duplicates that it is allowed to keep.
+fn is_deferred(index: &bson::Document, dump: &RestoreOptions) -> bool {
+    dump.oplog_replay || index.contains_key("prepareUnique")
 }
 
 /// Builds one index after the other; returns why those are missing that the server refuses.
@@ -295,12 +301,12 @@ fn make(client: &mut Client, target: &Target, dump: &RestoreOptions) -> Result<(
         }) if !target.is_view => {}
         Err(error) => return Err(failed(error)),
     }
-    if target.indexes.is_empty() || dump.oplog_replay {
-        return Ok(());
-    }
     let mut indexes = RawArrayBuf::new();
-    for index in &target.indexes {
+    for index in target.indexes.iter().filter(|it| !is_deferred(it, dump)) {
         indexes.push(raw(index)?);
+    }
+    if indexes.is_empty() {
+        return Ok(());
     }
     let command = rawdoc! { "createIndexes": &*target.collection, "indexes": indexes };
     client.run(&target.database, &command).map_err(failed)?;

@@ -65,7 +65,8 @@ pub(super) fn apply(
         .next()
         .expect("every stage of an update gives one document for one")?;
     let differs = |updated: &RawDocument| updated.as_bytes() != document.as_bytes();
-    let is_rewritten = edition >= Edition::Third && differs(&updated);
+    let is_already_empty = updated.is_empty() && elements(document).all(|it| it.name == "_id");
+    let is_rewritten = edition >= Edition::Third && differs(&updated) && !is_already_empty;
     let updated = keep_id(document, updated)?;
     validate::well_formed(&updated, validate::NESTING_MAX)?;
     Ok((is_rewritten || differs(&updated)).then_some(updated))

@@ -6,13 +6,8 @@ here=$(cd "$(dirname "$0")" && pwd)
 target=${CARGO_TARGET_DIR:-$(cd "$here/../../.." && pwd)/target}
 work=$target/differential
 
-if [ -z "${MONGOD:-}" ]; then
-  MONGOD=$work/mongodb/bin/mongod
-  if [ ! -x "$MONGOD" ]; then
-    command -v micromamba >/dev/null || { echo "install micromamba, or set MONGOD to MongoDB 8.0's mongod" >&2 && exit 2; }
-    micromamba create --yes --quiet --prefix "$work/mongodb" --channel conda-forge mongodb=8.0 >/dev/null
-  fi
-fi
+# shellcheck source=testing/end_to_end/differential/mongod.sh
+. "$here/mongod.sh"
 if [ -z "${PYTHON:-}" ]; then
   PYTHON=$work/venv/bin/python
   [ -x "$PYTHON" ] || python3 -m venv "$work/venv"

@@ -1,4 +1,4 @@
-"""Runs each application's scenario against mongod and cstore. Fails unless both runs succeed and print the same lines."""
+"""Runs each application's scenario against mongod and cstore. Fails on an error or an unintended difference."""
 
 import argparse
 import difflib
@@ -17,6 +17,11 @@ import servers
 
 _SCENARIO_SECONDS_MAX = 180
 _SAME = "same"
+# Lines where MongoDB's result is wrong, and the result that cstore must print instead.
+_CORRECTIONS = {
+    # `$nearSphere` on a `2d` index misses points beyond the antimeridian, which `$centerSphere` finds.
+    'withinMiles across the antimeridian ["Apia"]': 'withinMiles across the antimeridian ["Suva","Apia"]',
+}
 
 
 @dataclass(frozen=True)
@@ -75,9 +80,11 @@ def compare(name: str, mongod: servers.Server, cstore: servers.Server, work: Pat
         return "FAILED on mongod"
     if (actual := run_scenario(name, "cstore", cstore, work)) is None:
         return "FAILED on cstore"
-    if actual == expected:
-        return _SAME
-    changes = difflib.unified_diff(expected, actual, f"{name} on mongod", f"{name} on cstore", n=0, lineterm="")
+    corrected = [_CORRECTIONS.get(line, line) for line in expected]
+    if actual == corrected:
+        count = sum(line in _CORRECTIONS for line in expected)
+        return f"{_SAME}, except {count} intended" if count else _SAME
+    changes = difflib.unified_diff(corrected, actual, f"{name} on mongod", f"{name} on cstore", n=0, lineterm="")
     print(*changes, sep="\n", flush=True)
     return "DIFFERENT"
 
@@ -105,7 +112,7 @@ def main() -> int:
     print(f"\n{'Application':28}{'Version':10}Result")
     for name, result in results.items():
         print(f"{APPLICATIONS[name].package:28}{APPLICATIONS[name].version(work):10}{result}")
-    return 0 if all(result == _SAME for result in results.values()) else 1
+    return 0 if all(result.startswith(_SAME) for result in results.values()) else 1
 
 
 if __name__ == "__main__":

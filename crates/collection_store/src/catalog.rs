@@ -79,6 +79,20 @@ impl CollectionOptions {
         self
     }
 
+    /// Makes it a capped collection: an insert evicts the oldest documents once all together
+    /// exceed `bytes` of BSON, or their number exceeds `documents`.
+    pub fn capped(mut self, bytes: u64, documents: Option<u32>) -> Self {
+        // The server stores the narrowest type.
+        let number = |number: i64| i32::try_from(number).map_or(Bson::Int64(number), Bson::Int32);
+        self.0.insert("capped", true);
+        self.0
+            .insert("size", number(bytes.try_into().unwrap_or(i64::MAX)));
+        if let Some(documents) = documents {
+            self.0.insert("max", number(documents.into()));
+        }
+        self
+    }
+
     /// Records documents before and after each change, for [`Watch::images`](crate::Watch::images).
     pub fn change_images(mut self) -> Self {
         let enabled = doc! { "enabled": true };

@@ -66,6 +66,7 @@ mod instance;
 mod options;
 mod read;
 mod stack;
+mod tail;
 mod transaction;
 mod write;
 
@@ -81,5 +82,6 @@ pub use error::{Error, Result};
 pub use handle::Database;
 pub use options::Options;
 pub use read::Find;
+pub use tail::TailCursor;
 pub use transaction::{Isolation, Savepoint, Transaction};
 pub use write::{FindAndModify, Modification, Update, UpdateResult};

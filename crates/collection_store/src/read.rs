@@ -11,7 +11,7 @@ use state_machine::{ReadableState, Snapshot};
 
 use crate::encoding::{argument, array, deserialize, field};
 use crate::error::Translate;
-use crate::{Collection, Cursor, Error, Result};
+use crate::{Collection, Cursor, Error, Result, TailCursor};
 
 /// A query that has not run yet; see [`Collection::find`].
 #[derive(Debug)]
@@ -194,6 +194,12 @@ impl<T: DeserializeOwned> Find<T> {
     pub fn run(self) -> Result<Cursor<T>> {
         let (collection, request) = (self.collection, self.request?);
         collection.run(async |context| Ok(Cursor::new(&collection, open(context, request).await?)))
+    }
+
+    /// Follows a capped collection: returns the matching documents in insertion order, then waits
+    /// for new ones. Not valid with a sort or a limit, or in a transaction.
+    pub fn tail(self) -> Result<TailCursor<T>> {
+        TailCursor::open(&self.collection, self.request?)
     }
 
     /// Runs the query and collects all results.

@@ -202,6 +202,9 @@ impl OpenCursor {
         {
             self.pending = Some(PendingRow::Spooled(file));
         }
+        if let Source::Tail(tail) = &mut self.source {
+            tail.suspend();
+        }
         let mut footprint = self.footprint;
         footprint.other_bytes += self.control.suspend_scans();
         footprint.other_bytes += self.pending.as_ref().map_or(0, PendingRow::memory_bytes);
@@ -266,7 +269,11 @@ impl OpenCursor {
                 return Ok(true);
             }
             // A first row or a single batch can exceed its reservation. Streams have their own gate.
-            if !matches!(&self.source, Source::Tail(tail) if tail.awaits()) {
+            let is_gated = match &mut self.source {
+                Source::Tail(tail) => tail.awaits() && tail.gate().is_some(),
+                Source::Rows(_) | Source::Documents(_) => false,
+            };
+            if !is_gated {
                 large_rows::admit(bytes.saturating_sub(capacity.reserved_bytes()))?;
             }
             writer.push_document(&row);
@@ -325,6 +332,11 @@ impl OpenCursor {
     /// Whether the cursor is tailable.
     pub fn is_tail(&self) -> bool {
         matches!(self.source, Source::Tail(_))
+    }
+
+    /// Whether a batch may be given a time to wait.
+    pub fn accepts_await_time(&self) -> bool {
+        matches!(&self.source, Source::Tail(tail) if tail.accepts_await_time())
     }
 
     /// Whether its next batch may keep a thread busy.

@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod backups;
+pub mod capped;
 pub mod catalog;
 pub mod change_streams;
 pub mod cluster_time;

@@ -326,6 +326,11 @@ async fn replace(
     if snapshot.catalog().is_view(&target) {
         return Err(CommandError::NotOnView { namespace: target }.into());
     }
+    let existing = snapshot.collection(&target);
+    if existing.is_some_and(|collection| collection.cap().is_some()) {
+        let message = format!("namespace '{target}' is capped so it can't be used for $out");
+        return Err(Error::numbered(17152, message));
+    }
     let database = context.database;
     let name = format!("tmp.agg_out.{}", database.runtime.object_id());
     let temporary = Namespace::new(&*target.database, name);

@@ -31,7 +31,7 @@ use self::parts::Parts;
 use crate::runtime::ask;
 use crate::{
     Acknowledgement, Database, Error, ErrorKind, OperationContext, Resource, Runtime, WriteConcern,
-    cluster_time, read_point, transactions,
+    capped, cluster_time, read_point, transactions,
 };
 
 /// How long the outcome of a write is waited for after its time. A member that loses its majority
@@ -367,7 +367,7 @@ fn changes_catalog(command: &Command) -> bool {
 }
 
 /// Why a request is of no use any more of which nothing was proposed.
-fn ended_before(context: &OperationContext<'_>) -> Option<Error> {
+pub(crate) fn ended_before(context: &OperationContext<'_>) -> Option<Error> {
     let ended = match context.is_out_of_time() {
         true => ErrorKind::TimeLimit,
         false if context.caller.is_killed() => ErrorKind::Interrupted,
@@ -486,6 +486,7 @@ async fn run_steps(
     mut anything_applied: bool,
 ) -> Result<WriteOutcome, Error> {
     let database = context.database;
+    capped::reject_in_transaction(context, &mut planner).await?;
     let mut searching = false;
     let at_most_once = context.is_retryable;
     // Nothing of a transaction lasts before its end.

@@ -38,6 +38,7 @@ mod read_source;
 mod request;
 mod row;
 mod scan;
+mod tailable;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -61,4 +62,5 @@ pub use request::{
 };
 pub use row::Row;
 pub use state_machine::ReadableState;
-pub use usage::{IndexUsage, collection_scans, date_indexes};
+pub use tailable::{TailStep, TailableFind};
+pub use usage::{IndexUsage, collection_scans, date_indexes, tailable_scans};

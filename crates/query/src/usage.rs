@@ -11,6 +11,8 @@ pub struct IndexUsage {
     operations: AtomicU64,
     /// Of `_id_`, whose order is that of the documents: searches that went through all of them.
     collection_scans: AtomicU64,
+    /// Of `_id_`: tailable cursors, which `collection_scans` leaves out.
+    tailable_scans: AtomicU64,
     /// 0 until somebody who has a clock asks.
     since_ms: AtomicI64,
 }
@@ -63,6 +65,17 @@ pub fn collection_scans(collection: &CollectionEntry) -> u64 {
 pub(crate) fn count_collection_scan(collection: &CollectionEntry) {
     if let Some(id) = of_id(collection) {
         id.collection_scans.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// How many tailable cursors this member has opened on the collection since it started.
+pub fn tailable_scans(collection: &CollectionEntry) -> u64 {
+    of_id(collection).map_or(0, |id| id.tailable_scans.load(Ordering::Relaxed))
+}
+
+pub(crate) fn count_tailable_scan(collection: &CollectionEntry) {
+    if let Some(id) = of_id(collection) {
+        id.tailable_scans.fetch_add(1, Ordering::Relaxed);
     }
 }
 

@@ -539,7 +539,6 @@ pub(crate) fn says_nothing(value: RawBsonRef<'_>) -> bool {
 
 /// The feature that an option belongs to, where the option's own name does not say it.
 const FEATURES: &[(&str, &[&str])] = &[
-    ("capped collections", &["capped", "cappedSize", "cappedMax"]),
     (
         "time series collections",
         &["timeseries", "timeseriesBucketsMayHaveMixedSchemaData"],

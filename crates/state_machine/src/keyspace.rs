@@ -3,6 +3,7 @@
 //! | space | key after the first byte | value |
 //! |---|---|---|
 //! | `0x01` sequences | collection id, u32 BE | the next number of a field that counts up |
+//! | | collection id, u32 BE · `c` | see [`crate::CappedWindow`] |
 //! | | collection id, u32 BE · `r` | the next record id |
 //! | `0x02` catalog | collection id, u32 BE | the collection's record |
 //! | `0x03` documents | collection id, u32 BE · id part | the document, raw BSON |
@@ -275,6 +276,10 @@ pub(crate) fn sequence_key(collection_id: u32) -> Vec<u8> {
 
 pub(crate) fn next_record_id_key(collection_id: u32) -> Vec<u8> {
     [&prefix(KeySpace::Sequences, collection_id)[..], b"r"].concat()
+}
+
+pub(crate) fn capped_window_key(collection_id: u32) -> Vec<u8> {
+    [&prefix(KeySpace::Sequences, collection_id)[..], b"c"].concat()
 }
 
 pub(crate) fn counters_key(collection_id: u32) -> Vec<u8> {

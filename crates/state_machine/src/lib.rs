@@ -34,6 +34,7 @@ mod write_journal;
 
 pub use apply::ValidationWarning;
 pub use catalog::describe as describe_document;
+pub use catalog::{Cap, CappedWindow};
 pub use catalog::{
     Catalog, CollectionEntry, DefaultLayout, IdKey, IndexEntry, IndexKind, IndexState, Layout,
     Namespace, OWN_OPTIONS, Rules, Sequence, StoredDocument, Timestamps, ValidationLevel,

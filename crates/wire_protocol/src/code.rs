@@ -94,6 +94,7 @@ codes! {
     DocumentValidationFailure = 121,
     CommandFailed = 125,
     ReadConcernMajorityNotAvailableYet = 134,
+    CappedPositionLost = 136,
     ExceededMemoryLimit = 146,
     ViewDepthLimitExceeded = 165,
     CommandNotSupportedOnView = 166,

@@ -184,14 +184,17 @@ fn describe(
         target.options = metadata.options.clone();
         for refused in server::refused_options(&raw(&metadata.options)?) {
             target.options.remove(&refused.option);
-            unsupported.extend(Some(refused.reason).filter(|reason| !reason.is_empty()));
+            unsupported.push(refused.reason);
         }
     }
     if !target.is_view && target.dry_run().is_err() {
         // Add the options one at a time to find those with an unsupported value.
         for (name, value) in std::mem::take(&mut target.options) {
             target.options.insert(&name, value);
-            if let Err(error) = target.dry_run() {
+            // `capped` is valid only together with the `size` that follows it.
+            if name != "capped"
+                && let Err(error) = target.dry_run()
+            {
                 target.options.remove(&name);
                 unsupported.push(format!("the option {name}: {error}"));
             }

@@ -4,7 +4,7 @@ use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::difference::Difference;
 use document::raw::DocumentWriter;
-use state_machine::{Change, ChangeKind, ChangedEntry, Namespace};
+use state_machine::{Cap, Change, ChangeKind, ChangedEntry, Namespace};
 
 use super::chunk::FedEntry;
 use super::options::{Image, StreamOptions};
@@ -173,7 +173,7 @@ fn write_rest(
             event.string("nsType", if is_view { "view" } else { "collection" });
         }
         ChangeKind::Modify { options, before } => {
-            event.document("operationDescription", options);
+            event.document("operationDescription", &Cap::as_coll_mod(options, before));
             event.open_document("stateBeforeChange");
             event.document("collectionOptions", before);
             event.close();

@@ -38,6 +38,14 @@ pub trait Tail: Send {
     /// Whether a batch waits for the first row.
     fn awaits(&self) -> bool;
 
+    /// Whether a batch may be given a time to wait.
+    fn accepts_await_time(&self) -> bool {
+        true
+    }
+
+    /// Releases what an idle cursor must not hold, such as a snapshot.
+    fn suspend(&mut self) {}
+
     /// The client's limit on threads, if the next look may be expensive; see [`super::admit`].
     fn limiter(&self) -> Option<Limiter>;
 

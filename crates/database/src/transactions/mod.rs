@@ -11,6 +11,7 @@
 //! - `strict`: what makes them as if they had run one after the other.
 //! - `report`: what operators are told.
 
+mod collection_lock;
 mod ending;
 mod report;
 mod savepoint;
@@ -18,7 +19,7 @@ mod session_transaction;
 mod statement;
 mod strict;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -30,8 +31,10 @@ use crate::limits::{
     ENDED_TRANSACTION_KEPT, FEW_TRANSACTIONS, OPEN_TRANSACTIONS_MAX, RESERVED_TRANSACTIONS,
     TRANSACTION_LIFETIME,
 };
+use crate::write_path::HOLDER_PATIENCE;
 use crate::{ClientId, Database, Error, ErrorKind, OperationContext, Principal, Resource, Runtime};
 
+pub(crate) use collection_lock::CollectionLock;
 pub use ending::{abort, commit, commit_in_place};
 pub use report::{Client, Outcome, Progress, Times};
 pub use session_transaction::{SessionTransaction, Stage};
@@ -64,6 +67,8 @@ struct Table {
     by_session: HashMap<Vec<u8>, Arc<SessionTransaction>>,
     /// Those that are open.
     by_id: BTreeMap<TransactionId, Arc<SessionTransaction>>,
+    /// The ids of the [`CollectionLock`]s, which the node takes for transactions.
+    collection_locks: BTreeSet<TransactionId>,
 }
 
 impl Table {
@@ -185,8 +190,16 @@ impl Transactions {
         let found = self.table.lock().by_id.get(&id).cloned();
         match found {
             Some(open) => self.runtime.timeout(patience, open.ended()).await.is_ok(),
+            None if self.is_collection_lock(id) => {
+                self.runtime.sleep(patience.min(HOLDER_PATIENCE)).await;
+                !self.is_collection_lock(id)
+            }
             None => true,
         }
+    }
+
+    fn is_collection_lock(&self, id: TransactionId) -> bool {
+        self.table.lock().collection_locks.contains(&id)
     }
 }
 

@@ -250,7 +250,10 @@ impl Drop for EndUnlessKept<'_> {
     }
 }
 
-async fn start(database: &Database, id: TransactionId) -> Result<TransactionStart, Error> {
+pub(super) async fn start(
+    database: &Database,
+    id: TransactionId,
+) -> Result<TransactionStart, Error> {
     let start = ask(|done| database.node.begin_transaction(id, done));
     match start.await.unwrap_or(Err(ReadError::Stopping)) {
         Ok(start) => Ok(start),

@@ -306,7 +306,11 @@ fn documents_of(
 ) -> RangeScan {
     let prefix = keyspace::documents_prefix(collection_id);
     let end = crate::planner::bounds::end_of(&prefix);
-    RangeScan::new(state, prefix.to_vec(), end, direction)
+    // The engine reports a fault to its host, and the prefix is a correct start in any case.
+    let collection = state.catalog().collection_by_id(collection_id);
+    let start = collection.and_then(|it| it.scan_start(|key| state.get_key(key)).ok());
+    let start = start.unwrap_or_else(|| prefix.to_vec());
+    RangeScan::new(state, start, end, direction)
 }
 
 impl Iterator for Scan {

@@ -342,6 +342,11 @@ impl WritePlanner {
         Ok(())
     }
 
+    /// Whether it is a `delete` command.
+    pub fn only_deletes(&self) -> bool {
+        self.work.iter().all(Work::is_plain_delete)
+    }
+
     /// Ends the write early: open statements fail with `error`, of an ordered write only the first.
     /// For a write of which a part is done, so that the outcome tells which.
     pub fn give_up(&mut self, error: &CommandError) {

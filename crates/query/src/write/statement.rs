@@ -41,6 +41,12 @@ impl Work {
         }
     }
 
+    /// Whether this is a delete that returns no document.
+    pub(super) fn is_plain_delete(&self) -> bool {
+        matches!(self, Work::Change(change)
+            if matches!(change.action, Action::Delete) && change.image == Image::None)
+    }
+
     /// Whether this is an update with values of its own for its pipeline.
     pub(super) fn has_constants(&self) -> bool {
         matches!(self, Work::Change(change) if !change.constants.is_empty())

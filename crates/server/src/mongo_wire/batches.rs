@@ -181,6 +181,12 @@ pub(crate) async fn next(
         .database
         .cursors
         .take(id, &namespace.to_string())?;
+    let await_ms = invocation.request.options.await_ms;
+    if await_ms.is_some_and(|ms| ms > 0) && !cursor.accepts_await_time() {
+        cursor.give_back();
+        let message = "cannot set maxTimeMS on getMore command for a non-awaitData cursor";
+        return Err(Failure::bad_value(message));
+    }
     if let Some(fail_points) = &invocation.server.fail_points {
         fail_points.meet_batch()?;
     }

@@ -23,6 +23,7 @@ mod read_point;
 mod server;
 mod session;
 mod system_version;
+mod tailable;
 mod transactions;
 mod write_concern;
 

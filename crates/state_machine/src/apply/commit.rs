@@ -92,6 +92,10 @@ impl Loader {
     fn load(&mut self, overlay: &mut Overlay<'_>, position: usize) -> Result<Option<Loaded>, Stop> {
         if let Some(changes) = self.collections.get_mut(position).and_then(Option::take) {
             let collection = find(overlay, &changes.namespace, changes.collection)?;
+            // A statement that restarted on a newer snapshot may have missed the rejection.
+            if collection.cap().is_some() && !changes.documents.is_empty() {
+                return Err(conflict(&collection.namespace));
+            }
             let first = self.documents.len();
             let mut deleted = BTreeSet::new();
             for change in changes.documents {

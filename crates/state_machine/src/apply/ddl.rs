@@ -8,6 +8,7 @@ use document::Edition;
 
 use super::Stop;
 use super::overlay::Overlay;
+use crate::catalog::Cap;
 use crate::catalog::{
     CollectionEntry, DefaultLayout, IndexEntry, IndexRequest, IndexState, Layout, Namespace, Rules,
     describe, new_collection, option_versions, parse_index_spec, validate_namespace,
@@ -72,6 +73,9 @@ fn put_new(
 
 /// Whether a new collection keeps insertion order. Users, roles and settings are listed by name.
 fn gets_record_ids(overlay: &Overlay<'_>, collection: &CollectionEntry) -> Result<bool, Stop> {
+    if Cap::of_options(&collection.options).is_some() {
+        return Ok(true);
+    }
     let namespace = &collection.namespace;
     if namespace.is_about_access()
         || namespace.is_about_settings()
@@ -89,6 +93,9 @@ pub(super) fn create_collection(
     options: RawDocumentBuf,
 ) -> Result<CatalogReply, Stop> {
     check_options(overlay, &options)?;
+    if overlay.edition >= Edition::Third {
+        Cap::check_options(&options)?;
+    }
     if let Some(existing) = overlay.collection(&namespace) {
         // As MongoDB: asking again for what is there is not an error.
         return if existing.options == options {
@@ -137,6 +144,9 @@ pub(super) fn modify_collection(
     let before = collection.options.clone();
     if !changes.is_empty() {
         let options = merged(&collection.options, changes)?;
+        if overlay.edition >= Edition::Third {
+            Cap::check_change(&collection, changes, &options)?;
+        }
         let view = Rules::of(&options).view;
         if view.is_some() != collection.is_view() {
             return Err(CommandError::InvalidOptions {

@@ -8,6 +8,7 @@ use document::collation::collated;
 use document::path::{Path, each_index_tuple};
 use document::{DocumentError, Edition, key_encoding};
 
+use super::capped;
 use super::index_keys::{self, NewKeys};
 use super::overlay::Overlay;
 use super::{OrFault, Stop, record_ids};
@@ -82,9 +83,10 @@ pub(super) fn insert(
     }
     let record_id = record_ids::next_record_id(collection.id, |key| overlay.get(key)).or_fault()?;
     let key = keyspace::record_key(collection.id, record_id);
+    let bytes = document.len();
     insert_at(overlay, collection, Some(key), document)?;
     record_ids::consume(overlay, collection.id, record_id);
-    Ok(())
+    capped::evict(overlay, collection, bytes)
 }
 
 /// Inserts a document under a key that is free; `None` for that of its `_id`.
@@ -109,6 +111,7 @@ pub(super) fn insert_at(
     }
     overlay.budget.charge_documents(document.len());
     overlay.count(collection.id, 1, document.len() as i64);
+    capped::count_write(overlay, collection, 1, document.len() as i64)?;
     let write = DocumentWrite::Insert(raw);
     overlay.changes.written(collection, &key, write);
     overlay.put(key, document);
@@ -139,6 +142,7 @@ pub(super) fn replace(
         .charge_documents(old.as_bytes().len() + new.len());
     let grown = new.len() as i64 - old.as_bytes().len() as i64;
     overlay.count(collection.id, 0, grown);
+    capped::count_write(overlay, collection, 0, grown)?;
     let write = DocumentWrite::Update(old, raw, form);
     overlay.changes.written(collection, key, write);
     overlay.put(key.to_vec(), new);
@@ -159,6 +163,7 @@ pub(super) fn remove(
     }
     overlay.budget.charge_documents(old.as_bytes().len());
     overlay.count(collection.id, -1, -(old.as_bytes().len() as i64));
+    capped::count_removal(overlay, collection, key, old.as_bytes().len())?;
     let write = DocumentWrite::Delete(old);
     overlay.changes.written(collection, key, write);
     overlay.delete(key.to_vec());

@@ -5,6 +5,7 @@
 //! Total: whatever a command holds, the outcome is a reply; only this machine's storage can fail.
 
 mod budget;
+mod capped;
 mod claim;
 mod commit;
 mod commit_events;

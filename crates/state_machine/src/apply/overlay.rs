@@ -117,6 +117,24 @@ impl<'a> Overlay<'a> {
         self.below.range(from, to)
     }
 
+    /// The first key and value between the bounds, with this command's own writes.
+    pub(super) fn first_in(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> Result<Option<(Vec<u8>, Slice)>, StorageFault> {
+        let mut own = self.writes.range::<[u8], _>((from, to));
+        let own = own.find_map(|(key, value)| Some((key, value.as_deref()?)));
+        let to = own.map_or(to, |(key, _)| Bound::Excluded(key));
+        for entry in self.below.range(from, to) {
+            let (key, value) = entry?;
+            if !self.writes.contains_key(&key[..]) {
+                return Ok(Some((key.to_vec(), value)));
+            }
+        }
+        Ok(own.map(|(key, value)| (key.clone(), Slice::from(value))))
+    }
+
     pub(super) fn is_isolated(&self) -> bool {
         self.below.is_isolated()
     }
@@ -178,6 +196,9 @@ impl<'a> Overlay<'a> {
         self.delete(keyspace::catalog_key(collection.id));
         if collection.rules.sequence.is_some() {
             self.delete(keyspace::sequence_key(collection.id));
+        }
+        if collection.cap().is_some() {
+            self.delete(keyspace::capped_window_key(collection.id));
         }
         self.mark_dropped(DroppedSpace::Collection(collection.id));
         if collection.has_write_journal {

@@ -8,6 +8,7 @@
 //! that was created with a default collation in the third edition.
 
 mod attachment;
+mod capped;
 mod change;
 mod collation;
 mod counters;
@@ -40,6 +41,7 @@ use document::{Collation, Edition};
 use parking_lot::Mutex;
 
 pub use attachment::Attachment;
+pub use capped::{Cap, CappedWindow};
 pub use default_layout::DefaultLayout;
 pub use expiry::parse_seconds as parse_expire_after_seconds;
 pub use kind::IndexKind;

@@ -23,7 +23,13 @@ const ORIGINAL: OptionVersions = OptionVersions {
     record: 1,
 };
 
+const CAPPED: OptionVersions = OptionVersions {
+    command: 6,
+    record: super::record::VERSION_OF_LAYOUTS,
+};
+
 const OPTIONS: &[(&str, OptionVersions)] = &[
+    ("capped", CAPPED),
     ("changeStreamPreAndPostImages", ORIGINAL),
     ("clusteredIndex", ORIGINAL),
     ("collation", ORIGINAL),
@@ -32,7 +38,9 @@ const OPTIONS: &[(&str, OptionVersions)] = &[
     ("cstore.required", ORIGINAL),
     ("cstore.timestamps", ORIGINAL),
     ("indexOptionDefaults", ORIGINAL),
+    ("max", CAPPED),
     ("pipeline", ORIGINAL),
+    ("size", CAPPED),
     ("storageEngine", ORIGINAL),
     ("validationAction", ORIGINAL),
     ("validationLevel", ORIGINAL),

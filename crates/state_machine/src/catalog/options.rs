@@ -74,6 +74,8 @@ pub struct Rules {
     pub required: Vec<String>,
     /// Those who watch can be told documents as they were before and after a change.
     pub keeps_images: bool,
+    /// See [`super::CollectionEntry::cap`].
+    pub(super) cap: Option<super::Cap>,
 }
 
 impl Rules {
@@ -83,6 +85,7 @@ impl Rules {
             validator: validator(options),
             view: view(options),
             keeps_images: keeps_images(options),
+            cap: super::Cap::of_options(options),
             ..Rules::default()
         };
         if let Ok(Some(RawBsonRef::Document(own))) = options.get(OWN_OPTIONS) {

@@ -6,7 +6,7 @@ use bson::RawDocument;
 use storage_engine::StorageFault;
 
 use super::{ScanProgress, Snapshot, places};
-use crate::catalog::{CollectionEntry, IndexEntry, Namespace, damaged};
+use crate::catalog::{CappedWindow, CollectionEntry, IndexEntry, Namespace, damaged};
 use crate::keyspace;
 
 /// What [`Snapshot::verify_indexes`] found.
@@ -28,6 +28,8 @@ pub struct IndexVerification {
     pub superfluous: BTreeMap<String, u64>,
     /// Indexes that lack the multikey flag they need.
     pub not_multikey: Vec<String>,
+    /// Whether the stored count, size or head of a capped collection contradicts its documents.
+    pub is_cap_miscounted: bool,
     /// Where it is wrong: the first few places of each kind and index, as sentences.
     pub places: Vec<String>,
 }
@@ -43,6 +45,7 @@ impl IndexVerification {
     /// Whether every index agrees with the documents.
     pub fn is_sound(&self) -> bool {
         self.misfiled == 0
+            && !self.is_cap_miscounted
             && self.missing.is_empty()
             && self.superfluous.is_empty()
             && self.not_multikey.is_empty()
@@ -69,6 +72,9 @@ impl IndexVerification {
             errors.push(format!(
                 "index '{index}' contains array values but is not marked multikey"
             ));
+        }
+        if self.is_cap_miscounted {
+            errors.push("the capped collection's stored size does not match its documents".into());
         }
         errors.extend(self.places.iter().cloned());
         errors
@@ -114,6 +120,13 @@ impl Snapshot {
                 self.verify_documents(collection, &mut found, &mut ScanProgress::default())?;
             }
             self.verify_index(collection, index, &mut found, progress)?;
+        }
+        if collection.cap().is_some() {
+            let window = CappedWindow::read(collection.id, |key| self.get_key(key))?;
+            let first = self.scan(collection.id).next().transpose()?;
+            let first = first.and_then(|(key, _)| keyspace::record_id(&key));
+            found.is_cap_miscounted = first.is_some_and(|first| first < window.head)
+                || (window.documents, window.bytes) != (found.documents, found.bytes);
         }
         Ok(Some(found))
     }

@@ -62,8 +62,13 @@ impl ReadSet {
         // A lookup in the `_id` map reads a single document.
         let has_looked_up =
             |id| Some(id) != collection.id_map() && self.looked_up_in(id).next().is_some();
-        self.ranges
-            .touch(&keyspace::documents_prefix(collection.id))
+        // An insert does not name the documents that it evicts.
+        let may_be_evicted =
+            collection.cap().is_some() && self.documents.iter().any(|(id, _)| *id == collection.id);
+        may_be_evicted
+            || self
+                .ranges
+                .touch(&keyspace::documents_prefix(collection.id))
             || collection
                 .index_ids()
                 .any(|id| self.ranges.touch(&keyspace::index_prefix(id)) || has_looked_up(id))

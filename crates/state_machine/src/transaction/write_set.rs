@@ -196,12 +196,12 @@ impl WriteSet {
     }
 
     /// The hash of a collection's name and options.
-    pub(super) fn collection(namespace: &Namespace) -> u64 {
+    pub fn collection(namespace: &Namespace) -> u64 {
         Hashes::of(namespace).collection()
     }
 
     /// What stands for all that is in a collection.
-    pub(super) fn place(namespace: &Namespace) -> u64 {
+    pub fn place(namespace: &Namespace) -> u64 {
         Hashes::of(namespace).place()
     }
 }

@@ -10,7 +10,7 @@ use state_machine::{
 
 use super::collection_options::{self, IMAGES};
 use super::view_definition::ViewDefinition;
-use super::{Command, Prepared};
+use super::{Command, Prepared, capped};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -27,12 +27,12 @@ pub(super) static COMMAND: Command = Command {
             "viewOn",
             "pipeline",
             "index",
+            "cappedSize",
+            "cappedMax",
             IMAGES,
             OWN_OPTIONS,
         ],
         refused: &[
-            "cappedSize",
-            "cappedMax",
             "expireAfterSeconds",
             "timeseries",
             "timeseriesBucketsMayHaveMixedSchemaData",
@@ -73,13 +73,12 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             Some(index) => Some(read_index(index, &snapshot, &namespace)?),
             None => None,
         };
+        let collection = snapshot.collection(&namespace);
+        let mut changes = collection_options::read(request, view, &snapshot, collection)?;
+        let limits = capped::limits(request, "cappedSize", "cappedMax")?;
+        capped::append_all(&mut changes, &limits)?;
         let command = Replicated::ModifyCollection {
-            changes: collection_options::read(
-                request,
-                view,
-                &snapshot,
-                snapshot.collection(&namespace),
-            )?,
+            changes,
             index: index.clone(),
             namespace,
         };

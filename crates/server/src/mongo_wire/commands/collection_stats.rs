@@ -99,8 +99,8 @@ pub(super) async fn row(
         let scans = i64::try_from(query::collection_scans(collection)).unwrap_or(i64::MAX);
         fields.open_document("queryExecStats");
         fields.open_document("collectionScans");
-        fields.i64("total", scans);
-        // There are no tailable cursors.
+        let tailable = query::tailable_scans(collection);
+        fields.i64("total", scans.saturating_add_unsigned(tailable));
         fields.i64("nonTailable", scans);
         fields.close();
         fields.close();
@@ -122,7 +122,12 @@ fn write_storage(
         write_count(fields, "avgObjSize", average);
     }
     write_count(fields, "storageSize", size);
-    fields.bool("capped", false);
+    let cap = snapshot.collection(namespace).and_then(|it| it.cap());
+    fields.bool("capped", cap.is_some());
+    if let Some(cap) = cap {
+        write_count(fields, "max", cap.documents.unwrap_or(0));
+        write_count(fields, "maxSize", cap.bytes / scale);
+    }
     let (names, sizes) = match snapshot.collection(namespace) {
         Some(collection) => (
             &collection.indexes[..],

@@ -13,7 +13,7 @@ use super::collection_options::{self, IMAGES};
 use super::foreign_collation::{adopted, adopted_index};
 use super::storage_options::{self, CLUSTERED_INDEX};
 use super::view_definition::ViewDefinition;
-use super::{Command, Prepared};
+use super::{Command, Prepared, capped};
 use crate::command_entry::{Access, InTransaction};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -37,7 +37,6 @@ pub(super) static COMMAND: Command = Command {
             CLUSTERED_INDEX,
             "storageEngine",
             "indexOptionDefaults",
-            // These describe capped collections, which are refused, save for profiles.
             "capped",
             "size",
             "max",
@@ -103,8 +102,9 @@ pub(super) fn plan(
     view: Option<ViewDefinition<'_>>,
     snapshot: &Snapshot,
 ) -> Result<Replicated, Failure> {
-    refuse_capped(request)?;
-    let mut options = collection_options::read(request, view, snapshot, None)?;
+    let mut options = capped::create_options(request)?;
+    let shared = collection_options::read(request, view, snapshot, None)?;
+    capped::append_all(&mut options, &shared)?;
     let collation = match request.document("collation")? {
         Some(given) if !given.is_empty() => Collation::parse(&adopted(given)?)?,
         _ => None,
@@ -119,25 +119,6 @@ pub(super) fn plan(
         add_default(&mut options, cstr!("validationAction"), "error")?;
     }
     Ok(Replicated::CreateCollection { namespace, options })
-}
-
-fn refuse_capped(request: &Request<'_>) -> Result<(), Failure> {
-    if request.boolean("capped")? {
-        return Err(Failure::not_supported(
-            "option 'capped' of 'create' (capped collections)",
-        ));
-    }
-    for option in ["size", "max"] {
-        if request.field(option)?.is_some() {
-            return Err(Failure::new(
-                Code::InvalidOptions,
-                format!(
-                    "'{option}' needs 'capped: true', and capped collections are not supported"
-                ),
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// Refuses options that contradict each other or the collection.
@@ -226,17 +207,10 @@ pub fn refused_options(options: &RawDocument) -> Vec<RefusedOption> {
         .fields
         .as_ref()
         .expect("the command states its fields");
-    let is_capped = options.get_bool("capped").unwrap_or(false);
     let mut refused = Vec::new();
     for (name, value) in options.iter().flatten() {
         let name = name.as_str();
         let reason = match name {
-            // Said of the cap itself.
-            "size" | "max" if is_capped => String::new(),
-            "capped" if is_capped => {
-                "it is capped, and would grow without limit on this server".to_owned()
-            }
-            "capped" => continue,
             "timeseries" => "it is a time series".to_owned(),
             "validator" => match value.as_document().map(check_validator) {
                 Some(Ok(())) => continue,

@@ -61,6 +61,7 @@ fn write_hashes(
     fields: &mut DocumentWriter,
 ) -> Result<(), Failure> {
     let mut uuids = DocumentWriter::new();
+    let mut capped = Vec::new();
     fields.open_document("collections");
     for collection in snapshot.catalog().collections_of(database) {
         let name = collection.namespace.collection.as_str();
@@ -70,10 +71,14 @@ fn write_hashes(
         if let Some(hash) = snapshot.collection_hash(&collection.namespace)? {
             fields.string(name, &hex(&hash));
             uuids.uuid(name, &collection.uuid);
+            capped.extend(collection.cap().map(|_| name));
         }
     }
     fields.close();
     fields.open_array("capped");
+    for name in capped {
+        fields.push_string(name);
+    }
     fields.close();
     fields.document("uuids", &uuids.finish());
     Ok(())

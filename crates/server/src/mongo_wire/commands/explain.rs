@@ -81,6 +81,9 @@ fn explained(
             let mut find = find::parse(&request)?.0;
             find.context =
                 crate::mongo_wire::query_options::spilling(server, &request, find.context)?;
+            if crate::mongo_wire::tailable::is_requested(&request)? {
+                find.make_tailable(&server.node.reader().snapshot())?;
+            }
             read(ExplainedCommand::Find(find))
         }
         "aggregate" => aggregate::explained(server, &request),

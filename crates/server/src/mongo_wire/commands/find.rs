@@ -8,7 +8,7 @@ use crate::command_entry::{Access, Class, InTransaction, Threads};
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::query_options::{context, hint, spilling};
-use crate::mongo_wire::{batches, oplog, read_point, system_version};
+use crate::mongo_wire::{batches, oplog, read_point, system_version, tailable};
 use crate::request::{Fields, Request, Type};
 use crate::security::{Needs, actions};
 
@@ -70,8 +70,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if oplog::is_meant(&invocation.request) {
             return oplog::find(invocation, request, shape).await;
         }
-        oplog::refuse_tailable(&invocation.request)?;
-        if system_version::is_meant(&request.namespace) {
+        let is_tailable = tailable::is_requested(&invocation.request)?;
+        if system_version::is_meant(&request.namespace) && !is_tailable {
             let snapshot = read_point::snapshot(invocation).await?;
             let found = system_version::find(&snapshot, &request.filter)?;
             return batches::of_documents(invocation, system_version::NAME, found);
@@ -79,6 +79,9 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         request.context = spilling(invocation.server, &invocation.request, request.context)?;
         let view = read_point::view(invocation).await?;
         shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);
+        if is_tailable {
+            return tailable::find(invocation, &*view, request, shape);
+        }
         // Fetching one document by its key is quick; everything else may scan or sort.
         shape.may_be_long = !request.is_point_read(&*view);
         batches::first(invocation, shape, request.namespace.clone(), |interrupt| {

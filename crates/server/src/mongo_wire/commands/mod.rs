@@ -8,6 +8,7 @@ mod aggregate;
 mod apply_ops;
 mod build_info;
 mod bulk_write;
+mod capped;
 mod coll_mod;
 mod collection_options;
 mod collection_stats;
@@ -152,6 +153,8 @@ pub(super) static COMMANDS: &[&Command] = &[
     &apply_ops::COMMAND,
     &build_info::COMMAND,
     &bulk_write::COMMAND,
+    &capped::CLONE,
+    &capped::CONVERT,
     &coll_mod::COMMAND,
     &collection_stats::COMMAND,
     &compact::COMMAND,

@@ -9,7 +9,7 @@ use bson::{RawDocumentBuf, Timestamp};
 use database::Error;
 use database::change_streams::FedEntry;
 use document::raw::DocumentWriter;
-use state_machine::{Change, ChangeKind, is_wall_time, timestamp_of};
+use state_machine::{Cap, Change, ChangeKind, is_wall_time, timestamp_of};
 
 use super::difference;
 use crate::limits::DOCUMENT_BYTES_MAX;
@@ -285,9 +285,9 @@ fn write_command(
             entry.string("create", collection);
             write_fields(entry, options)?;
         }
-        ChangeKind::Modify { options, .. } => {
+        ChangeKind::Modify { options, before } => {
             entry.string("collMod", collection);
-            write_fields(entry, options)?;
+            write_fields(entry, &Cap::as_coll_mod(options, before))?;
         }
         ChangeKind::Drop => entry.string("drop", collection),
         ChangeKind::DropDatabase => entry.i32("dropDatabase", 1),

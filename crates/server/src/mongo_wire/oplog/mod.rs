@@ -185,14 +185,3 @@ pub(crate) fn refuse_writing(namespace: &Namespace) -> Result<(), Failure> {
         false => Ok(()),
     }
 }
-
-/// What other collections answer to a tailable cursor.
-pub(crate) fn refuse_tailable(request: &Request<'_>) -> Result<(), Failure> {
-    match request.boolean("tailable")? || request.boolean("awaitData")? {
-        true => Err(Failure::new(
-            Code::BadValue,
-            "error processing query: tailable cursor requested on non capped collection (only local.oplog.rs supports tailable cursors)",
-        )),
-        false => Ok(()),
-    }
-}

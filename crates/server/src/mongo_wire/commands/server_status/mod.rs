@@ -127,7 +127,11 @@ fn write_catalog(source: &Source<'_>, fields: &mut DocumentWriter) {
         counted.count() as u64
     };
     write_count(fields, "collections", count(false, false));
-    write_count(fields, "capped", 0);
+    let capped = snapshot.catalog().collections().filter(|collection| {
+        let database = collection.namespace.database.as_str();
+        collection.cap().is_some() && !INTERNAL_DATABASES.contains(&database)
+    });
+    write_count(fields, "capped", capped.count() as u64);
     write_count(fields, "timeseries", 0);
     write_count(fields, "views", count(true, false));
     write_count(fields, "internalCollections", count(false, true));

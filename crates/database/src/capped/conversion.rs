@@ -1,0 +1,271 @@
+//! `cloneCollectionAsCapped` and `convertToCapped`.
+//!
+//! Both copy the newest documents that fit into a temporary collection, in bounded entries, and
+//! then rename it. A conversion locks its source from before the snapshot until the rename has its
+//! place in the log, so writes wait and none is lost. A failure leaves the source untouched; after
+//! a failover, the collection `tmp.capped.…` remains and can be dropped.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bson::raw::cstr;
+use bson::{RawBson, RawDocumentBuf};
+use state_machine::catalog::validate_namespace;
+use state_machine::{
+    Cap, CollectionEntry, Command, CommandError, EntryScan, Namespace, Operation, Reply, Snapshot,
+    Statement, StatementResult, WriteCommand, WriteTerms, keyspace,
+};
+
+use crate::transactions::CollectionLock;
+use crate::{Database, Error, ErrorKind, OperationContext, catalog, read_point, write_path};
+
+/// The limits of one entry of the copy.
+const BATCH_DOCUMENTS_MAX: usize = 1_000;
+const BATCH_BYTES_MAX: usize = 4 << 20;
+/// MongoDB's error for a collection that changed during the operation.
+const CONFLICTING_OPERATION: i32 = 117;
+
+/// Creates `target` as a capped copy of `source`, without its secondary indexes. `size` comes from
+/// [`Cap::size_option`].
+pub async fn clone_as_capped(
+    context: &OperationContext<'_>,
+    source: &Namespace,
+    target: Namespace,
+    size: RawBson,
+) -> Result<(), Error> {
+    let snapshot = read_point::leader_snapshot(context.database).await?;
+    let source = find_source(&snapshot, source)?;
+    validate_namespace(&target)?;
+    if snapshot.collection(&target).is_some() {
+        return Err(CommandError::NamespaceExists { namespace: target }.into());
+    }
+    let copy = TemporaryCopy::make(context, &snapshot, &source, size).await?;
+    copy.check_intact(&context.database.node.reader().snapshot())?;
+    catalog::change(context, &copy.rename(target, false)).await?;
+    copy.keep();
+    Ok(())
+}
+
+/// Replaces a collection by such a copy.
+pub async fn convert_to_capped(
+    context: &OperationContext<'_>,
+    namespace: &Namespace,
+    size: RawBson,
+) -> Result<(), Error> {
+    if namespace.is_about_access() {
+        return Err(ErrorKind::AccessCollection.into());
+    }
+    let lock = CollectionLock::acquire(context, namespace).await?;
+    let snapshot = context.database.node.reader().snapshot();
+    let source = find_source(&snapshot, namespace)?;
+    let copy = TemporaryCopy::make(context, &snapshot, &source, size).await?;
+    drop(snapshot);
+    let check = |now: &Snapshot| {
+        check_unchanged(&source, now)?;
+        copy.check_intact(now)
+    };
+    let rename = copy.rename(namespace.clone(), true);
+    let names = [namespace, &copy.namespace];
+    catalog::catalog_reply(lock.release_with(&rename, &names, check).await?)?;
+    context.write.note_proposed();
+    copy.keep();
+    Ok(())
+}
+
+fn find_source(snapshot: &Snapshot, namespace: &Namespace) -> Result<Arc<CollectionEntry>, Error> {
+    let namespace = namespace.clone();
+    let error = match snapshot.collection(&namespace) {
+        None => CommandError::NamespaceNotFound { namespace },
+        Some(view) if view.is_view() => CommandError::NotOnView { namespace },
+        // The copy would get new timestamps, and could repeat numbers.
+        Some(it) if it.rules.sequence.is_some() || it.rules.timestamps.is_some() => {
+            let what = "capping a collection with cstore.autoIncrement or cstore.timestamps";
+            CommandError::NotSupported { what: what.into() }
+        }
+        Some(collection) => return Ok(Arc::clone(collection)),
+    };
+    Err(error.into())
+}
+
+fn check_unchanged(collection: &CollectionEntry, now: &Snapshot) -> Result<(), Error> {
+    let namespace = &collection.namespace;
+    match now.collection(namespace) {
+        Some(now) if now.id == collection.id && now.options == collection.options => Ok(()),
+        _ => Err(changed(namespace)),
+    }
+}
+
+fn changed(namespace: &Namespace) -> Error {
+    let message = format!("{namespace} was dropped, renamed or modified during the copy");
+    Error::numbered(CONFLICTING_OPERATION, message)
+}
+
+/// A capped copy under a temporary name. It is dropped unless it is kept, also if the operation is
+/// cancelled.
+struct TemporaryCopy {
+    /// `None` once it is kept.
+    database: Option<Arc<Database>>,
+    namespace: Namespace,
+    created: Option<Arc<CollectionEntry>>,
+}
+
+impl TemporaryCopy {
+    async fn make(
+        context: &OperationContext<'_>,
+        snapshot: &Snapshot,
+        source: &CollectionEntry,
+        size: RawBson,
+    ) -> Result<TemporaryCopy, Error> {
+        let (database, runtime) = (context.database, &context.database.runtime);
+        let name = format!("tmp.capped.{}", runtime.object_id());
+        let mut copy = TemporaryCopy {
+            database: Some(Arc::clone(database)),
+            namespace: Namespace::new(&*source.namespace.database, name),
+            created: None,
+        };
+        let create = Command::CreateCollection {
+            namespace: copy.namespace.clone(),
+            options: capped_options(source, size)?,
+        };
+        catalog::change(context, &create).await?;
+        let now = database.node.reader().snapshot();
+        copy.created = now.collection(&copy.namespace).cloned();
+        drop(now);
+        let cap = copy.created.as_ref().and_then(|it| it.cap());
+        let cap = cap.ok_or_else(|| changed(&copy.namespace))?;
+        let mut documents = runtime.blocking(true, || newest(context, snapshot, source, cap))?;
+        loop {
+            let batch = runtime.blocking(true, || next_batch(&mut documents))?;
+            if batch.is_empty() {
+                return Ok(copy);
+            }
+            copy.insert(context, batch).await?;
+        }
+    }
+
+    async fn insert(
+        &self,
+        context: &OperationContext<'_>,
+        statements: Vec<Statement>,
+    ) -> Result<(), Error> {
+        let mut command = Command::Write(WriteCommand {
+            namespace: self.namespace.clone(),
+            session: None,
+            ordered: true,
+            now_ms: context.database.runtime.wall_ms(),
+            terms: WriteTerms {
+                bypass_validation: true,
+                ..WriteTerms::default()
+            },
+            statements,
+        });
+        loop {
+            let results = match write_path::propose_for(context, &command).await? {
+                Reply::Write(reply) => reply.results,
+                Reply::Failed(error) => return Err(error.into()),
+                other => return Err(write_path::unexpected(&other)),
+            };
+            if let Some((_, StatementResult::Failed(error))) = results.last() {
+                return Err(error.clone().into());
+            }
+            // An entry that has spent its budget leaves the remaining statements.
+            match &mut command {
+                Command::Write(write) if results.len() < write.statements.len() => {
+                    write.statements.drain(..results.len());
+                }
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// An insert creates the collection again if a client has dropped it.
+    fn check_intact(&self, now: &Snapshot) -> Result<(), Error> {
+        let mut created = self.created.iter();
+        created.try_for_each(|created| check_unchanged(created, now))
+    }
+
+    fn rename(&self, to: Namespace, drop_target: bool) -> Command {
+        Command::RenameCollection {
+            from: self.namespace.clone(),
+            to,
+            drop_target,
+        }
+    }
+
+    fn keep(mut self) {
+        self.database = None;
+    }
+}
+
+impl Drop for TemporaryCopy {
+    fn drop(&mut self) {
+        let Some(database) = self.database.take() else {
+            return;
+        };
+        let namespace = self.namespace.clone();
+        database.runtime.clone().spawn(Box::pin(async move {
+            // The operation has already failed with its own error.
+            let _ = write_path::propose(&database, &Command::DropCollection { namespace }).await;
+        }));
+    }
+}
+
+/// The source's options with the new size. A capped collection is never clustered.
+fn capped_options(source: &CollectionEntry, size: RawBson) -> Result<RawDocumentBuf, Error> {
+    let mut options = RawDocumentBuf::new();
+    options.append(cstr!("capped"), true);
+    options.append(cstr!("size"), size);
+    for option in &source.options {
+        let (name, value) = option?;
+        if !["capped", "size", "clusteredIndex"].contains(&name.as_str()) {
+            options.append(name, value);
+        }
+    }
+    Ok(options)
+}
+
+/// The last documents in natural order that fit `cap`, oldest first.
+fn newest(
+    context: &OperationContext<'_>,
+    snapshot: &Snapshot,
+    source: &CollectionEntry,
+    cap: Cap,
+) -> Result<EntryScan, Error> {
+    let mut from = Bound::Included(source.scan_start(|key| snapshot.get_key(key))?);
+    let to = keyspace::prefix_end(&keyspace::documents_prefix(source.id));
+    let scan = |from: &Bound<Vec<u8>>| {
+        snapshot.range(
+            from.as_ref().map(Vec::as_slice),
+            to.as_ref().map(Vec::as_slice),
+        )
+    };
+    let (interrupt, mut bytes) = (context.interrupt(), 0);
+    for (documents, entry) in (1..).zip(scan(&from).rev()) {
+        let (key, document) = entry?;
+        bytes += document.len() as u64;
+        if cap.is_exceeded_by(documents, bytes) {
+            from = Bound::Excluded(key.to_vec());
+            break;
+        }
+        if let Some(reason) = interrupt.reason() {
+            return Err(query::QueryError::Interrupted(reason).into());
+        }
+    }
+    Ok(scan(&from))
+}
+
+fn next_batch(documents: &mut EntryScan) -> Result<Vec<Statement>, Error> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    for (statement_id, entry) in (0..).zip(documents.take(BATCH_DOCUMENTS_MAX)) {
+        let document = RawDocumentBuf::from_bytes(entry?.1.to_vec())?;
+        bytes += document.as_bytes().len();
+        batch.push(Statement {
+            statement_id,
+            operation: Operation::Insert { document },
+        });
+        if bytes >= BATCH_BYTES_MAX {
+            break;
+        }
+    }
+    Ok(batch)
+}

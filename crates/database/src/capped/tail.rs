@@ -1,0 +1,124 @@
+//! The source of a tailable cursor on a capped collection.
+//!
+//! It reads the collection itself, always from this member's newest state. The change history only
+//! wakes it, through the subscriptions of change streams.
+
+use std::sync::{Arc, Weak};
+
+use query::{FindRequest, ReadableState, Row, TailStep, TailableFind};
+use state_machine::CappedWindow;
+use tokio::sync::watch;
+
+use crate::change_streams::subscriptions::Subscription;
+use crate::change_streams::{Interest, Limiter, Look, Quota, Tail};
+use crate::{Database, Error, ErrorKind, OperationContext};
+
+/// Follows a capped collection in insertion order.
+pub struct CappedTail {
+    find: TailableFind,
+    database: Weak<Database>,
+    subscription: Subscription,
+    quota: Arc<Quota>,
+    awaits: bool,
+    is_empty_at_start: bool,
+    found: Option<Row>,
+    /// The log index of the last pass.
+    read_index: u64,
+    /// Whether the last pass has reached its end.
+    is_caught_up: bool,
+}
+
+impl CappedTail {
+    /// Opens a request that has passed [`FindRequest::make_tailable`] on `state`. Returns `None` if
+    /// the collection does not exist.
+    pub fn open(
+        context: &OperationContext<'_>,
+        state: &dyn ReadableState,
+        request: FindRequest,
+        awaits: bool,
+    ) -> Result<Option<CappedTail>, Error> {
+        let (database, namespace) = (context.database, request.namespace.clone());
+        let find = TailableFind::open(state, request)?;
+        let Some((mut find, collection)) = find.zip(state.catalog().collection(&namespace)) else {
+            return Ok(None);
+        };
+        find.begin_pass(state)?;
+        let window = CappedWindow::read(collection.id, |key| state.get_key(key))?;
+        Ok(Some(CappedTail {
+            find,
+            database: Arc::downgrade(database),
+            subscription: Subscription::new(database, Interest::Collection(namespace)),
+            quota: database.changes.quotas.of(context.caller.client_id()),
+            awaits,
+            is_empty_at_start: window.documents == 0,
+            found: None,
+            read_index: state.as_of(),
+            is_caught_up: false,
+        }))
+    }
+
+    /// Whether the collection had no document when the cursor was opened.
+    pub fn is_empty_at_start(&self) -> bool {
+        self.is_empty_at_start
+    }
+
+    fn begin_pass(&mut self) -> Result<(), Error> {
+        let database = self.database.upgrade().ok_or(ErrorKind::ShuttingDown)?;
+        let snapshot = database.node.reader().snapshot();
+        if let Some(loss) = self.find.source().loss(snapshot.catalog()) {
+            return Err(ErrorKind::SourceDropped(loss).into());
+        }
+        self.read_index = snapshot.as_of();
+        Ok(self.find.begin_pass(&snapshot)?)
+    }
+}
+
+impl Tail for CappedTail {
+    fn look(&mut self) -> Result<Look, Error> {
+        if self.found.is_some() {
+            return Ok(Look::Ended);
+        }
+        if !self.find.is_in_pass() {
+            self.begin_pass()?;
+        }
+        let step = self.find.step()?;
+        self.is_caught_up = matches!(step, TailStep::End);
+        Ok(match step {
+            TailStep::Row(row) => {
+                self.found = Some(row);
+                Look::Ended
+            }
+            TailStep::Skipped => Look::ReadOn,
+            TailStep::End => Look::UpToDate,
+        })
+    }
+
+    fn take(&mut self) -> Option<Row> {
+        self.found.take()
+    }
+
+    fn goes_on(&self) -> bool {
+        true
+    }
+
+    fn awaits(&self) -> bool {
+        self.awaits
+    }
+
+    fn accepts_await_time(&self) -> bool {
+        self.awaits
+    }
+
+    fn limiter(&self) -> Option<Limiter> {
+        let is_idle = self.is_caught_up && *self.subscription.touched.borrow() <= self.read_index;
+        (!is_idle).then(|| self.quota.live_threads.clone())
+    }
+
+    fn news(&mut self) -> (&mut watch::Receiver<u64>, u64) {
+        (&mut self.subscription.touched, self.read_index)
+    }
+
+    fn suspend(&mut self) {
+        self.find.end_pass();
+    }
+}

@@ -1,0 +1,120 @@
+//! An exclusive lock on the documents of one collection, for an operation that replaces it.
+//!
+//! To the node it is a transaction that holds the whole collection. Other writes and commits wait
+//! for it, and it ends with the leadership, so its last command can never follow a write that
+//! another leader accepted. It does not block catalog changes or TTL deletions.
+
+use node::{HoldOutcome, ProposeOutcome, ReadCondition, TransactionId};
+use state_machine::{Command, Namespace, Reply, Snapshot, TransactionReads, WriteSet};
+
+use super::session_transaction::start;
+use super::statement::hold;
+use crate::read_point::wait_applied_as_leader;
+use crate::runtime::ask;
+use crate::write_path::{HOLDER_PATIENCE, OVERLOAD_PERIOD, ended_before};
+use crate::{Error, ErrorKind, OperationContext, cluster_time};
+
+/// Released when it is dropped.
+pub(crate) struct CollectionLock<'a> {
+    context: &'a OperationContext<'a>,
+    id: TransactionId,
+}
+
+impl<'a> CollectionLock<'a> {
+    /// Returns once every earlier write to the collection is applied.
+    pub(crate) async fn acquire(
+        context: &'a OperationContext<'a>,
+        namespace: &Namespace,
+    ) -> Result<CollectionLock<'a>, Error> {
+        let database = context.database;
+        let transactions = &database.transactions;
+        let id = transactions.next_id();
+        transactions.table.lock().collection_locks.insert(id);
+        let lock = CollectionLock { context, id };
+        let read_index = start(database, id).await?.read_index;
+        let place = WriteSet {
+            documents: vec![WriteSet::place(namespace)],
+            ..WriteSet::default()
+        };
+        loop {
+            match hold(database, id, None, &place).await {
+                HoldOutcome::Held { log_end } => {
+                    wait_applied_as_leader(database, log_end.max(read_index)).await?;
+                    return Ok(lock);
+                }
+                HoldOutcome::HeldBy(holder) => {
+                    transactions.await_end(holder, HOLDER_PATIENCE).await;
+                }
+                _ => return Err(ErrorKind::NotLeader.into()),
+            }
+            ended_before(context).map_or(Ok(()), Err)?;
+        }
+    }
+
+    /// Proposes `command` ahead of the waiting writes. `check` sees the collections in `names` as
+    /// the command will find them, and can cancel it.
+    pub(crate) async fn release_with(
+        self,
+        command: &Command,
+        names: &[&Namespace],
+        check: impl Fn(&Snapshot) -> Result<(), Error>,
+    ) -> Result<Reply, Error> {
+        let database = self.context.database;
+        let encoded = command.encode_for(database.node.status().feature_level)?;
+        loop {
+            let ended = || ended_before(self.context);
+            ended().map_or(Ok(()), Err)?;
+            let admitted = database.fsync_lock.admit(database, ended).await?;
+            cluster_time::catch_up(database).await;
+            let asked_in = database.topology.view();
+            let snapshot = database.node.reader().snapshot();
+            check(&snapshot)?;
+            let condition = Some(unchanged_since(snapshot, names));
+            let node = &database.node;
+            let outcome =
+                ask(|done| node.propose_commit(self.id, encoded.clone(), condition, done));
+            let outcome = outcome.await.unwrap_or(ProposeOutcome::Unknown);
+            drop(admitted);
+            let failure = match outcome {
+                ProposeOutcome::Applied { reply, .. } => return Ok(reply),
+                ProposeOutcome::CheckAgain { log_end } => {
+                    wait_applied_as_leader(database, log_end).await?;
+                    continue;
+                }
+                ProposeOutcome::Overloaded | ProposeOutcome::HeldBy(_) => {
+                    database.runtime.sleep(OVERLOAD_PERIOD).await;
+                    continue;
+                }
+                ProposeOutcome::Stopping => return Err(ErrorKind::ShuttingDown.into()),
+                ProposeOutcome::DiskFull { what } => return Err(ErrorKind::DiskFull(what).into()),
+                ProposeOutcome::TransactionOvertaken => return Err(ErrorKind::WriteConflict.into()),
+                ProposeOutcome::NotLeader { .. } => ErrorKind::NotLeader,
+                ProposeOutcome::Unknown => ErrorKind::OutcomeUnknown,
+            };
+            database.topology.settle(&asked_in).await;
+            return Err(failure.into());
+        }
+    }
+}
+
+impl Drop for CollectionLock<'_> {
+    fn drop(&mut self) {
+        let database = self.context.database;
+        database.node.end_transaction(self.id);
+        let mut table = database.transactions.table.lock();
+        table.collection_locks.remove(&self.id);
+    }
+}
+
+/// A drop that is proposed but not applied does not name its collection, so the condition also
+/// covers the catalog as a whole.
+fn unchanged_since(snapshot: Snapshot, names: &[&Namespace]) -> ReadCondition {
+    ReadCondition {
+        reads: TransactionReads {
+            documents: names.iter().map(|it| WriteSet::collection(it)).collect(),
+            places: vec![WriteSet::CATALOG],
+        },
+        read_index: snapshot.as_of(),
+        checked: snapshot.as_of(),
+    }
+}

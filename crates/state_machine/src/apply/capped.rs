@@ -1,0 +1,117 @@
+//! Eviction from capped collections, in the entry that inserts.
+//!
+//! An insert always evicts enough to make room for itself, so a collection within its limits stays
+//! within them. An excess from `collMod` or from updates is evicted as far as the entry's budget
+//! allows, and the next inserts continue.
+
+use std::ops::Bound;
+
+use bson::RawDocument;
+use document::DocumentError;
+use storage_engine::Slice;
+
+use super::overlay::Overlay;
+use super::{OrFault, Stop, documents, next_record_id};
+use crate::catalog::{CappedWindow, CollectionEntry, damaged};
+use crate::keyspace;
+
+/// Charged for each eviction besides its bytes, so that an entry evicts an excess of at most about
+/// 100,000 small documents. Part of the rules of apply.
+const EVICTION_CHARGE_BYTES: usize = 256;
+
+/// Counts a document that was inserted or replaced.
+pub(super) fn count_write(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    documents: i64,
+    bytes: i64,
+) -> Result<(), Stop> {
+    if collection.cap().is_some() && (documents, bytes) != (0, 0) {
+        let mut window = read(overlay, collection)?;
+        window.documents = window.documents.saturating_add_signed(documents);
+        window.bytes = window.bytes.saturating_add_signed(bytes);
+        store(overlay, collection, window);
+    }
+    Ok(())
+}
+
+/// Counts the removal of the document at `key`, and advances the head where that is free.
+pub(super) fn count_removal(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    key: &[u8],
+    bytes: usize,
+) -> Result<(), Stop> {
+    if collection.cap().is_none() {
+        return Ok(());
+    }
+    let mut window = read(overlay, collection)?;
+    window.documents = window.documents.saturating_sub(1);
+    window.bytes = window.bytes.saturating_sub(bytes as u64);
+    if window.documents == 0 {
+        window.head = next_record_id(collection.id, |key| overlay.get(key)).or_fault()?;
+    } else if keyspace::record_id(key) == Some(window.head) {
+        window.head += 1;
+    }
+    store(overlay, collection, window);
+    Ok(())
+}
+
+/// Evicts the oldest documents after an insert of `inserted_bytes`.
+pub(super) fn evict(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    inserted_bytes: usize,
+) -> Result<(), Stop> {
+    let Some(cap) = collection.cap() else {
+        return Ok(());
+    };
+    let mut freed_bytes = 0;
+    loop {
+        let window = read(overlay, collection)?;
+        let may_stop = freed_bytes >= inserted_bytes && overlay.budget.stops_documents();
+        if may_stop || !cap.is_exceeded_by(window.documents, window.bytes) {
+            return Ok(());
+        }
+        let (key, stored) = oldest(overlay, collection, window)?;
+        let document = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
+        match documents::remove(overlay, collection, &key, document) {
+            // The entry's output is at its limit. The insert has happened, and must not fail.
+            Err(Stop::Refused(_)) => return Ok(()),
+            removed => removed?,
+        }
+        overlay.budget.charge_documents(EVICTION_CHARGE_BYTES);
+        freed_bytes += stored.len();
+    }
+}
+
+/// The oldest document, which is at the head unless a client has deleted that one. The head then
+/// moves over the gap, so its tombstones are passed only once.
+fn oldest(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    mut window: CappedWindow,
+) -> Result<(Vec<u8>, Slice), Stop> {
+    let head = keyspace::record_key(collection.id, window.head);
+    if let Some(stored) = overlay.get(&head).or_fault()? {
+        return Ok((head, stored));
+    }
+    let end = keyspace::prefix_end(&keyspace::documents_prefix(collection.id));
+    let first = overlay.first_in(Bound::Excluded(&head), end.as_ref().map(Vec::as_slice));
+    let missing = || {
+        let detail = "a capped collection has fewer documents than it has counted";
+        Stop::Fault(damaged("evicting a document", detail))
+    };
+    let (key, stored) = first.or_fault()?.ok_or_else(missing)?;
+    window.head = keyspace::record_id(&key).ok_or_else(missing)?;
+    store(overlay, collection, window);
+    Ok((key, stored))
+}
+
+fn read(overlay: &Overlay<'_>, collection: &CollectionEntry) -> Result<CappedWindow, Stop> {
+    CappedWindow::read(collection.id, |key| overlay.get(key)).or_fault()
+}
+
+fn store(overlay: &mut Overlay<'_>, collection: &CollectionEntry, window: CappedWindow) {
+    overlay.put(keyspace::capped_window_key(collection.id), window.encode());
+}

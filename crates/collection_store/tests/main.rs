@@ -1,5 +1,6 @@
 //! The crate's integration tests, in one executable. They use only the public API.
 
+mod capped;
 mod catalog;
 mod change_streams;
 mod documents;

@@ -12,6 +12,7 @@ use query_language::filter::Filter;
 use state_machine::{CollectionEntry, EntryScan, ReadableState, Slice, keyspace};
 
 use crate::find::parse_find;
+use crate::planner::plan::Access;
 use crate::request::{FindRequest, Hint, QueryError, ScanDirection};
 use crate::row::Row;
 use crate::scan::row_transform::{ReturnedKey, RowTransform};
@@ -94,11 +95,16 @@ impl TailableFind {
         request: FindRequest,
     ) -> Result<Option<TailableFind>, QueryError> {
         let find = parse_find(state, request)?;
-        let Some(collection) = state.catalog().collection(&find.namespace) else {
-            return Ok(None);
-        };
         if find.filter.text().is_some() {
             let message = "text and tailable cursor not allowed in same query";
+            return Err(DocumentError::bad_value(message).into());
+        }
+        let planned = find.plan(state)?;
+        let (find, Some(collection)) = (planned.find, &planned.collection) else {
+            return Ok(None);
+        };
+        if !matches!(planned.plan.access, Access::Collection(_) | Access::Nothing) {
+            let message = "a tailable cursor cannot run a query that needs an index";
             return Err(DocumentError::bad_value(message).into());
         }
         usage::count_tailable_scan(collection);

@@ -1,5 +1,6 @@
 //! Tests of the state machine as a whole.
 
+mod capped;
 mod claims;
 mod cluster_time;
 mod ddl;

@@ -131,7 +131,7 @@ async fn dumps_come_back_as_they_were_and_damaged_ones_change_nothing() {
     }
 
     // What this server does not have is named before anything is written, or left out by name.
-    let capped = r#"{"options":{"capped":true,"size":{"$numberInt":"4096"}},"indexes":[{"v":2,"key":{"at":"2dsphere"},"name":"at_2dsphere"}],"collectionName":"log"}"#;
+    let capped = r#"{"options":{"capped":true,"size":{"$numberInt":"4096"},"validator":{"$where":"1"}},"indexes":[{"v":2,"key":{"at":"2dsphere"},"name":"at_2dsphere"}],"collectionName":"log"}"#;
     std::fs::write(folder.join("shop/log.metadata.json"), capped).expect("writable");
     std::fs::write(folder.join("shop/log.bson"), b"").expect("writable");
     let restore = [
@@ -142,7 +142,7 @@ async fn dumps_come_back_as_they_were_and_damaged_ones_change_nothing() {
     ];
     let refusal = cluster.cstore_refuses(&restore).await;
     assert!(
-        refusal.contains("shop.log: it is capped") && refusal.contains("at_2dsphere"),
+        refusal.contains("shop.log: its validator") && refusal.contains("at_2dsphere"),
         "{refusal}"
     );
     let names = client.list_database_names().await.expect("listed");
@@ -152,6 +152,9 @@ async fn dumps_come_back_as_they_were_and_damaged_ones_change_nothing() {
         .await;
     let log = client.database("other").collection::<Document>("log");
     assert_eq!(log.count_documents(doc! {}).await.expect("counted"), 0);
+    let other = client.database("other");
+    let stats = other.run_command(doc! { "collStats": "log" }).await;
+    assert_eq!(stats.expect("it exists").get("capped"), Some(&true.into()));
 
     // A dump makes no cluster, and a backup does not go into one.
     let directory = scratch.path().join("new");

@@ -76,7 +76,10 @@ fn find_source(snapshot: &Snapshot, namespace: &Namespace) -> Result<Arc<Collect
     let namespace = namespace.clone();
     let error = match snapshot.collection(&namespace) {
         None => CommandError::NamespaceNotFound { namespace },
-        Some(view) if view.is_view() => CommandError::NotOnView { namespace },
+        // A time series is a view to MongoDB.
+        Some(it) if it.is_view() || it.options.get_document("timeseries").is_ok() => {
+            CommandError::NotOnView { namespace }
+        }
         // The copy would get new timestamps, and could repeat numbers.
         Some(it) if it.rules.sequence.is_some() || it.rules.timestamps.is_some() => {
             let what = "capping a collection with cstore.autoIncrement or cstore.timestamps";

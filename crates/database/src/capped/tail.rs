@@ -6,7 +6,6 @@
 use std::sync::{Arc, Weak};
 
 use query::{FindRequest, ReadableState, Row, TailStep, TailableFind};
-use state_machine::CappedWindow;
 use tokio::sync::watch;
 
 use crate::change_streams::subscriptions::Subscription;
@@ -20,7 +19,6 @@ pub struct CappedTail {
     subscription: Subscription,
     quota: Arc<Quota>,
     awaits: bool,
-    is_empty_at_start: bool,
     found: Option<Row>,
     /// The log index of the last pass.
     read_index: u64,
@@ -38,28 +36,20 @@ impl CappedTail {
         awaits: bool,
     ) -> Result<Option<CappedTail>, Error> {
         let (database, namespace) = (context.database, request.namespace.clone());
-        let find = TailableFind::open(state, request)?;
-        let Some((mut find, collection)) = find.zip(state.catalog().collection(&namespace)) else {
+        let Some(mut find) = TailableFind::open(state, request)? else {
             return Ok(None);
         };
         find.begin_pass(state)?;
-        let window = CappedWindow::read(collection.id, |key| state.get_key(key))?;
         Ok(Some(CappedTail {
             find,
             database: Arc::downgrade(database),
             subscription: Subscription::new(database, Interest::Collection(namespace)),
             quota: database.changes.quotas.of(context.caller.client_id()),
             awaits,
-            is_empty_at_start: window.documents == 0,
             found: None,
             read_index: state.as_of(),
             is_caught_up: false,
         }))
-    }
-
-    /// Whether the collection had no document when the cursor was opened.
-    pub fn is_empty_at_start(&self) -> bool {
-        self.is_empty_at_start
     }
 
     fn begin_pass(&mut self) -> Result<(), Error> {

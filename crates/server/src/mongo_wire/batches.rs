@@ -264,7 +264,11 @@ pub(crate) async fn next(
 
 /// `maxTimeMS` of a `getMore` that waits says how long.
 fn await_time(invocation: &Invocation<'_>) -> Duration {
-    let given = invocation.request.options.await_ms;
+    let request = &invocation.request;
+    // Zero means no limit for other commands, so it is not among the options.
+    let zero = request.body.get("maxTimeMS").ok().flatten();
+    let zero = zero.filter(|it| !values::is_absent(*it)).map(|_| 0);
+    let given = request.options.await_ms.or(zero);
     let requested = given.map_or(AWAIT_DEFAULT, Duration::from_millis);
     invocation.session.await_time(requested)
 }

@@ -3,6 +3,7 @@
 use database::capped::CappedTail;
 use database::cursors::Source;
 use query::{FindRequest, ReadableState, ScanDirection};
+use state_machine::CappedWindow;
 
 use super::batches::{self, Shape};
 use super::invocation::{Answer, Invocation};
@@ -34,10 +35,15 @@ pub(crate) fn find(
     invocation: &Invocation<'_>,
     state: &dyn ReadableState,
     mut request: FindRequest,
-    shape: Shape,
+    mut shape: Shape,
 ) -> Result<Answer, Failure> {
     let awaits = invocation.request.boolean("awaitData")?;
     let direction = request.make_tailable(state)?;
+    // As in MongoDB, a cursor on an empty collection is closed at once.
+    shape.single_batch = match state.catalog().collection(&request.namespace) {
+        Some(it) => CappedWindow::read(it.id, |key| state.get_key(key))?.documents == 0,
+        None => true,
+    };
     batches::first_of(invocation, shape, request.namespace.clone(), |interrupt| {
         request.interrupt = interrupt;
         // No later insert can reach a backward scan or a snapshot read.
@@ -45,8 +51,7 @@ pub(crate) fn find(
             return Ok(Source::Rows(Box::new(query::find(state, request)?)));
         }
         let tail = CappedTail::open(&invocation.context, state, request, awaits)?;
-        // As in MongoDB, a cursor on an empty collection is closed at once.
-        Ok(match tail.filter(|tail| !tail.is_empty_at_start()) {
+        Ok(match tail {
             Some(tail) => Source::Tail(Box::new(tail)),
             None => Source::Documents(Vec::new().into_iter()),
         })

@@ -82,8 +82,8 @@ impl Cap {
         let message = match Cap::of_options(options) {
             None if has_any_option(options) => "a capped collection requires a positive 'size'",
             Some(cap) if has("max") && cap.documents.is_none() => "'max' must be positive",
-            Some(_) if has("clusteredIndex") || has("viewOn") => {
-                "a view or a clustered collection cannot be capped"
+            Some(_) if has("clusteredIndex") || has("viewOn") || has("timeseries") => {
+                "a view, a time series or a clustered collection cannot be capped"
             }
             _ => return Ok(()),
         };

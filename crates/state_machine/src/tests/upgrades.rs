@@ -7,7 +7,7 @@ use crate::{Command, CommandError, Edition, Reply};
 
 #[test]
 fn an_unknown_collection_option_is_rejected_and_reaches_no_older_member() {
-    for options in [doc! { "capped": true }, doc! { "cstore": { "shards": 2 } }] {
+    for options in [doc! { "temp": true }, doc! { "cstore": { "shards": 2 } }] {
         let create = Command::CreateCollection {
             namespace: places(),
             options: raw(options.clone()),

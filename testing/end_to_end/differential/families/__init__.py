@@ -1,8 +1,9 @@
 """The families of cases. A family generates cases and observes their results on one server."""
 
-from families import aggregations, changes, reads, transactions, writes
+from families import aggregations, capped, changes, reads, transactions, writes
 
 FAMILIES = [
+    capped.CAPPED,
     *(reads.FILTERS, reads.PROJECTIONS, reads.SORTS, writes.UPDATES),
     *(aggregations.EXPRESSIONS, aggregations.PIPELINES, aggregations.JOINS, aggregations.WINDOWS),
     *(changes.EVENTS, changes.OPLOG, transactions.TRANSACTIONS),

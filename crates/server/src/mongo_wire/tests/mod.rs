@@ -5,6 +5,7 @@ mod activity;
 mod admin_port;
 mod any_values;
 mod authorization;
+mod capped;
 mod change_streams;
 mod compression;
 mod containment;

@@ -145,7 +145,7 @@ RULES = [
         _sets_removed_field,
     ),
     Rule(
-        "An update that moves or drops _id is reported as stored: with _id first, and not at all if nothing else changed. "
+        "An update that moves or drops _id is reported as stored: with _id first, as a replacement if nothing else changed. "
         "MongoDB reports the update's output.",
         _moves_id,
     ),

@@ -4,7 +4,7 @@ use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::difference::Difference;
 use document::raw::DocumentWriter;
-use state_machine::{Change, ChangeKind, ChangedEntry, Namespace};
+use state_machine::{Cap, Change, ChangeKind, ChangedEntry, Namespace};
 
 use super::chunk::FedEntry;
 use super::options::{Image, StreamOptions};
@@ -197,7 +197,7 @@ fn write_modification(
 ) -> Result<(), Error> {
     event.open_document("operationDescription");
     if index.is_none() || options != before {
-        for option in options {
+        for option in &Cap::as_coll_mod(options, before) {
             let (name, value) = option?;
             event.value(name.as_str(), value);
         }

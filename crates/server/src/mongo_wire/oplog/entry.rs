@@ -9,7 +9,7 @@ use bson::{RawDocumentBuf, Timestamp};
 use database::Error;
 use database::change_streams::FedEntry;
 use document::raw::DocumentWriter;
-use state_machine::{Change, ChangeKind, is_wall_time, timestamp_of};
+use state_machine::{Cap, Change, ChangeKind, is_wall_time, timestamp_of};
 
 use super::difference;
 use crate::limits::DOCUMENT_BYTES_MAX;
@@ -292,7 +292,7 @@ fn write_command(
         } => {
             entry.string("collMod", collection);
             if index.is_none() || options != before {
-                write_fields(entry, options)?;
+                write_fields(entry, &Cap::as_coll_mod(options, before))?;
             }
             if let Some(index) = index {
                 entry.document("index", &index.change);

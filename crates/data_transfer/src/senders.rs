@@ -1,13 +1,17 @@
 //! Threads that send batches of writes, each on its own connection; a bounded queue between them and
 //! whoever reads the documents.
+//!
+//! A collection keeps its documents in the order in which they arrive, so the batches of one
+//! destination are sent one after another unless it allows more. Destinations proceed in parallel.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
 use bson::{RawDocument, RawDocumentBuf};
 use client::{Access, Client, integer};
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 use crate::TransferError;
 
@@ -35,6 +39,11 @@ pub(super) struct Destination {
     /// The first refusal ends everything.
     stops: bool,
     totals: Mutex<Totals>,
+    /// How many of its batches may be in flight. Only 1 preserves their order.
+    in_flight_max: usize,
+    batches_queued: AtomicUsize,
+    batches_finished: Mutex<usize>,
+    on_finish: Condvar,
 }
 
 impl Destination {
@@ -42,6 +51,7 @@ impl Destination {
         database: &str,
         (command, sequence): (RawDocumentBuf, &'static str),
         stops: bool,
+        in_flight_max: usize,
     ) -> Arc<Destination> {
         Arc::new(Destination {
             database: database.to_owned(),
@@ -49,6 +59,10 @@ impl Destination {
             sequence,
             stops,
             totals: Mutex::default(),
+            in_flight_max,
+            batches_queued: AtomicUsize::new(0),
+            batches_finished: Mutex::new(0),
+            on_finish: Condvar::new(),
         })
     }
 
@@ -62,6 +76,34 @@ impl Destination {
 struct Batch {
     to: Arc<Destination>,
     statements: Vec<RawDocumentBuf>,
+    /// Its position among the batches of its destination.
+    number: usize,
+}
+
+impl Batch {
+    fn new(to: &Arc<Destination>, statements: Vec<RawDocumentBuf>) -> Batch {
+        Batch {
+            to: Arc::clone(to),
+            statements,
+            number: to.batches_queued.fetch_add(1, Ordering::Relaxed),
+        }
+    }
+
+    /// Cannot deadlock: the queue is FIFO, so other threads already hold all earlier batches.
+    fn wait_for_turn(&self) {
+        let to = &self.to;
+        let is_early = |finished: &mut usize| self.number >= *finished + to.in_flight_max;
+        to.on_finish
+            .wait_while(&mut to.batches_finished.lock(), is_early);
+    }
+}
+
+/// Releases the next batch, also if this one's thread has failed.
+impl Drop for Batch {
+    fn drop(&mut self) {
+        *self.to.batches_finished.lock() += 1;
+        self.to.on_finish.notify_all();
+    }
 }
 
 /// The sending side.
@@ -108,9 +150,8 @@ impl Senders {
         if let Some(error) = self.failure.lock().take() {
             return Err(error);
         }
-        let to = Arc::clone(to);
         queue
-            .send(Batch { to, statements })
+            .send(Batch::new(to, statements))
             .map_err(|_| TransferError::Failed("all connections have failed".to_owned()))
     }
 
@@ -132,10 +173,12 @@ impl Senders {
 fn send_all(mut client: Client, waiting: &Mutex<Receiver<Batch>>) -> Result<(), TransferError> {
     loop {
         let next = waiting.lock().recv();
-        let Ok(Batch { to, statements }) = next else {
+        let Ok(batch) = next else {
             return Ok(());
         };
-        let sequence = Some((to.sequence, statements.as_slice()));
+        batch.wait_for_turn();
+        let to = &batch.to;
+        let sequence = Some((to.sequence, batch.statements.as_slice()));
         let reply = client.write(&to.database, &to.command, sequence)?;
         let totals = judge(&reply);
         let ends = to.stops && totals.failed > 0;

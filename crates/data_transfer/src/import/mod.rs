@@ -3,9 +3,9 @@
 //!
 //! A file is read twice. The first time nothing is sent: whatever cannot be read ends the import
 //! with its line, column and cause, before a collection is dropped or a document written. The
-//! second time one thread parses and a few send batches, each on its own connection. A batch is
-//! repeated after a fail-over and has its effect once. Documents the server refuses are counted and
-//! the first few shown; the others go in.
+//! second time one thread parses and another sends batches, in file order unless the user asks for
+//! several connections. A batch is repeated after a failover and has its effect once. Documents the
+//! server rejects are counted and the first few shown; the others go in.
 
 mod column_names;
 mod column_summary;
@@ -127,6 +127,7 @@ pub fn run(
         database,
         statements.command(&collection),
         statements.ordered,
+        connections,
     );
     let mut batcher = Batcher {
         senders: &senders,

@@ -111,8 +111,8 @@ pub struct ImportOptions {
     /// Number of documents per batch
     #[arg(long, alias = "batchSize", value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) batch_size: u32,
-    /// Number of parallel connections
-    #[arg(long, short = 'j', alias = "numInsertionWorkers", value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=64))]
+    /// Number of parallel connections; with more than one, documents are not inserted in input order
+    #[arg(long, short = 'j', alias = "numInsertionWorkers", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=64))]
     pub(crate) connections: u8,
     /// Do not show a progress bar
     #[arg(long, short)]

@@ -3,8 +3,8 @@
 //! What can be known beforehand is found out before anything is changed: whether all of the dump can
 //! be read, and whether the server has everything that its collections need. Then collections are made
 //! with their indexes, which they keep while they are filled, unless an oplog is to be applied first;
-//! documents go out in batches over a few connections, those of several collections side by side.
-//! Documents that the server refuses are counted, and the others go in.
+//! documents go out in batches over a few connections, several collections in parallel and each in dump
+//! order. Documents that the server rejects are counted, and the others go in.
 
 mod access;
 mod deferred_indexes;
@@ -161,16 +161,13 @@ fn restore(
     }
     make_collections(&access, plan, dump)?;
     progress.say("restoring");
-    let connections = match dump.maintain_insertion_order || dump.stop_on_error {
-        true => 1,
-        false => usize::from(dump.connections),
-    };
+    source.parallel_files = dump.senders();
     let destinations: Vec<_> = plan
         .targets
         .iter()
         .map(|target| destination(target, dump))
         .collect();
-    let senders = Senders::start(&access, Client::new(&access), connections);
+    let senders = Senders::start(&access, Client::new(&access), dump.senders());
     let mut batches = Batches::new(&senders, &destinations);
     let mut entries = tempfile::tempfile().map_err(TransferError::Output)?;
     let sent = source.read(&is_wanted, progress, &mut |place, document| match (
@@ -310,14 +307,21 @@ fn make(client: &mut Client, target: &Target, dump: &RestoreOptions) -> Result<(
 fn destination(target: &Target, dump: &RestoreOptions) -> Arc<Destination> {
     let mut command = rawdoc! {
         "insert": &*target.collection,
-        "ordered": dump.stop_on_error || dump.maintain_insertion_order,
+        "ordered": dump.stops(),
         // As it was stored.
         "bypassEmptyTsReplacement": true,
     };
     if dump.bypass_document_validation {
         command.append(cstr!("bypassDocumentValidation"), true);
     }
-    Destination::new(&target.database, (command, "documents"), dump.stop_on_error)
+    // A clustered collection is in `_id` order however its documents arrive.
+    let in_flight_max = if target.options.get_document("clusteredIndex").is_ok() {
+        dump.senders()
+    } else {
+        usize::from(dump.connections_per_collection)
+    };
+    let command = (command, "documents");
+    Destination::new(&target.database, command, dump.stops(), in_flight_max)
 }
 
 /// Documents on their way, by their collection.

@@ -50,7 +50,7 @@ pub struct RestoreOptions {
     /// Stop at the first document that the server rejects
     #[arg(long, alias = "stopOnError")]
     pub(crate) stop_on_error: bool,
-    /// Insert documents in dump order
+    /// Insert over one connection in dump order and stop at the first error
     #[arg(long, alias = "maintainInsertionOrder")]
     pub(crate) maintain_insertion_order: bool,
     /// Bypass schema validation
@@ -64,12 +64,21 @@ pub struct RestoreOptions {
         long,
         short = 'j',
         alias = "numParallelCollections",
-        alias = "numInsertionWorkersPerCollection",
         value_name = "N",
         default_value_t = 4,
         value_parser = clap::value_parser!(u8).range(1..=64)
     )]
     pub(crate) connections: u8,
+    /// Number of connections that fill one collection; with more than one, documents are not
+    /// inserted in dump order
+    #[arg(
+        long,
+        alias = "numInsertionWorkersPerCollection",
+        value_name = "N",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u8).range(1..=64)
+    )]
+    pub(crate) connections_per_collection: u8,
     /// No effect: compression is detected automatically
     #[arg(long, hide = true)]
     gzip: bool,
@@ -79,6 +88,19 @@ pub struct RestoreOptions {
 }
 
 impl RestoreOptions {
+    /// Whether the first rejected document ends the restore.
+    pub(crate) fn stops(&self) -> bool {
+        self.stop_on_error || self.maintain_insertion_order
+    }
+
+    /// The number of connections that send documents.
+    pub(crate) fn senders(&self) -> usize {
+        if self.stops() {
+            return 1;
+        }
+        usize::from(self.connections.max(self.connections_per_collection))
+    }
+
     pub(crate) fn selection(&self) -> Selection {
         Selection {
             included: self.ns_include.clone(),

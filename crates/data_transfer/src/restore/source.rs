@@ -1,6 +1,6 @@
 //! What was given to restore from: found out by what is in it, not by its name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -16,6 +16,8 @@ use crate::dump_format::{
 use crate::progress::{CountingReader, TransferProgress};
 
 const BUFFER_BYTES: usize = 1 << 20;
+/// How much of one file is read before the next open file has its turn.
+const TURN_BYTES: usize = 64 << 10;
 /// Enough to tell formats apart.
 const LOOK_BYTES: usize = 512;
 const BACKUP_MAGIC: &[u8] = b"CSTOREBK";
@@ -54,6 +56,8 @@ pub(super) struct Source {
     kind: Kind,
     /// Of all files with documents, as they lie on the disk.
     pub bytes: u64,
+    /// How many files of a folder are read in turns; at least 1.
+    pub parallel_files: usize,
 }
 
 enum Kind {
@@ -90,6 +94,7 @@ impl Source {
                     entries: entries_of(&archive).map_err(|reason| named(path, reason))?,
                     kind: Kind::Archive,
                     bytes: 0,
+                    parallel_files: 1,
                 }
             }
             Content::Documents => one_file(path, into)?,
@@ -121,12 +126,11 @@ impl Source {
     ) -> Result<(), TransferError> {
         match &mut self.kind {
             Kind::Folder => {
-                for (place, entry) in self.entries.iter().enumerate() {
-                    if let Some(file) = entry.file.as_ref().filter(|_| is_wanted(place)) {
-                        read_file(file, place, progress, take)?;
-                    }
-                }
-                Ok(())
+                let entries = self.entries.iter().enumerate();
+                let files = entries
+                    .filter(|(place, _)| is_wanted(*place))
+                    .filter_map(|(place, entry)| Some((place, entry.file.as_deref()?)));
+                read_files(files, self.parallel_files, progress, take)
             }
             Kind::Archive => {
                 let input = reader(&self.path, progress)?;
@@ -141,20 +145,38 @@ impl Source {
     }
 }
 
-fn read_file(
-    path: &Path,
-    place: usize,
+/// Interleaves up to `parallel` files, so that their collections can be filled at the same time.
+fn read_files<'a>(
+    mut files: impl Iterator<Item = (usize, &'a Path)>,
+    parallel: usize,
     progress: &TransferProgress,
     take: Take<'_>,
 ) -> Result<(), TransferError> {
-    let mut documents = Documents::new(reader(path, progress)?);
-    while let Some(document) = documents
-        .next()
-        .map_err(|damage| named(path, damage.to_string()))?
-    {
-        take(place, Some(document))?;
+    let mut open = VecDeque::new();
+    loop {
+        for (place, path) in files.by_ref().take(parallel - open.len()) {
+            open.push_back((place, path, Documents::new(reader(path, progress)?)));
+        }
+        let Some((place, path, mut documents)) = open.pop_front() else {
+            return Ok(());
+        };
+        let mut bytes = 0;
+        while let Some(document) = documents
+            .next()
+            .map_err(|damage| named(path, damage.to_string()))?
+        {
+            bytes += document.as_bytes().len();
+            take(place, Some(document))?;
+            if bytes >= TURN_BYTES {
+                break;
+            }
+        }
+        if bytes >= TURN_BYTES {
+            open.push_back((place, path, documents));
+        } else {
+            take(place, None)?;
+        }
     }
-    take(place, None)
 }
 
 fn read_archive<R: Read>(
@@ -232,6 +254,7 @@ fn stream(path: &Path) -> Result<Source, TransferError> {
         entries: entries_of(&archive).map_err(|reason| named(name, reason))?,
         kind: Kind::Stream(Box::new(archive)),
         bytes: 0,
+        parallel_files: 1,
     })
 }
 
@@ -269,6 +292,7 @@ fn folder(path: &Path, into: (Option<&str>, Option<&str>)) -> Result<Source, Tra
         entries: Vec::new(),
         kind: Kind::Folder,
         bytes: 0,
+        parallel_files: 1,
     };
     let listed = listed(path)?;
     let has = |name: &str| listed.iter().any(|(found, _)| found == name);
@@ -417,6 +441,7 @@ fn one_file(
         }],
         kind: Kind::Folder,
         bytes: 0,
+        parallel_files: 1,
     })
 }
 

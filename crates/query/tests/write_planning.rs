@@ -246,6 +246,17 @@ fn statements_see_the_effects_of_earlier_ones() {
 }
 
 #[test]
+fn a_statement_sees_where_an_earlier_one_moved_a_document_in_the_index() {
+    let mut database = with_documents(&[doc! {"_id": 1, "a": 1}, doc! {"_id": 2, "a": 2}]);
+    let index = raw(&doc! {"key": {"a": 1}, "name": "a_1"});
+    database.create_index(index).unwrap();
+    let postpone = || update(doc! {"a": {"$in": [1, 2, 3]}}, doc! {"$set": {"a": 3}});
+    let planner = WritePlanner::update(options(), vec![postpone(), postpone()]);
+    let outcome = database.write(planner).unwrap();
+    assert_eq!(outcome.statements, [updated(1, 1), updated(1, 1)]);
+}
+
+#[test]
 fn an_ordered_write_stops_at_a_failure_and_an_unordered_one_goes_on() {
     let documents = [doc! {"_id": 1}, doc! {"_id": 1}, doc! {"_id": 2}];
     for (ordered, n, statements) in [(true, 1, 2), (false, 2, 3)] {

@@ -367,8 +367,8 @@ impl WritePlanner {
         let Work::Change(change) = &mut self.work[place] else {
             unreachable!("asked for a change");
         };
-        let own = snapshot.catalog().collection(&self.options.namespace);
-        let own = own.and_then(|collection| collection.collation.as_ref());
+        let collection = snapshot.catalog().collection(&self.options.namespace);
+        let own = collection.and_then(|collection| collection.collation.as_ref());
         let context = change.context(&self.options, environment.now_ms, own);
         if context.collation() != draft.pending.collation() {
             if !draft.is_empty() {
@@ -377,11 +377,16 @@ impl WritePlanner {
             draft.is_closed = true;
         }
         let filter = Filter::parse_in(&change.filter, &context).map_err(CommandError::from)?;
+        let has_choice = !change.multi && found.keys.len() > 1;
+        let mut indexes = collection.iter().flat_map(|it| it.ready_indexes());
+        let is_hinted = change.hint.is_some();
+        let is_reordered = has_choice
+            && indexes.any(|index| draft.pending.reorders(index, &change.filter, is_hinted));
         let question = Question {
             filter: &filter,
             filter_document: &change.filter,
             found: &found.keys,
-            is_sorted: change.sort.is_some(),
+            is_sorted: change.sort.is_some() || is_reordered,
             takes_all: change.multi,
         };
         let Some(taken) = draft.pending.foresee(&question) else {

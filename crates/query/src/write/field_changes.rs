@@ -74,7 +74,7 @@ fn first_name(document: &RawDocument) -> Option<&str> {
     Some(name.as_str())
 }
 
-fn top_level(path: &str) -> &str {
+pub(super) fn top_level(path: &str) -> &str {
     path.split('.').next().unwrap_or(path)
 }
 

@@ -26,7 +26,8 @@
 //! - An earlier statement makes *more* documents match: it inserts or upserts one (the same upsert
 //!   twice), or changes a field that the filter asks for. A statement without candidates would then
 //!   report no match, or insert a second document; one that changes all matches would miss some.
-//! - An earlier statement changes the *order* of a sorted search.
+//! - An earlier statement changes the *order* of a sorted search, or of the index in which a
+//!   statement looks for its first match.
 //! - An earlier statement takes *all* candidates away. Applying notices that
 //!   ([`StatementResult::Stale`]), and an ordered command ends there; in an unordered one the
 //!   statement would come after later ones.

@@ -15,9 +15,9 @@ use document::key_encoding::{self, Direction};
 use document::path::{Path, index_keys_in};
 use document::{Collation, DocumentError};
 use query_language::filter::Filter;
-use state_machine::keyspace;
+use state_machine::{IndexEntry, keyspace};
 
-use super::field_changes::{FieldChanges, Value};
+use super::field_changes::{FieldChanges, Value, top_level};
 
 /// Paths to keep values of: a write has hardly ever filters on more.
 pub(super) const PATHS_MAX: usize = 8;
@@ -65,7 +65,7 @@ pub(super) struct Question<'q> {
     pub filter_document: &'q RawDocument,
     /// Documents that match in the snapshot, in the order in which they are taken.
     pub found: &'q [Id],
-    /// Their order was asked for.
+    /// Their order was asked for, or is that of an index in which documents may have moved.
     pub is_sorted: bool,
     /// All are taken, not the first that still matches.
     pub takes_all: bool,
@@ -125,6 +125,24 @@ impl PendingChanges {
             false => matching.next().into_iter().collect(),
         };
         (question.found.is_empty() || !taken.is_empty()).then_some(taken)
+    }
+
+    /// Whether a search may scan this index, and earlier statements may have moved documents in it.
+    pub(super) fn reorders(
+        &self,
+        index: &IndexEntry,
+        filter: &RawDocument,
+        is_hinted: bool,
+    ) -> bool {
+        let mut names = index
+            .fields
+            .iter()
+            .map(|(path, _)| top_level(path.as_str()));
+        let leading = names.clone().take(1).map(str::to_owned);
+        let is_written = |name| self.fields.as_ref().is_none_or(|it| it.contains(name));
+        !index.is_primary_key()
+            && names.any(is_written)
+            && (is_hinted || looks_at(filter, &leading.collect()))
     }
 
     /// A document goes in.
@@ -304,7 +322,7 @@ fn looks_at(filter: &RawDocument, fields: &BTreeSet<String>) -> bool {
             }
             ("$comment", _) => false,
             (name, _) if name.starts_with('$') => true,
-            (path, _) => fields.contains(path.split('.').next().unwrap_or(path)),
+            (path, _) => fields.contains(top_level(path)),
         }
     })
 }

@@ -1,11 +1,15 @@
-//! `dbHash`: a hash per collection of one database.
+//! `dbHash`: the MD5 of each collection's documents in `_id` order, as MongoDB computes it. It does
+//! not depend on insertion order or the layout; `cstoreHash` does, and also covers the indexes.
 
 use std::time::Instant;
 
+use bson::rawdoc;
 use database::values;
 use document::raw::DocumentWriter;
+use md5::{Digest, Md5};
 use node::hex;
-use state_machine::Snapshot;
+use query::FindRequest;
+use state_machine::{CollectionEntry, Snapshot};
 
 use super::count::write_count;
 use super::{Command, CommandFuture};
@@ -61,20 +65,32 @@ fn write_hashes(
     fields: &mut DocumentWriter,
 ) -> Result<(), Failure> {
     let mut uuids = DocumentWriter::new();
+    let mut total = Md5::new();
     fields.open_document("collections");
     for collection in snapshot.catalog().collections_of(database) {
         let name = collection.namespace.collection.as_str();
         if collection.is_view() || (!chosen.is_empty() && !chosen.contains(&name)) {
             continue;
         }
-        if let Some(hash) = snapshot.collection_hash(&collection.namespace)? {
-            fields.string(name, &hex(&hash));
-            uuids.uuid(name, &collection.uuid);
-        }
+        let hash = hash_documents(snapshot, collection)?;
+        total.update(&hash);
+        fields.string(name, &hash);
+        uuids.uuid(name, &collection.uuid);
     }
     fields.close();
     fields.open_array("capped");
     fields.close();
     fields.document("uuids", &uuids.finish());
+    fields.string("md5", &hex(&total.finalize()));
     Ok(())
+}
+
+fn hash_documents(snapshot: &Snapshot, collection: &CollectionEntry) -> Result<String, Failure> {
+    let mut find = FindRequest::new(collection.namespace.clone(), rawdoc! {});
+    find.sort = Some(rawdoc! { "_id": 1 });
+    let mut digest = Md5::new();
+    for row in query::find(snapshot, find)? {
+        digest.update(row?.as_bytes());
+    }
+    Ok(hex(&digest.finalize()))
 }

@@ -79,6 +79,14 @@ impl CollectionOptions {
         self
     }
 
+    /// Stores documents in `_id` order instead of insertion order, like MongoDB's `clusteredIndex`.
+    /// This saves the `_id` index, and one lookup in each access by `_id`.
+    pub fn clustered(mut self) -> Self {
+        let index = doc! { "v": 2, "key": { "_id": 1 }, "name": "_id_", "unique": true };
+        self.0.insert("clusteredIndex", index);
+        self
+    }
+
     /// Records documents before and after each change, for [`Watch::images`](crate::Watch::images).
     pub fn change_images(mut self) -> Self {
         let enabled = doc! { "enabled": true };

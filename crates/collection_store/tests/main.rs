@@ -4,6 +4,7 @@ mod catalog;
 mod change_streams;
 mod documents;
 mod embedding;
+mod natural_order;
 mod transactions;
 
 use std::time::{Duration, Instant};

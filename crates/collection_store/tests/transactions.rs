@@ -219,7 +219,7 @@ fn a_strict_commit_checks_the_reads_of_an_open_cursor() -> Result<()> {
     let mut cursor = items.within(&transaction).find(doc! {}).run()?;
     assert_eq!(cursor.by_ref().take(2).count(), 2);
     transaction.collection("log").insert_one(&doc! {})?;
-    items.insert_one(&doc! { "_id": 3 })?;
+    items.delete_one(doc! { "_id": 4 })?;
     assert!(matches!(transaction.commit(), Err(Error::Conflict)));
     assert!(matches!(cursor.next(), Some(Err(Error::TransactionEnded))));
     Ok(())

@@ -11,6 +11,7 @@ mod claims;
 mod client_transaction;
 mod counters;
 mod documents;
+mod insertion_order;
 mod ledgers;
 mod lists;
 mod mixed;
@@ -53,6 +54,9 @@ pub trait Activity {
         1
     }
 
+    /// The collections that it uses.
+    fn collections(&self) -> Vec<Namespace>;
+
     /// Requests to be done before anything else, one after another. Each may happen more than once.
     fn setup(&mut self) -> Vec<Request>;
 
@@ -83,10 +87,11 @@ pub fn all(random: &mut Random) -> Vec<Box<dyn Activity>> {
         Box::new(lists::Lists::new(random)),
         Box::new(ledgers::Ledgers::new(random)),
         Box::new(claims::Claims::new(random)),
+        Box::new(insertion_order::InsertionOrder::new(random)),
     ]
 }
 
-/// All documents of a collection, in the order of `_id`; none if it does not exist.
+/// All documents of a collection, in natural order; none if it does not exist.
 fn all_documents(
     snapshot: &Snapshot,
     namespace: &Namespace,

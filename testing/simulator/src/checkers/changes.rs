@@ -1,6 +1,6 @@
 //! What members tell of changes: of each entry the same, once, in the order of the log. At every machine somebody reads on from
 //! where he was, also when its process was started again or sent the whole state: as a client does with nothing but his token. In
-//! the end the changes alone make the documents that are there.
+//! the end the changes alone make the documents that are there, and their natural order.
 //!
 //! History that a member has fetched is compared too, and consumers of change streams must have
 //! received exactly these changes.
@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use node::{ChangeBatch, HistoryError};
-use state_machine::{Change, ChangeKind, ChangedEntry, Namespace, Snapshot};
+
+use state_machine::{Change, ChangeKind, ChangedEntry, Layout, Namespace, Snapshot};
 
 use crate::machine::SimulatedNode;
 use crate::view::{CheckResult, Checker, Consumed, WorldView};
@@ -18,6 +19,9 @@ use crate::workload::DATABASE;
 /// Entries that a watcher lets pass before he looks again.
 const STRIDE: u64 = 16;
 const BATCH_BYTES: usize = 64 << 10;
+
+/// The `_id`s of a collection, each with the position of its insert among all changes.
+type Inserts = BTreeMap<Vec<u8>, usize>;
 
 /// The checker.
 #[derive(Default)]
@@ -213,30 +217,39 @@ impl Changes {
         if self.complete < snapshot.as_of() {
             return Ok(());
         }
-        let mut all: BTreeMap<Namespace, BTreeSet<Vec<u8>>> = BTreeMap::new();
+        let mut all: BTreeMap<Namespace, Inserts> = BTreeMap::new();
+        let mut position = 0;
         for (index, (changed, _)) in self.told.range(..=snapshot.as_of()) {
             for change in &changed.changes {
-                let done = apply(&mut all, change);
+                position += 1;
+                let done = apply(&mut all, change, position);
                 done.map_err(|what| format!("entry {index} is told to {what}: {change:?}"))?;
             }
         }
         for collection in snapshot.catalog().collections().filter(|it| !it.is_view()) {
-            let mut there = BTreeSet::new();
+            let mut there = Vec::new();
             for entry in snapshot.scan(collection.id) {
                 // The storage failed: the process is about to end.
                 let Ok((_, document)) = entry else {
                     return Ok(());
                 };
                 let document = RawDocument::from_bytes(&document[..]);
-                there.insert(id_of(document.map_err(|error| error.to_string())?)?);
+                there.push(id_of(document.map_err(|error| error.to_string())?)?);
             }
             let told = all.remove(&collection.namespace).unwrap_or_default();
-            if told != there {
+            if !told.keys().eq(BTreeSet::from_iter(&there)) || told.len() != there.len() {
                 return Err(format!(
                     "{} has {} documents, and its changes come to {}",
                     collection.namespace,
                     there.len(),
                     told.len()
+                ));
+            }
+            let positions: Vec<usize> = there.iter().map(|id| told[id]).collect();
+            if collection.layout != Layout::Clustered && !positions.is_sorted() {
+                return Err(format!(
+                    "{} is not in the order of its insert events: {positions:?}",
+                    collection.namespace
                 ));
             }
         }
@@ -263,13 +276,17 @@ fn id_of(document: &RawDocument) -> Result<Vec<u8>, String> {
 }
 
 /// Follows one change in the `_id`s of each collection.
-fn apply(all: &mut BTreeMap<Namespace, BTreeSet<Vec<u8>>>, change: &Change) -> Result<(), String> {
+fn apply(
+    all: &mut BTreeMap<Namespace, Inserts>,
+    change: &Change,
+    position: usize,
+) -> Result<(), String> {
     let there = all.entry(change.namespace.clone()).or_default();
     let is_right = match &change.kind {
-        ChangeKind::Insert { document } => there.insert(id_of(document)?),
-        ChangeKind::Replace { document, .. } => there.contains(&id_of(document)?),
-        ChangeKind::Update { id, .. } => there.contains(&key(id.as_raw_bson_ref())),
-        ChangeKind::Delete { id, .. } => there.remove(&key(id.as_raw_bson_ref())),
+        ChangeKind::Insert { document } => there.insert(id_of(document)?, position).is_none(),
+        ChangeKind::Replace { document, .. } => there.contains_key(&id_of(document)?),
+        ChangeKind::Update { id, .. } => there.contains_key(&key(id.as_raw_bson_ref())),
+        ChangeKind::Delete { id, .. } => there.remove(&key(id.as_raw_bson_ref())).is_some(),
         ChangeKind::Drop => {
             all.remove(&change.namespace);
             true

@@ -17,7 +17,7 @@ use crate::workload::check_state;
 const STRIDE: u64 = 64;
 /// Keys from here on are the replicated state; what stands from [`LOCAL_FROM`] on is written when memory is sealed, which
 /// members do at different times.
-const REPLICATED_FROM: u8 = 0x02;
+const REPLICATED_FROM: u8 = 0x01;
 const LOCAL_FROM: u8 = 0x08;
 
 /// The checker.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bson::doc;
 use platform::mix64;
 use query::write::StatementOutcome;
+use state_machine::Namespace;
 
 use super::documents::{create_index, documents, namespace, number, raw, read};
 use super::{Activity, Answer, Change, Job, Request};
@@ -47,6 +48,10 @@ fn check_number(id: u64) -> i64 {
 impl Activity for BulkLoads {
     fn name(&self) -> &'static str {
         "bulk loads"
+    }
+
+    fn collections(&self) -> Vec<Namespace> {
+        vec![namespace("bulk")]
     }
 
     fn setup(&mut self) -> Vec<Request> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bson::{RawDocument, doc};
 use query::write::{FindAndModifyOperation, FindAndModifyRequest, StatementOutcome};
+use state_machine::Namespace;
 
 use super::documents::{
     create_index, documents, find_and_modify, namespace, number, raw, read, statement,
@@ -124,6 +125,10 @@ impl Activity for Claims {
 
     fn share(&self) -> usize {
         2
+    }
+
+    fn collections(&self) -> Vec<Namespace> {
+        vec![namespace("claims")]
     }
 
     fn setup(&mut self) -> Vec<Request> {

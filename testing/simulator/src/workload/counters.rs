@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bson::doc;
 use query::write::StatementOutcome;
+use state_machine::Namespace;
 
 use super::documents::{documents, find_and_modify, namespace, number, read, statement, update};
 use super::{Activity, Answer, Change, Job, Request};
@@ -61,6 +62,10 @@ impl Counters {
 impl Activity for Counters {
     fn name(&self) -> &'static str {
         "counters"
+    }
+
+    fn collections(&self) -> Vec<Namespace> {
+        vec![namespace("counters")]
     }
 
     fn setup(&mut self) -> Vec<Request> {

@@ -1,6 +1,6 @@
 //! Documents and statements, shortly written.
 
-use bson::{Document, RawBson, RawDocument, RawDocumentBuf};
+use bson::{Document, RawBson, RawDocument, RawDocumentBuf, rawdoc};
 use query::write::{
     DeleteStatement, FindAndModifyOperation, FindAndModifyRequest, StatementOutcome,
     UpdateStatement,
@@ -26,6 +26,12 @@ pub fn find(
 pub(super) fn insert(namespace: Namespace, documents: impl Iterator<Item = Document>) -> Request {
     let change = Change::Insert(documents.map(|it| raw(&it)).collect());
     Request::Write { namespace, change }
+}
+
+pub(super) fn create_clustered(namespace: Namespace) -> Request {
+    let index = rawdoc! { "v": 2, "key": { "_id": 1 }, "name": "_id_", "unique": true };
+    let options = rawdoc! { "clusteredIndex": index };
+    Request::CreateCollection { namespace, options }
 }
 
 pub(super) fn create_index(collection: &str, spec: &Document) -> Request {

@@ -157,6 +157,10 @@ impl Activity for Ledgers {
         "ledgers"
     }
 
+    fn collections(&self) -> Vec<Namespace> {
+        (0..self.ledgers).map(ledger).collect()
+    }
+
     fn setup(&mut self) -> Vec<Request> {
         // Repeating it changes nothing: the accounts are there.
         let open = |number: u64| {

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use bson::{RawBsonRef, RawDocument, doc};
 use query::write::StatementOutcome;
+use state_machine::Namespace;
 
 use super::documents::{documents, find_and_modify, namespace, number, read, statement, update};
 use super::{Activity, Answer, Change, Job, Request, TransactionRequest};
@@ -90,7 +91,7 @@ impl Place {
     }
 }
 
-fn collection(number: u64) -> state_machine::Namespace {
+fn collection(number: u64) -> Namespace {
     namespace(&format!("lists{number}"))
 }
 
@@ -344,6 +345,10 @@ impl Activity for Lists {
             Level::Strict => STRICT_SHARE,
             Level::Snapshot => 1,
         }
+    }
+
+    fn collections(&self) -> Vec<Namespace> {
+        (0..self.collections).map(collection).collect()
     }
 
     fn setup(&mut self) -> Vec<Request> {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use state_machine::{Reader, SessionStamp};
 
 use super::client_transaction::{ClientTransaction, Next};
+use super::documents::create_clustered;
 use super::{Activity, Answer, Call, Request, find};
 use crate::history::Outcome;
 use crate::random::Random;
@@ -57,9 +58,17 @@ enum Purpose {
 }
 
 impl Mixed {
-    /// Activities of drawn sizes; clients begin about `operations` operations together.
+    /// Activities of drawn sizes; clients begin about `operations` operations together. The
+    /// seed makes none, about half or all of the collections clustered.
     pub fn new(random: &mut Random, operations: u32) -> Mixed {
-        Mixed::of(super::all(random), operations)
+        let mut mixed = Mixed::of(super::all(random), operations);
+        let clustered_halves = [0, 0, 1, 2][random.index(4)];
+        for namespace in mixed.activities.iter().flat_map(|it| it.collections()) {
+            if random.chance(clustered_halves, 2) {
+                mixed.setup.push_front(create_clustered(namespace));
+            }
+        }
+        mixed
     }
 
     pub(super) fn of(mut activities: Vec<Box<dyn Activity>>, operations: u32) -> Mixed {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bson::doc;
 use query::write::StatementOutcome;
+use state_machine::Namespace;
 
 use super::documents::{documents, find_and_modify, namespace, number, read, statement, update};
 use super::{Activity, Answer, Change, Job, Request};
@@ -68,6 +69,10 @@ impl Registers {
 impl Activity for Registers {
     fn name(&self) -> &'static str {
         "registers"
+    }
+
+    fn collections(&self) -> Vec<Namespace> {
+        vec![namespace("registers")]
     }
 
     fn setup(&mut self) -> Vec<Request> {

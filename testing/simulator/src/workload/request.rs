@@ -46,6 +46,13 @@ pub enum Request {
         /// What to do.
         change: Change,
     },
+    /// Creates a collection, unless it exists or the feature level is too low for options.
+    CreateCollection {
+        /// The collection.
+        namespace: Namespace,
+        /// As the catalog stores them.
+        options: RawDocumentBuf,
+    },
     /// Creates an index, unless it exists.
     CreateIndex {
         /// The collection.
@@ -115,15 +122,15 @@ impl Change {
 pub enum Answer {
     /// Of a write.
     Written(WriteOutcome),
-    /// The index exists.
-    IndexCreated,
+    /// Of a request to create a collection or an index.
+    Created,
     /// The cluster's feature level is too low for the request, which had no effect.
     Unsupported,
     /// Of a commit.
     Committed,
     /// Of any call in a transaction: that will never take effect.
     Aborted,
-    /// Of a read, in the order of `_id`.
+    /// Of a read, in the order of its plan.
     Documents(Vec<RawDocumentBuf>),
     /// Of a whole transaction.
     Transaction {

@@ -23,6 +23,8 @@ enum Fault {
     StaleReads,
     /// The second statement of a command now and then is lost.
     HalfCommands,
+    /// The statements of a command now and then run last to first.
+    ReversesCommands,
     /// Transactions do not mind what others write.
     IgnoresConflicts,
     /// The last collection that a transaction wrote to now and then is lost.
@@ -130,6 +132,9 @@ impl Lone {
             {
                 write.statements.pop();
             }
+            if self.fault == Fault::ReversesCommands && self.random.chance(1, 2) {
+                write.statements.reverse();
+            }
             if self.fault == Fault::LosesWrites && self.random.chance(1, 20) {
                 // What it answers hardly depends on the state: increments and inserts succeed.
                 return machine().apply(1, 1, &command.encode()).unwrap();
@@ -171,10 +176,14 @@ impl Lone {
                 let found = find(&*self.view(client), &namespace, &filter).unwrap();
                 return Outcome::Done(Answer::Documents(found));
             }
+            Request::CreateCollection { namespace, options } => {
+                self.apply(Command::CreateCollection { namespace, options });
+                return Outcome::Done(Answer::Created);
+            }
             Request::CreateIndex { namespace, spec } => {
                 let specs = vec![spec];
                 self.apply(Command::CreateIndexes { namespace, specs });
-                return Outcome::Done(Answer::IndexCreated);
+                return Outcome::Done(Answer::Created);
             }
             Request::Transaction(_) => unreachable!(),
         };
@@ -373,6 +382,14 @@ fn half_a_transfer_is_found() {
     });
     // Often the second half follows: the planner goes on with what was not answered.
     assert!(count > 5, "{count}");
+}
+
+#[test]
+fn inserts_out_of_order_are_found() {
+    let count = found(Fault::ReversesCommands, |random| {
+        Box::new(insertion_order::InsertionOrder::new(random))
+    });
+    assert!(count > 15, "{count}");
 }
 
 #[test]

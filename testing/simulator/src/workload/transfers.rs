@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bson::{RawDocumentBuf, doc};
 use query::write::StatementOutcome;
-use state_machine::Snapshot;
+use state_machine::{Namespace, Snapshot};
 
 use super::documents::{documents, insert, namespace, number, read, update};
 use super::{Activity, Answer, Change, Job, Request};
@@ -96,6 +96,10 @@ pub(super) fn check_state(snapshot: &Snapshot) -> Result<(), String> {
 impl Activity for Transfers {
     fn name(&self) -> &'static str {
         "transfers"
+    }
+
+    fn collections(&self) -> Vec<Namespace> {
+        vec![namespace("accounts")]
     }
 
     fn setup(&mut self) -> Vec<Request> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bson::doc;
 use query::write::StatementOutcome;
-use state_machine::{CommandError, Snapshot};
+use state_machine::{CommandError, Namespace, Snapshot};
 
 use super::documents::{create_index, delete, documents, namespace, number, raw, read, statement};
 use super::{Activity, Answer, Change, Job, Request};
@@ -64,6 +64,10 @@ impl UniqueKeys {
 impl Activity for UniqueKeys {
     fn name(&self) -> &'static str {
         "unique keys"
+    }
+
+    fn collections(&self) -> Vec<Namespace> {
+        vec![namespace("unique")]
     }
 
     fn setup(&mut self) -> Vec<Request> {

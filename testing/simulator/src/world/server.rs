@@ -7,7 +7,7 @@ use database::{
     Database, Error, ErrorKind, OperationContext, ReadConcern, ReadLevel, Uninterrupted, catalog,
     read_point, transactions, write_path,
 };
-use state_machine::SessionStamp;
+use state_machine::{Command, CommandError, SessionStamp};
 
 use crate::history::Outcome;
 use crate::workload::{Answer, Call, Change, Request, find};
@@ -117,12 +117,29 @@ async fn run(
             let outcome = write_path::run(context, change.planner(namespace, session)).await?;
             Ok(Answer::Written(outcome))
         }
+        Request::CreateCollection { namespace, options } => {
+            let (namespace, options) = (namespace.clone(), options.clone());
+            let command = Command::CreateCollection { namespace, options };
+            match catalog::change(context, &command).await {
+                Err(error) if !leaves_default_options(&error) => Err(error),
+                _ => Ok(Answer::Created),
+            }
+        }
         Request::CreateIndex { namespace, spec } => {
             catalog::create_indexes(context, namespace.clone(), vec![spec.clone()]).await?;
-            Ok(Answer::IndexCreated)
+            Ok(Answer::Created)
         }
         Request::Transaction(_) => unreachable!("the client sends its statements one by one"),
     }
+}
+
+/// The feature level allows no options, or a delayed request finds the collection created by a
+/// write. The workloads run either way.
+fn leaves_default_options(error: &Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::FeatureLevel { .. } | ErrorKind::Command(CommandError::NamespaceExists { .. })
+    )
 }
 
 async fn begin(

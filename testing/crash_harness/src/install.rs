@@ -15,7 +15,7 @@ use crate::connection::{Connection, number, succeeded};
 use crate::forgetful::{Forgetful, Habit, Moment, MountError, POINTS, Place, Point, Stop};
 use crate::round::{AT_RANDOM, End, Finding, Tally};
 use crate::server::{ServerError, Setup};
-use crate::workload::DATABASE;
+use crate::workload::{DATABASE, Layout};
 
 const COLLECTION: &str = "sent";
 /// Writes while the member is away: more than the log keeps, and enough for the others to flush.
@@ -74,6 +74,11 @@ impl Installs {
             plan: "the first start".to_owned(),
             tally: Tally::default(),
         };
+        let create = Layout::of(seed).create(COLLECTION);
+        let created = installs.leader()?.run(DATABASE, &create);
+        if !created.as_ref().is_ok_and(succeeded) {
+            return Err(format!("{create} failed: {created:?}"));
+        }
         installs.stable.push(start_stable(join(second))?);
         installs.catch_up().map_err(|finding| finding.to_string())?;
         Ok(installs)

@@ -2,6 +2,7 @@
 //!
 //! A *history* is a data directory from its first start on; after some rounds a new one begins, so that first starts are
 //! interrupted too. Some rounds end while the server starts or is compared: what it holds is looked at in a later one.
+//! Histories alternate between the two collection layouts, and the seed decides which comes first.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use crate::connection::Connection;
 use crate::forgetful::{Forgetful, Habit, Moment, MountError, POINTS, Place, Point, Stop};
 use crate::server::{ServerError, Setup};
 use crate::verify::{self, Verdict};
+use crate::workload::Layout;
 
 const CLIENTS: i64 = 4;
 /// Rounds of a history, at most.
@@ -367,8 +369,9 @@ impl Rounds {
             Err(error) => return Err(error.to_string()),
         };
         let before = self.clients.clone();
-        let verdict = verify::create_indexes(&mut connection)
-            .and_then(|()| verify::verify(&mut connection, &mut self.clients));
+        let layout = Layout::of(self.seed.wrapping_add(self.histories));
+        let verdict = verify::create_collection(&mut connection, layout)
+            .and_then(|()| verify::verify(&mut connection, layout, &mut self.clients));
         match verdict {
             Ok(()) => {
                 self.tally.comparisons += 1;

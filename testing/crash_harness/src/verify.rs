@@ -9,7 +9,7 @@ use bson::{Bson, Document, doc};
 
 use crate::client::Client;
 use crate::connection::{Connection, ConnectionError, number, succeeded};
-use crate::workload::{COUNTERS, DATABASE, DOCUMENTS, Documents, indexes};
+use crate::workload::{COUNTERS, DATABASE, DOCUMENTS, Documents, Layout, indexes};
 
 /// Of an operation, whose documents are padded.
 const EXPLAINED_CHARACTERS_MAX: usize = 400;
@@ -29,8 +29,9 @@ fn wrong<T>(what: impl Into<String>) -> Result<T, Verdict> {
     Err(Verdict::Wrong(what.into()))
 }
 
-/// Creates the collection's indexes, those that are there already included.
-pub fn create_indexes(connection: &mut Connection) -> Result<(), Verdict> {
+/// Creates the collection and its indexes, unless they exist.
+pub fn create_collection(connection: &mut Connection, layout: Layout) -> Result<(), Verdict> {
+    run(connection, &layout.create(DOCUMENTS))?;
     let specifications: Vec<Document> = indexes()
         .into_iter()
         .map(|(name, key, unique)| doc! { "name": name, "key": key, "unique": unique })
@@ -85,21 +86,24 @@ fn by_id(documents: Vec<Document>, how: &str) -> Result<Documents, Verdict> {
 }
 
 /// Reads everything and compares it with what the clients know; tells them what became of their unanswered operations.
-pub fn verify(connection: &mut Connection, clients: &mut [Client]) -> Result<(), Verdict> {
-    let all = by_id(
-        scan(connection, DOCUMENTS, doc! { "$natural": 1 })?,
-        "the collection",
-    )?;
+pub fn verify(
+    connection: &mut Connection,
+    layout: Layout,
+    clients: &mut [Client],
+) -> Result<(), Verdict> {
+    let natural = scan(connection, DOCUMENTS, doc! { "$natural": 1 })?;
+    check_natural_order(&natural, layout)?;
+    let all = by_id(natural.clone(), "the collection")?;
     for (name, key, _) in indexes() {
         let through = scan(connection, DOCUMENTS, key.clone())?;
-        check_order(&through, &key)?;
-        let through = by_id(through, name)?;
-        if through != all {
+        let found = by_id(through.clone(), name)?;
+        if found != all {
             return wrong(format!(
                 "index {name} and the collection do not agree: {}",
-                difference(&all, &through)
+                difference(&all, &found)
             ));
         }
+        check_index_order(&through, &key, &natural)?;
     }
     let validated = run(connection, &doc! { "validate": DOCUMENTS })?;
     if !validated.get_bool("valid").unwrap_or(false) {
@@ -109,16 +113,41 @@ pub fn verify(connection: &mut Connection, clients: &mut [Client]) -> Result<(),
     judge(all, &counters, clients)
 }
 
-/// An index on one field that holds no array shows documents in its order.
-fn check_order(documents: &[Document], key: &Document) -> Result<(), Verdict> {
-    let Some((field, _)) = key.iter().next().filter(|(field, _)| *field != "tags") else {
-        return Ok(());
-    };
-    let values: Vec<Option<i64>> = documents.iter().map(|it| number(it, field)).collect();
-    match values.is_sorted() {
-        true => Ok(()),
-        false => wrong(format!("the index on {field} is out of order")),
+/// A client inserts one command after another, so its documents keep the order of their serial
+/// numbers through updates and crashes. A clustered collection is in `_id` order instead.
+fn check_natural_order(documents: &[Document], layout: Layout) -> Result<(), Verdict> {
+    let mut last = BTreeMap::new();
+    for document in documents {
+        let (sequence, position) = match layout {
+            Layout::RecordId => (number(document, "owner"), number(document, "serial")),
+            Layout::Clustered => (None, number(document, "_id")),
+        };
+        if last.insert(sequence, position) >= Some(position) {
+            let document = brief(document);
+            return wrong(format!("{document} is out of order ({layout:?} layout)"));
+        }
     }
+    Ok(())
+}
+
+/// An index without arrays returns documents in key order, and equal keys in natural order.
+fn check_index_order(
+    documents: &[Document],
+    key: &Document,
+    natural: &[Document],
+) -> Result<(), Verdict> {
+    if key.contains_key("tags") {
+        return Ok(());
+    }
+    let mut expected: Vec<&Document> = natural.iter().collect();
+    expected.sort_by_cached_key(|document| {
+        let signed = |field: &String| Some(number(document, field)? * number(key, field)?);
+        key.keys().map(signed).collect::<Vec<_>>()
+    });
+    if documents.iter().eq(expected) {
+        return Ok(());
+    }
+    wrong(format!("the index on {key} is out of order"))
 }
 
 fn judge(all: Documents, counters: &[Document], clients: &mut [Client]) -> Result<(), Verdict> {

@@ -24,10 +24,41 @@ const DOCUMENTS_MAX: usize = 40;
 const PAD_BYTES_MAX: u64 = 3_000;
 /// Ids and unique values of different clients never meet.
 const IDS_PER_CLIENT: i64 = 1 << 40;
+/// Odd, so multiplying by it permutes a client's ids. `_id` order then differs from insertion order.
+const ID_STRIDE: i64 = 0x9e_3779_b97f;
 const DUPLICATE_KEY: i64 = 11_000;
 
 /// A client's own documents by `_id`.
 pub type Documents = BTreeMap<i64, Document>;
+
+/// How a collection is stored, which decides its natural order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// In insertion order; the default.
+    RecordId,
+    /// In `_id` order.
+    Clustered,
+}
+
+impl Layout {
+    /// Consecutive numbers alternate between the layouts.
+    pub fn of(number: u64) -> Layout {
+        match number % 2 {
+            0 => Layout::RecordId,
+            _ => Layout::Clustered,
+        }
+    }
+
+    /// The command that creates a collection with this layout. It can be repeated.
+    pub fn create(self, collection: &str) -> Document {
+        match self {
+            Layout::RecordId => doc! { "create": collection },
+            Layout::Clustered => doc! {
+                "create": collection, "clusteredIndex": { "key": { "_id": 1 }, "unique": true },
+            },
+        }
+    }
+}
 
 /// The indexes of the documents: name, key and whether it is unique.
 pub fn indexes() -> Vec<(&'static str, Document, bool)> {
@@ -250,12 +281,14 @@ impl Mix {
     }
 
     fn document(&mut self) -> Document {
-        let id = self.unused();
+        let serial = self.unused();
+        let scrambled = serial.wrapping_mul(ID_STRIDE).rem_euclid(IDS_PER_CLIENT);
+        let id = self.client * IDS_PER_CLIENT + scrambled;
         let pad_bytes = self.random.below(PAD_BYTES_MAX) as usize;
         let letter = char::from(b'a' + (id % 26) as u8);
         let mut document = doc! {
             "_id": id, "owner": self.client, "g": self.random.below(GROUPS as u64) as i64, "v": 0_i64, "m": 0_i64,
-            "pad": letter.to_string().repeat(pad_bytes),
+            "serial": serial, "pad": letter.to_string().repeat(pad_bytes),
         };
         document.extend(self.changing_fields());
         document

@@ -17,10 +17,12 @@ class Case:
     indexes: str
     request: Document
     foreign: list[Document] = field(default_factory=list)
+    # Whether the collections are created with `clusteredIndex`, which makes natural order `_id` order.
+    is_clustered: bool = False
 
-    def load(self, server: Server) -> str:
-        """Prepares the main collection and returns its name."""
-        return server.load("main", self.indexes, self.documents)
+    def load(self, server: Server, role: str = "main") -> str:
+        """Prepares the collection with this role and returns its name."""
+        return server.load(role, self.indexes, self.foreign if role == "foreign" else self.documents, self.is_clustered)
 
 
 @dataclass(frozen=True)
@@ -31,3 +33,5 @@ class Family:
     observe: Callable[[Server, Case], list[Any]]
     # Whether MongoDB specifies the result. The shrinker must not leave this set of cases.
     is_specified: Callable[[Case], bool] = lambda _: True
+    # Whether each request has one sensible plan, so that an index is no excuse for another result.
+    has_one_plan: bool = False

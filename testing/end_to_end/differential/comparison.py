@@ -73,7 +73,7 @@ class Comparison:
                 with self._setting(*_NO_OPTIMIZER):
                     if not self.difference(family, case):
                         return True
-        if case.indexes in (indexes.NONE, indexes.UNIQUE) or "hint" in case.request:
+        if family.has_one_plan or case.indexes in (indexes.NONE, indexes.UNIQUE) or "hint" in case.request:
             return False
         unindexed = replace(case, indexes=indexes.NONE)
         return not self.difference(family, unindexed) and self._ignores_indexes(family, case, unindexed)

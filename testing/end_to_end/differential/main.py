@@ -6,6 +6,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -16,6 +17,9 @@ from case import Case, Family
 from comparison import Comparison, Difference, Kind
 from families import FAMILIES
 from shrinking import shrink
+
+# One seed in this many runs on clustered collections.
+_CLUSTERED_PERIOD = 4
 
 
 def seed_range(text: str) -> range:
@@ -84,7 +88,7 @@ def main() -> int:
         for seed in arguments.seeds:
             for family in families:
                 for case in family.generate(Random(f"{family.name} {seed}")):
-                    run.check(seed, family, case)
+                    run.check(seed, family, replace(case, is_clustered=seed % _CLUSTERED_PERIOD == 1))
             if arguments.seconds is not None and time.monotonic() - began > arguments.seconds:
                 print(f"stopped after seed {seed}")
                 break

@@ -51,6 +51,8 @@ def print_difference(seed: int, difference: Difference) -> None:
         lines["foreign"] = render(case.foreign)
     if case.indexes != indexes.NONE:
         lines["indexes"] = render(indexes.specifications(case.indexes))
+    if case.is_clustered:
+        lines["layout"] = "clustered"
     lines["request"] = render(case.request)
     for server, result in (("mongod", difference.expected), ("cstore", difference.actual)):
         lines[server] = f"{result}: {result.message[:200]}" if isinstance(result, Failure) else render(result)

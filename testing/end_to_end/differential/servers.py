@@ -63,11 +63,12 @@ class Server:
             reply = self.run({"getMore": cursor["id"], "collection": cursor["ns"].split(".", 1)[1]}, database)
         return failure
 
-    def load(self, role: str, index_set: str, documents: list[Document]) -> str:
+    def load(self, role: str, index_set: str, documents: list[Document], is_clustered: bool = False) -> str:
         """Returns the name of a collection with these indexes and documents, reusing it if it is unchanged."""
-        name = f"{role}_{index_set}"
+        name = f"{role}_{index_set}{'_clustered' if is_clustered else ''}"
         if name not in self._created:
-            self.require({"create": name, "changeStreamPreAndPostImages": {"enabled": role == "watched"}})
+            layout = {"clusteredIndex": {"key": {"_id": 1}, "unique": True}} if is_clustered else {}
+            self.require({"create": name, "changeStreamPreAndPostImages": {"enabled": role == "watched"}, **layout})
             if specifications := indexes.specifications(index_set):
                 self.require({"createIndexes": name, "indexes": specifications})
             self._created.add(name)

@@ -1,9 +1,10 @@
 """The families of cases. A family generates cases and observes their results on one server."""
 
-from families import aggregations, changes, reads, transactions, writes
+from families import aggregations, changes, natural_order, reads, transactions, writes
 
 FAMILIES = [
     *(reads.FILTERS, reads.PROJECTIONS, reads.SORTS, writes.UPDATES),
     *(aggregations.EXPRESSIONS, aggregations.PIPELINES, aggregations.JOINS, aggregations.WINDOWS),
     *(changes.EVENTS, changes.OPLOG, transactions.TRANSACTIONS),
+    natural_order.NATURAL_ORDER,
 ]

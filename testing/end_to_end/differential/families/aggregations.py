@@ -48,7 +48,7 @@ def _pipelines(name: str, count: int, central: Callable[[Random], list[Document]
 
 
 def _observe_pipeline(server: Server, case: Case) -> list[Any]:
-    pipeline = _with_foreign(case.request["pipeline"], lambda: server.load("foreign", case.indexes, case.foreign))
+    pipeline = _with_foreign(case.request["pipeline"], lambda: case.load(server, "foreign"))
     rows = server.rows({"aggregate": case.load(server), "pipeline": pipeline, "cursor": {}})
     if isinstance(rows, Failure):
         return [rows]

@@ -26,19 +26,12 @@ def _write(rng: Random) -> Document:
 def _generate(rng: Random) -> Iterator[Case]:
     for _ in range(8):
         writes = data.several(rng, 1, 3, _write)
-        case = Case(data.documents(rng, 2), indexes.NONE, {"writes": writes} | optional(rng, 0.25, transaction=True))
-        if _is_specified(case):
-            yield case
+        yield Case(data.documents(rng, 2), indexes.NONE, {"writes": writes} | optional(rng, 0.25, transaction=True))
 
 
 def _is_specified(case: Case) -> bool:
-    """Natural order must stay `_id` order: at most one statement adds documents, in ascending order."""
     writes = case.request.get("writes")
-    if not isinstance(writes, list) or not all(map(is_statement, writes)):
-        return False
-    adding = [it for it in writes if "insert" in it or it.get("update", {}).get("upsert")]
-    identifiers = [document.get("_id", 0) for it in adding for document in it.get("insert", [])]
-    return len(adding) <= 1 and identifiers == sorted(identifiers) and 0 not in identifiers
+    return isinstance(writes, list) and all(map(is_statement, writes))
 
 
 def _mark(server: Server, collection: str, marker: str) -> Document:
@@ -61,7 +54,7 @@ def _run_writes(server: Server, case: Case, collection: str) -> Any:
 
 
 def _observe_events(server: Server, case: Case) -> list[Any]:
-    began = _run_writes(server, case, server.load("watched", case.indexes, case.documents))
+    began = _run_writes(server, case, case.load(server, "watched"))
     images = {"fullDocument": "whenAvailable", "fullDocumentBeforeChange": "whenAvailable"}
     stage = {"$changeStream": {"startAtOperationTime": began, **images}}
     cursor = server.require({"aggregate": 1, "pipeline": [stage], "cursor": {}})["cursor"]
@@ -79,7 +72,7 @@ def _observe_events(server: Server, case: Case) -> list[Any]:
 
 
 def _observe_oplog(server: Server, case: Case) -> list[Any]:
-    collection = server.load("watched", case.indexes, case.documents)
+    collection = case.load(server, "watched")
     began = _run_writes(server, case, collection)
     entries = server.rows({"find": "oplog.rs", "filter": {"ts": {"$gt": began}}}, "local")
     if isinstance(entries, Failure):

@@ -53,9 +53,10 @@ def _find(server: Server, case: Case, **overrides: Any) -> list[Any] | Failure:
     return server.rows({"find": case.load(server), **options, **overrides})
 
 
-def _observe_unordered(server: Server, case: Case, **overrides: Any) -> list[Any]:
+def _observe_unsorted(server: Server, case: Case, **overrides: Any) -> list[Any]:
+    """With indexes, the order depends on the plan."""
     rows = _find(server, case, **overrides)
-    return [rows if isinstance(rows, Failure) else unordered(rows)]
+    return [rows if isinstance(rows, Failure) or case.indexes == indexes.NONE else unordered(rows)]
 
 
 def _observe_sorted(server: Server, case: Case) -> list[Any]:
@@ -76,7 +77,7 @@ def _observe_sorted(server: Server, case: Case) -> list[Any]:
 
 def _observe_filter(server: Server, case: Case) -> list[Any]:
     """Runs the filter in `find`, and in `count` and `distinct`, which have plans of their own."""
-    found = _observe_unordered(server, case, projection={"_id": 1})
+    found = _observe_unsorted(server, case, projection={"_id": 1})
     if "key" not in case.request:
         return found
     options = {"query" if name == "filter" else name: value for name, value in case.request.items() if name != "key"}
@@ -103,5 +104,5 @@ def _has_specified_order(case: Case) -> bool:
 
 
 FILTERS = Family("filters", _cases(60, _filter), _observe_filter)
-PROJECTIONS = Family("projections", _cases(25, _projection), _observe_unordered)
+PROJECTIONS = Family("projections", _cases(25, _projection), _observe_unsorted)
 SORTS = Family("sorts", _cases(15, _sort), _observe_sorted, _has_specified_order)

@@ -44,6 +44,7 @@ def to_command(collection: str, statement: Document) -> Document:
     if "insert" in statement:
         return {"insert": collection, "documents": statement["insert"]}
     if "find" in statement:
+        # MongoDB orders the inserts of concurrent transactions by statement, and cstore by commit.
         return {"find": collection, "filter": statement["find"], "sort": {"_id": 1}}
     verb = "update" if "update" in statement else "delete"
     return {verb: collection, f"{verb}s": [statement[verb]]}

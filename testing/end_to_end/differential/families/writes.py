@@ -46,7 +46,7 @@ def _observe(server: Server, case: Case) -> list[Any]:
     collection = case.load(server)
     server.mark_modified(collection)
     reply = summary(server.run(_command(collection, case.request)))
-    read = {"find": collection, "sort": {"_id": 1}}
+    read = {"find": collection}
     is_indexed = case.indexes not in (indexes.NONE, "wildcard")
     return [reply, server.rows(read), server.rows(read | {"hint": "index0"}) if is_indexed else None]
 

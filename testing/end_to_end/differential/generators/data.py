@@ -108,8 +108,10 @@ def document(rng: Random, identifier: int) -> Document:
 
 
 def documents(rng: Random, count: int) -> list[Document]:
-    """In `_id` order, so that natural order is the same on both servers."""
-    return [document(rng, identifier) for identifier in sorted(rng.sample(range(2 * count), count))]
+    """In random order, so that insertion order differs from `_id` order."""
+    identifiers = rng.sample(range(2 * count), count)
+    by_id = {identifier: document(rng, identifier) for identifier in sorted(identifiers)}
+    return [by_id[identifier] for identifier in identifiers]
 
 
 def path(rng: Random, positions: bool = True) -> str:

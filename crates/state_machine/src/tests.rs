@@ -1,5 +1,6 @@
 //! Tests of the state machine as a whole.
 
+mod capped;
 mod claims;
 mod cluster_time;
 mod ddl;
@@ -10,6 +11,7 @@ mod extended;
 mod host;
 mod index_build;
 mod kinds;
+mod layouts;
 mod long_keys;
 mod model;
 mod prefetch;

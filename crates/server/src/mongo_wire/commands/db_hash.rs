@@ -66,6 +66,7 @@ fn write_hashes(
 ) -> Result<(), Failure> {
     let mut uuids = DocumentWriter::new();
     let mut total = Md5::new();
+    let mut capped = Vec::new();
     fields.open_document("collections");
     for collection in snapshot.catalog().collections_of(database) {
         let name = collection.namespace.collection.as_str();
@@ -76,9 +77,13 @@ fn write_hashes(
         total.update(&hash);
         fields.string(name, &hash);
         uuids.uuid(name, &collection.uuid);
+        capped.extend(collection.cap().map(|_| name));
     }
     fields.close();
     fields.open_array("capped");
+    for name in capped {
+        fields.push_string(name);
+    }
     fields.close();
     fields.document("uuids", &uuids.finish());
     fields.string("md5", &hex(&total.finalize()));

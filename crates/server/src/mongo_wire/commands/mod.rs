@@ -8,6 +8,8 @@ mod aggregate;
 mod apply_ops;
 mod build_info;
 mod bulk_write;
+mod capped;
+mod cluster_parameters;
 mod coll_mod;
 mod collection_options;
 mod collection_stats;
@@ -152,6 +154,8 @@ pub(super) static COMMANDS: &[&Command] = &[
     &apply_ops::COMMAND,
     &build_info::COMMAND,
     &bulk_write::COMMAND,
+    &capped::CLONE,
+    &capped::CONVERT,
     &coll_mod::COMMAND,
     &collection_stats::COMMAND,
     &compact::COMMAND,
@@ -174,6 +178,8 @@ pub(super) static COMMANDS: &[&Command] = &[
     &data_size::COMMAND,
     &db_hash::COMMAND,
     &db_stats::COMMAND,
+    &cluster_parameters::GET,
+    &cluster_parameters::SET,
     &default_rw_concern::GET,
     &default_rw_concern::SET,
     &drop::COMMAND,

@@ -317,6 +317,9 @@ fn destination(target: &Target, dump: &RestoreOptions) -> Arc<Destination> {
     // A clustered collection is in `_id` order however its documents arrive.
     let in_flight_max = if target.options.get_document("clusteredIndex").is_ok() {
         dump.senders()
+    } else if target.options.contains_key("capped") {
+        // The order decides which documents are evicted.
+        1
     } else {
         usize::from(dump.connections_per_collection)
     };

@@ -79,6 +79,14 @@ impl CollectionOptions {
         self
     }
 
+    /// Stores documents in `_id` order instead of insertion order, like MongoDB's `clusteredIndex`.
+    /// This saves the `_id` index, and one lookup in each access by `_id`.
+    pub fn clustered(mut self) -> Self {
+        let index = doc! { "v": 2, "key": { "_id": 1 }, "name": "_id_", "unique": true };
+        self.0.insert("clusteredIndex", index);
+        self
+    }
+
     /// Makes it a capped collection: an insert evicts the oldest documents once all together
     /// exceed `bytes` of BSON, or their number exceeds `documents`.
     pub fn capped(mut self, bytes: u64, documents: Option<u32>) -> Self {

@@ -1,6 +1,6 @@
 """The families of cases. A family generates cases and observes their results on one server."""
 
-from families import aggregations, capped, changes, conversions, reads, transactions, writes
+from families import aggregations, capped, changes, conversions, natural_order, reads, transactions, writes
 
 FAMILIES = [
     capped.CAPPED,
@@ -8,4 +8,5 @@ FAMILIES = [
     *(aggregations.EXPRESSIONS, aggregations.PIPELINES, aggregations.JOINS, aggregations.WINDOWS),
     *(changes.EVENTS, changes.OPLOG, transactions.TRANSACTIONS),
     conversions.CONVERSIONS,
+    natural_order.NATURAL_ORDER,
 ]

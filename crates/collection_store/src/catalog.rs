@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bson::{Bson, Document, doc};
-use database::{catalog, read_point};
+use database::{catalog, read_point, time_series};
 use query_language::Context;
 use query_language::filter::Filter;
 use state_machine::{Command, IndexSelection, check_index_specs};
@@ -79,6 +79,18 @@ impl CollectionOptions {
         self
     }
 
+    /// Makes it a time series collection. `options` is MongoDB's `timeseries` option, for example
+    /// `doc! { "timeField": "at", "metaField": "sensor" }`. Measurements that are older than
+    /// `expire_after`, in whole seconds, are deleted in the background.
+    pub fn time_series(mut self, options: Document, expire_after: Option<Duration>) -> Self {
+        if let Some(age) = expire_after {
+            let seconds = i64::try_from(age.as_secs()).unwrap_or(i64::MAX);
+            self.0.insert("expireAfterSeconds", seconds);
+        }
+        self.0.insert("timeseries", options);
+        self
+    }
+
     /// Records documents before and after each change, for [`Watch::images`](crate::Watch::images).
     pub fn change_images(mut self) -> Self {
         let enabled = doc! { "enabled": true };
@@ -90,7 +102,11 @@ impl CollectionOptions {
 impl<T> Collection<T> {
     /// Creates the collection, which is only necessary to give it options. Outside a transaction,
     /// this succeeds if it already exists with the same options.
-    pub fn create(&self, options: CollectionOptions) -> Result<()> {
+    pub fn create(&self, mut options: CollectionOptions) -> Result<()> {
+        if let Ok(series) = options.0.get_document_mut("timeseries") {
+            let checked = time_series::options("timeseries", &argument(series.clone())?);
+            *series = Document::try_from(&*checked.translate()?).translate()?;
+        }
         let options = argument(options.0)?;
         self.run(async |context| {
             if let Ok(validator) = options.get_document("validator") {

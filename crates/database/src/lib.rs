@@ -31,6 +31,7 @@ pub mod spill;
 pub mod spool;
 #[cfg(test)]
 mod testing;
+pub mod time_series;
 mod tokio_executor;
 pub mod topology;
 pub mod transactions;

@@ -8,7 +8,8 @@
 
 mod merge;
 
-use bson::raw::RawDocument;
+use bson::raw::{RawDocument, RawDocumentBuf};
+use bson::rawdoc;
 use query::Row;
 use query::write::{BulkStatement, StatementOutcome, WriteOptions, WritePlanner};
 use query_language::Context;
@@ -18,7 +19,8 @@ use self::merge::Merge;
 use crate::catalog::catalog_reply;
 use crate::cursors::Rows;
 use crate::{
-    Database, Error, ErrorKind, OperationContext, ReadLevel, read_point, values, write_path,
+    Database, Error, ErrorKind, OperationContext, ReadLevel, read_point, time_series, values,
+    write_path,
 };
 
 /// Documents in one command.
@@ -65,7 +67,7 @@ impl Output {
     /// The collection that is written, and how.
     pub fn target(&self) -> (&Namespace, Effects) {
         match &self.target {
-            Target::Out(namespace) => (
+            Target::Out(namespace, _) => (
                 namespace,
                 Effects {
                     inserts: true,
@@ -89,7 +91,8 @@ impl Output {
 
 /// Where the results go.
 enum Target {
-    Out(Namespace),
+    /// With the option `timeseries`, if it is given.
+    Out(Namespace, Option<RawDocumentBuf>),
     Merge(Box<Merge>),
 }
 
@@ -111,7 +114,7 @@ fn target(
         }
     }
     match first_field(last)? {
-        Some(("$out", value)) => Ok(Some(Target::Out(parse_out(database, value)?))),
+        Some(("$out", value)) => parse_out(database, value).map(Some),
         Some(("$merge", value)) => {
             let merge = Merge::parse(database, value, context)?;
             Ok(Some(Target::Merge(Box::new(merge))))
@@ -132,11 +135,14 @@ fn first_field<'a>(
     }
 }
 
-fn parse_out(database: &str, value: bson::raw::RawBsonRef<'_>) -> Result<Namespace, Error> {
+fn parse_out(database: &str, value: bson::raw::RawBsonRef<'_>) -> Result<Target, Error> {
     use bson::raw::RawBsonRef;
     let RawBsonRef::Document(given) = value else {
         return match value {
-            RawBsonRef::String(name) => checked(Namespace::new(database, name), OUT),
+            RawBsonRef::String(name) => Ok(Target::Out(
+                checked(Namespace::new(database, name), OUT)?,
+                None,
+            )),
             other => Err(Error::numbered(
                 16990,
                 format!(
@@ -146,7 +152,7 @@ fn parse_out(database: &str, value: bson::raw::RawBsonRef<'_>) -> Result<Namespa
             )),
         };
     };
-    let (mut into, mut collection) = (database, None);
+    let (mut into, mut collection, mut series) = (database, None, None);
     for element in values::given(given, &["timeseries"]) {
         match element? {
             (name @ ("db" | "coll"), value) if values::is_absent(value) => {
@@ -154,14 +160,18 @@ fn parse_out(database: &str, value: bson::raw::RawBsonRef<'_>) -> Result<Namespa
             }
             ("db", value) => into = values::string("$out.db", value)?,
             ("coll", value) => collection = Some(values::string("$out.coll", value)?),
-            ("timeseries", _) => {
-                return Err(values::not_supported("option 'timeseries' of $out").into());
+            ("timeseries", value) => {
+                let given = values::document("$out.timeseries", value)?;
+                series = Some(time_series::options("$out.timeseries", given)?);
             }
             (other, _) => return Err(values::unknown_field("$out", other).into()),
         }
     }
     let collection = collection.ok_or_else(|| values::missing_field("$out", "coll"))?;
-    checked(Namespace::new(into, collection), OUT)
+    Ok(Target::Out(
+        checked(Namespace::new(into, collection), OUT)?,
+        series,
+    ))
 }
 
 /// The error codes that a stage rejects its target with.
@@ -215,8 +225,9 @@ pub async fn run<E: From<Error>>(
         ..WriteTerms::default()
     };
     match output.target {
-        Target::Out(target) => {
-            replace(context, &snapshot, target, terms, rows).await?;
+        Target::Out(target, series) => {
+            let options = options_of_target(&snapshot, &target, series)?;
+            replace(context, &snapshot, target, options, terms, rows).await?;
             context.write.note_proposed();
         }
         Target::Merge(merge) => {
@@ -315,11 +326,34 @@ fn next_batch(
     Ok((batch, bytes))
 }
 
+/// The options of the collection that `$out` creates: those of its target, if that exists.
+fn options_of_target(
+    snapshot: &Snapshot,
+    target: &Namespace,
+    series: Option<RawDocumentBuf>,
+) -> Result<RawDocumentBuf, Error> {
+    let Some(existing) = snapshot.collection(target) else {
+        return Ok(series.map_or_else(RawDocumentBuf::new, |it| rawdoc! { "timeseries": it }));
+    };
+    match (series, existing.options.get_document("timeseries")) {
+        (Some(_), Err(_)) => Err(Error::numbered(
+            7268700,
+            "Cannot create a time-series collection from a non time-series collection or view.",
+        )),
+        (Some(given), Ok(found)) if *given != *found => Err(Error::numbered(
+            7406103,
+            "Time-series options inputted must match the existing time-series collection.",
+        )),
+        _ => Ok(existing.options.clone()),
+    }
+}
+
 /// `$out`.
 async fn replace(
     context: &OperationContext<'_>,
     snapshot: &Snapshot,
     target: Namespace,
+    options: RawDocumentBuf,
     terms: WriteTerms,
     rows: Rows,
 ) -> Result<(), Error> {
@@ -329,7 +363,7 @@ async fn replace(
     let database = context.database;
     let name = format!("tmp.agg_out.{}", database.runtime.object_id());
     let temporary = Namespace::new(&*target.database, name);
-    let filled = fill(context, snapshot, &target, &temporary, terms, rows).await;
+    let filled = fill(context, snapshot, &target, &temporary, options, terms, rows).await;
     if let Err(failure) = filled {
         let drop = Replicated::DropCollection {
             namespace: temporary,
@@ -346,15 +380,15 @@ async fn fill(
     snapshot: &Snapshot,
     target: &Namespace,
     temporary: &Namespace,
+    options: RawDocumentBuf,
     terms: WriteTerms,
     rows: Rows,
 ) -> Result<(), Error> {
     let database = context.database;
     let existing = snapshot.collection(target);
-    let options = existing.map(|collection| collection.options.clone());
     let create = Replicated::CreateCollection {
         namespace: temporary.clone(),
-        options: options.unwrap_or_default(),
+        options,
     };
     catalog(database, &create).await?;
     let specs: Vec<_> = existing

@@ -1,5 +1,5 @@
-//! The background task that deletes documents whose time has passed (indexes with
-//! `expireAfterSeconds`).
+//! The background task that deletes documents whose time has passed (indexes and time series
+//! collections with `expireAfterSeconds`).
 //!
 //! Works on the leader only, in passes: small batches are found in a snapshot and proposed as
 //! replicated commands, which look at each document again; all members delete the same. The clock
@@ -8,6 +8,8 @@
 //!
 //! Between two batches it pauses for a multiple of what the last one took, so that clients keep
 //! most of the machine, and so much the more when it is busy.
+
+mod measurements;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +20,7 @@ use node::Part;
 use state_machine::{ExpiredBatch, Reply};
 use tokio::sync::watch;
 
+use self::measurements::Expiry;
 use crate::write_path::{propose, unexpected};
 use crate::{Database, Error, containment};
 
@@ -115,8 +118,12 @@ pub async fn pass(database: &Arc<Database>) -> Result<(), Error> {
         .into_iter()
         .map(|index_id| (index_id, None))
         .collect();
+    let mut series = Expiry::of_all(
+        &database.node.reader().snapshot(),
+        database.runtime.wall_ms(),
+    )?;
     let mut batches = 0;
-    while !places.is_empty() && batches < BATCHES_PER_PASS_MAX {
+    while !(places.is_empty() && series.is_empty()) && batches < BATCHES_PER_PASS_MAX {
         batches += 1;
         for (index_id, after) in std::mem::take(&mut places) {
             let start = database.runtime.now();
@@ -136,15 +143,27 @@ pub async fn pass(database: &Arc<Database>) -> Result<(), Error> {
             } else if batch.entries == BATCH_ENTRIES {
                 places.insert(index_id, Some(batch.last));
             }
-            database
-                .runtime
-                .sleep((database.runtime.since(start) * PAUSE_FACTOR).max(PAUSE_MIN))
-                .await;
+            pause(database, database.runtime.since(start)).await;
+        }
+        for mut expiry in std::mem::take(&mut series) {
+            let start = database.runtime.now();
+            if let Some(deleted) = expiry.step(database).await? {
+                monitor.deleted.fetch_add(deleted, Ordering::Relaxed);
+                series.push(expiry);
+                pause(database, database.runtime.since(start)).await;
+            }
         }
         monitor.rounds.fetch_add(1, Ordering::Relaxed);
     }
     monitor.passes.fetch_add(1, Ordering::Relaxed);
     Ok(())
+}
+
+async fn pause(database: &Database, batch_took: Duration) {
+    database
+        .runtime
+        .sleep((batch_took * PAUSE_FACTOR).max(PAUSE_MIN))
+        .await;
 }
 
 fn indexes(database: &Database) -> Vec<u32> {

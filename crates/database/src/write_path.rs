@@ -472,9 +472,17 @@ pub async fn run(
 /// Runs a plan to its end, after others of the same request that may have changed something.
 pub async fn run_after(
     context: &OperationContext<'_>,
-    planner: WritePlanner,
+    mut planner: WritePlanner,
     anything_applied: bool,
 ) -> Result<WriteOutcome, Error> {
+    if context
+        .database
+        .node
+        .reader()
+        .is_time_series(planner.namespace())
+    {
+        planner.expect_time_series();
+    }
     let outcome = run_steps(context, planner, anything_applied).await;
     context.write.claim_turn.release();
     outcome

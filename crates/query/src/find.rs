@@ -172,7 +172,12 @@ impl ParsedFind {
             }),
             cached_by: remembers.then(|| self.shape()),
         };
-        let plan = planner::choose(state, collection, &wanted)?;
+        let plan = match collection.time_series() {
+            Some(series) => {
+                planner::time_series::choose(state, collection, series, &wanted, self.is_of_write)?
+            }
+            None => planner::choose(state, collection, &wanted)?,
+        };
         Ok(PlannedFind {
             collection: Some(Arc::clone(collection)),
             plan,
@@ -184,6 +189,8 @@ impl ParsedFind {
 impl PlannedFind {
     /// The scan alone: matches in the order of the access.
     pub fn scan(self, state: &dyn ReadableState) -> Scan {
+        let series = self.collection.as_ref().and_then(|it| it.time_series());
+        let names_measurements = self.find.is_of_write && series.is_some();
         let (access, collection_id) = match self.collection {
             Some(collection) => (self.plan.access, collection.id),
             None => (Access::Nothing, 0),
@@ -199,6 +206,7 @@ impl PlannedFind {
             find.interrupt,
         )
         .covered_by(self.plan.covering)
+        .naming_measurements(names_measurements)
     }
 
     /// All of the find: matches sorted, skipped, limited and projected.
@@ -257,6 +265,9 @@ pub(crate) fn parse_find(
     state: &dyn ReadableState,
     mut request: FindRequest,
 ) -> Result<ParsedFind, QueryError> {
+    if state.catalog().time_series(&request.namespace).is_some() {
+        request.check_on_view()?;
+    }
     request.context = in_collation_of(state, &request.namespace, request.context);
     request.context = in_text_of(state, &request.namespace, request.context);
     ParsedFind::parse(request)

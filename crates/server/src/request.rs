@@ -541,11 +541,6 @@ pub(crate) fn says_nothing(value: RawBsonRef<'_>) -> bool {
 const FEATURES: &[(&str, &[&str])] = &[
     ("capped collections", &["capped", "cappedSize", "cappedMax"]),
     (
-        "time series collections",
-        &["timeseries", "timeseriesBucketsMayHaveMixedSchemaData"],
-    ),
-    ("collection-level expiry", &["expireAfterSeconds"]),
-    (
         "change streams",
         &["changeStreamPreAndPostImages", "recordPreImages"],
     ),

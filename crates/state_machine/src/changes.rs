@@ -220,6 +220,9 @@ impl ChangeRecord {
         key: &[u8],
         write: DocumentWrite<'_>,
     ) {
+        if collection.time_series().is_some() {
+            return;
+        }
         if let Some(pending) = &mut self.pending {
             pending.write(collection, key, write);
         } else if self.transaction.is_none() {

@@ -86,9 +86,7 @@ impl ChangeStream {
         // What is acknowledged by now is before the stream, or is told by it.
         let snapshot = read_point::snapshot(context).await?;
         if let Scope::Collection(namespace) = &options.scope
-            && snapshot
-                .collection(namespace)
-                .is_some_and(|collection| collection.is_view())
+            && snapshot.catalog().is_view_or_time_series(namespace)
         {
             let namespace = namespace.clone();
             return Err(CommandError::NotOnView { namespace }.into());

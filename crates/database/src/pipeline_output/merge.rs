@@ -166,7 +166,7 @@ impl Merge {
         snapshot: &Snapshot,
         collation: Option<&Collation>,
     ) -> Result<(), Error> {
-        if snapshot.catalog().is_view(&self.into) {
+        if snapshot.catalog().is_view_or_time_series(&self.into) {
             let namespace = self.into.clone();
             return Err(CommandError::NotOnView { namespace }.into());
         }

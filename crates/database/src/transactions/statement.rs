@@ -91,6 +91,7 @@ async fn write(
     command: &Command,
 ) -> Result<Written, Error> {
     check_is_new(&work.transaction, command)?;
+    check_time_series(&work.transaction, command)?;
     let restart = transaction.take_restart();
     let edition = Command::edition_for(database.node.status().feature_level);
     let executed = database.runtime.blocking(!is_short(command), || {
@@ -223,6 +224,34 @@ fn check_is_new(transaction: &Transaction, command: &Command) -> Result<(), Erro
         }
         None => Ok(()),
     }
+}
+
+/// As in MongoDB, the only write to a time series collection is the delete of one measurement.
+fn check_time_series(transaction: &Transaction, command: &Command) -> Result<(), Error> {
+    let what = match command {
+        Command::CreateCollection { options, .. } if options.get_document("timeseries").is_ok() => {
+            Some("create")
+        }
+        Command::Write(write)
+            if transaction
+                .view()
+                .catalog()
+                .time_series(&write.namespace)
+                .is_some() =>
+        {
+            write.statements.iter().find_map(|it| match it.operation {
+                Operation::Insert { .. } => Some("insert into"),
+                Operation::Update { .. } => Some("update"),
+                Operation::Delete { multi, .. } => multi.then_some("perform a multi delete on"),
+            })
+        }
+        _ => None,
+    };
+    what.map_or(Ok(()), |what| {
+        let message =
+            format!("Cannot {what} a time-series collection in a multi-document transaction.");
+        Err(ErrorKind::NotInTransaction(message).into())
+    })
 }
 
 /// Indexes can be made on collections that the transaction has made.

@@ -150,6 +150,16 @@ fn access_stage(
             stage.insert("direction", direction_name(*direction));
             stage
         }
+        Access::Series(scan) => {
+            let name = if scan.is_bounded() {
+                "CLUSTERED_IXSCAN"
+            } else {
+                "COLLSCAN"
+            };
+            let mut stage = filtered(doc! { "stage": name });
+            stage.insert("direction", direction_name(scan.direction));
+            stage
+        }
         Access::Index(scan) if counts_entries => index_stage(scan, "COUNT_SCAN")?,
         Access::Index(scan) => {
             let mut stage = filtered(doc! { "stage": "FETCH" });

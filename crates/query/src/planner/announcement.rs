@@ -72,6 +72,12 @@ impl PlannedFind {
                     id.count();
                 }
             }
+            Access::Series(scan) => {
+                let order = self.collection.as_ref().and_then(|it| it.index_by_id(0));
+                if let Some(index) = order.filter(|_| scan.is_bounded()) {
+                    IndexUsage::of(index).count();
+                }
+            }
             Access::Index(scan) => IndexUsage::of(&scan.index).count(),
             Access::Intersection(scan) => {
                 for side in &scan.sides {
@@ -92,7 +98,7 @@ impl PlannedFind {
     /// What it reads from; `None` where there is nothing to read.
     fn source(&self) -> Option<ReadSource> {
         let scans = match &self.plan.access {
-            Access::Nothing | Access::Id(_) | Access::Collection(_) => &[],
+            Access::Nothing | Access::Id(_) | Access::Collection(_) | Access::Series(_) => &[],
             Access::Index(scan) => std::slice::from_ref(scan),
             Access::Union(union) => &union.branches[..],
             Access::Intersection(scan) => &scan.sides[..],
@@ -104,7 +110,8 @@ impl PlannedFind {
     fn summary(&self) -> PlanSummary {
         match &self.plan.access {
             Access::Nothing => PlanSummary::Nothing,
-            Access::Collection(_) => PlanSummary::Collection,
+            Access::Series(scan) if scan.is_bounded() => PlanSummary::Series,
+            Access::Collection(_) | Access::Series(_) => PlanSummary::Collection,
             Access::Id(_) if self.find.filter.conjunct_count() == 1 => PlanSummary::Id,
             Access::Id(_) => PlanSummary::IdAndMore,
             Access::Index(scan) => PlanSummary::Index(Arc::clone(&scan.index)),

@@ -24,7 +24,9 @@ pub(crate) fn usable(
     collection: &CollectionEntry,
     conjunction: &Conjunction<'_>,
 ) -> Vec<Arc<IndexEntry>> {
-    let indexes = collection.ready_indexes().filter(|index| !index.hidden);
+    let indexes = collection
+        .ready_indexes()
+        .filter(|index| !index.hidden && !index.is_series_order());
     indexes
         .flat_map(|index| forms(index, conjunction))
         .collect()

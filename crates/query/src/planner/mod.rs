@@ -25,7 +25,9 @@ mod point_read;
 mod probe;
 pub(crate) mod query_shape;
 pub(crate) mod requirements;
+pub(crate) mod series_scan;
 mod text_search;
+pub(crate) mod time_series;
 
 pub use index_filters::AllowedIndexes;
 pub use plan_cache::{PLAN_CACHE_BYTES_MAX, PLAN_CACHE_ENTRIES_MAX};
@@ -66,6 +68,7 @@ pub(crate) fn choose(
     // One that a member has in memory has no index at all.
     if let Some(plan) = plan_by_id(wanted)
         && !collection.indexes.is_empty()
+        && collection.time_series().is_none()
     {
         return Ok(plan);
     }

@@ -8,6 +8,7 @@ use state_machine::catalog::IndexEntry;
 
 use super::bounds::{self, KeyRange};
 use super::covering::Covering;
+use super::series_scan::SeriesScan;
 use crate::request::ScanDirection;
 use crate::scan::key_check::KeyCheck;
 
@@ -54,6 +55,8 @@ pub(crate) enum Access {
     Id(RawBson),
     /// All documents in the order of their `_id`s.
     Collection(ScanDirection),
+    /// Measurements of a time series collection, by their keys.
+    Series(SeriesScan),
     /// Documents that entries of an index point to.
     Index(IndexScan),
     /// Documents that entries of several scans point to, each once.
@@ -66,7 +69,7 @@ impl Access {
     /// The ids of the indexes it goes through.
     fn index_ids(&self) -> Vec<u32> {
         match self {
-            Access::Nothing | Access::Collection(_) => Vec::new(),
+            Access::Nothing | Access::Collection(_) | Access::Series(_) => Vec::new(),
             Access::Id(_) => vec![0],
             Access::Index(scan) => vec![scan.index.id],
             Access::Union(union) => union.branches.iter().map(|scan| scan.index.id).collect(),

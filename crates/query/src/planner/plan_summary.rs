@@ -22,6 +22,8 @@ pub enum PlanSummary {
     ExpressIndex(Arc<IndexEntry>),
     /// All documents.
     Collection,
+    /// Time ranges of some series, in a time series collection.
+    Series,
     /// The collection's counter: no documents at all.
     Counter,
     /// Entries of an index.
@@ -43,6 +45,7 @@ impl fmt::Display for PlanSummary {
             PlanSummary::ExpressId => formatter.write_str("EXPRESS_IXSCAN { _id: 1 }"),
             PlanSummary::ExpressIndex(index) => write_scan(formatter, "EXPRESS_IXSCAN", index),
             PlanSummary::Collection => formatter.write_str("COLLSCAN"),
+            PlanSummary::Series => formatter.write_str("CLUSTERED_IXSCAN"),
             PlanSummary::Counter => formatter.write_str("RECORD_STORE_FAST_COUNT"),
             PlanSummary::Index(index) => write_scan(formatter, "IXSCAN", index),
             PlanSummary::CountIndex(index) => write_scan(formatter, "COUNT_SCAN", index),

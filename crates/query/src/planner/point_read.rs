@@ -17,7 +17,7 @@ impl FindRequest {
         let Some(collection) = state.catalog().collection(&self.namespace) else {
             return false;
         };
-        if is_restricted || collection.is_view() {
+        if is_restricted || collection.is_view() || collection.time_series().is_some() {
             return false;
         }
         // A collation may take several strings for one.

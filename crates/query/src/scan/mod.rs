@@ -5,6 +5,7 @@ pub(crate) mod entries;
 pub(crate) mod intersection;
 pub(crate) mod key_check;
 mod long_keys;
+pub(crate) mod measurements;
 mod range;
 pub(crate) mod row_transform;
 pub(crate) mod sorting;
@@ -27,6 +28,7 @@ use crate::request::{QueryError, ScanDirection};
 use crate::row::Row;
 use entries::Entries;
 use intersection::Intersection;
+use measurements::Measurements;
 use range::RangeScan;
 use step::{ScanCounts, ScanStep};
 use union::Union;
@@ -44,6 +46,8 @@ pub(crate) struct Scan {
     /// Set where entries give rows, which then match.
     covering: Option<Covering>,
     source: Source,
+    /// Set where rows are the keys of measurements: the id part of the last one that was read.
+    measurement_key: Option<Vec<u8>>,
     pub interrupt: Interrupt,
     steps: u32,
     pub counts: ScanCounts,
@@ -55,6 +59,7 @@ enum Source {
     Finished,
     Id(Arc<CollectionEntry>, IdKey),
     Documents(RangeScan),
+    Measurements(Box<Measurements>),
     Entries(Box<Entries>),
     Union(Union),
     Intersection(Box<Intersection>),
@@ -88,6 +93,7 @@ impl Scan {
             Access::Collection(direction) => {
                 Source::Documents(documents_of(state, collection_id, direction))
             }
+            Access::Series(scan) => Source::Measurements(Box::new(Measurements::new(scan))),
             Access::Index(scan) => Source::Entries(Box::new(Entries::new(scan, sort_resources))),
             Access::Union(scan) => Source::Union(Union::new(scan, sort, resources)),
             Access::Intersection(scan) => Source::Intersection(Box::new(Intersection::new(scan))),
@@ -99,6 +105,7 @@ impl Scan {
             filter: (!filter.is_always_true()).then_some(filter),
             covering: None,
             source,
+            measurement_key: None,
             interrupt,
             steps: 0,
             counts: ScanCounts::default(),
@@ -110,6 +117,12 @@ impl Scan {
     /// covers its filter.
     pub fn covered_by(mut self, covering: Option<Covering>) -> Scan {
         self.covering = covering;
+        self
+    }
+
+    /// The same with rows that only name measurements, for the search of a write.
+    pub fn naming_measurements(mut self, is_wanted: bool) -> Scan {
+        self.measurement_key = is_wanted.then(Vec::new);
         self
     }
 
@@ -127,6 +140,7 @@ impl Scan {
             self.check()?;
             let more = match &mut self.source {
                 Source::Finished | Source::Union(_) | Source::Intersection(_) => false,
+                Source::Measurements(_) => unreachable!("a series scan never covers its filter"),
                 Source::Id(collection, id) => {
                     let found = self.state.get_key(&collection.lookup_key(id))?.is_some();
                     self.source = Source::Finished;
@@ -158,6 +172,7 @@ impl Scan {
             Source::Documents(documents) => documents.suspend(),
             Source::Intersection(intersection) => intersection.suspend(),
             Source::Entries(entries) => return entries.suspend(),
+            Source::Measurements(measurements) => return measurements.suspend(),
             Source::Union(union) => return union.suspend(),
         }
         0
@@ -220,6 +235,9 @@ impl Scan {
             return Ok(ScanStep::Skipped);
         }
         self.counts.matched += 1;
+        if let Some(key) = &self.measurement_key {
+            return Ok(ScanStep::Item(measurements::candidate_row(key)?.into()));
+        }
         Ok(ScanStep::Item(match &self.covering {
             Some(covering) => Row::from(covering.of_document(&row)),
             None => row,
@@ -263,6 +281,9 @@ impl Scan {
                     }
                     let fetched = entries.document(entry, state, self.collection_id)?;
                     fetched.map_or(ScanStep::Skipped, |fetched| {
+                        if let Some(key) = &mut self.measurement_key {
+                            *key = fetched.id;
+                        }
                         ScanStep::Item(fetched.document)
                     })
                 }
@@ -272,6 +293,15 @@ impl Scan {
                 }
                 ScanStep::End => ScanStep::End,
             },
+            Source::Measurements(measurements) => {
+                self.counts.keys += 1;
+                measurements.next(state)?.map(|(key, document)| {
+                    if let Some(last) = &mut self.measurement_key {
+                        keyspace::id_part(&key).clone_into(last);
+                    }
+                    document
+                })
+            }
             Source::Intersection(intersection) => {
                 let before = intersection.keys;
                 let step = intersection.step(state)?;

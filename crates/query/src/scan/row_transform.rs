@@ -46,6 +46,7 @@ impl ReturnedKey {
         match access {
             Access::Nothing
             | Access::Collection(_)
+            | Access::Series(_)
             | Access::Union(_)
             | Access::Intersection(_) => ReturnedKey::Nothing,
             Access::Id(_) => ReturnedKey::Id,
@@ -118,7 +119,7 @@ impl RowTransform {
             && let Some(id) = document.get("_id").map_err(document::DocumentError::from)?
         {
             let record_id = match collection.layout {
-                Layout::Clustered => None,
+                Layout::Clustered | Layout::TimeSeries => None,
                 Layout::RecordId { .. } => collection
                     .locate(&IdKey::of(id), |key| state.get_key(key))?
                     .and_then(|key| keyspace::record_id(&key))

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bson::{RawBson, RawDocument, RawDocumentBuf};
-use document::{DocumentError, work};
+use document::{DocumentError, validate, work};
 use query_language::filter::Filter;
+use state_machine::catalog::time_series::Candidate;
 use state_machine::{
     ClaimOrder, Claims, CommandError, IdKey, Operation, ReadableState, Statement, WriteCommand,
     keyspace,
@@ -236,7 +237,12 @@ impl WritePlanner {
             unreachable!("asked for an insert");
         };
         let keeps = self.options.keeps_empty_timestamps;
-        if let Err(error) = prepare_insert(document, keeps, environment) {
+        let prepared = if self.inserts_measurements {
+            validate::document(document).map_err(CommandError::from)
+        } else {
+            prepare_insert(document, keeps, environment)
+        };
+        if let Err(error) = prepared {
             self.work[place] = Work::Refused(error.clone());
             return self.refuse(place, draft, error);
         }
@@ -284,7 +290,18 @@ impl WritePlanner {
         let Work::Change(change) = &mut self.work[place] else {
             unreachable!("asked for a change");
         };
-        if change.multi && is_last && draft.is_empty() {
+        let series = snapshot.catalog().time_series(&self.options.namespace);
+        if let Some(series) = series {
+            // `pending` tells documents apart by `_id`, so the statement gets a command of its own.
+            if !draft.is_empty() {
+                return Ok(false);
+            }
+            if let Err(error) = change.check_on(series) {
+                return Ok(self.refuse(place, draft, error.into()));
+            }
+            draft.is_closed = true;
+        }
+        if change.multi && (is_last || series.is_some()) && draft.is_empty() {
             self.search = Some(Search::default());
             return Ok(false);
         }
@@ -301,7 +318,7 @@ impl WritePlanner {
             request.limit = Some(SINGLE_CANDIDATES_MAX as u64);
             find(snapshot, request).and_then(|rows| collect(rows, SINGLE_CANDIDATES_MAX))
         };
-        let found = match found {
+        let mut found = match found {
             Err(QueryError::Command(error)) => return Ok(self.refuse(place, draft, error)),
             found => found?,
         };
@@ -347,6 +364,9 @@ impl WritePlanner {
                 needs_match: change.upsert && !found.ids.is_empty(),
             };
             draft.claims.insert(place, order);
+        }
+        if series.is_some() && found.ids.is_empty() {
+            found.ids.push(Candidate::NoMatch.encode());
         }
         let operation = change.operation(found.ids, environment);
         let statement = self.statement(place, operation);

@@ -4,10 +4,11 @@ use bson::{RawBson, RawDocument};
 use document::{DocumentError, ErrorKind, work};
 use state_machine::{CommandError, StatementResult, WriteCommand};
 
+use super::moved::MovedMeasurements;
 use super::outcome::StatementOutcome;
 use super::planner::{Environment, InFlight, WritePlanner};
 use super::statement::{Change, Work};
-use crate::{FindCursor, QueryError, find};
+use crate::{QueryError, Row, find};
 
 /// Documents one command of such a statement names.
 const CHUNK_CANDIDATES_MAX: usize = 1_000;
@@ -35,6 +36,15 @@ impl WritePlanner {
                 Ok(Some(self.command(&[first], statements, environment.now_ms)))
             }
             Ok(None) => {
+                if let Some(search) = &mut self.search
+                    && search
+                        .moved
+                        .as_mut()
+                        .is_some_and(MovedMeasurements::next_round)
+                {
+                    (search.rows, self.snapshot) = (None, None);
+                    return Ok(None);
+                }
                 let outcome = self.outcome_of_search();
                 self.finish_search(outcome);
                 Ok(None)
@@ -67,9 +77,17 @@ impl WritePlanner {
             none => {
                 let snapshot = self.snapshot.as_ref().expect("asked for before");
                 let request = change.search(None, &self.options, environment.now_ms);
+                if snapshot.catalog().time_series(&request.namespace).is_some() {
+                    search.moved.get_or_insert_default();
+                }
                 none.insert(find(&**snapshot, request)?)
             }
         };
+        let moved = search.moved.as_ref();
+        let rows = rows.filter(|row| match (row, moved) {
+            (Ok(row), Some(moved)) => moved.is_wanted(row),
+            _ => true,
+        });
         let candidates = take_ids(rows, CHUNK_CANDIDATES_MAX)?;
         let inserts = change.upsert && search.matched == 0;
         Ok((!candidates.is_empty() || inserts).then_some(candidates))
@@ -147,7 +165,10 @@ pub(super) fn nothing_matched(change: &Change) -> StatementOutcome {
     }
 }
 
-fn take_ids(rows: &mut FindCursor, limit: usize) -> Result<Vec<RawBson>, QueryError> {
+fn take_ids(
+    mut rows: impl Iterator<Item = Result<Row, QueryError>>,
+    limit: usize,
+) -> Result<Vec<RawBson>, QueryError> {
     let (mut ids, mut bytes, mut id_bytes) = (Vec::new(), 0, 0);
     while ids.len() < limit && bytes < REWRITTEN_BYTES_MAX && id_bytes < CANDIDATE_ID_BYTES_MAX {
         let Some(row) = rows.next() else { break };

@@ -60,6 +60,7 @@ mod assembly;
 mod chunks;
 mod claims;
 mod field_changes;
+mod moved;
 mod outcome;
 mod pending;
 mod planner;

@@ -10,6 +10,7 @@ use query_language::{filter::Filter, projection::Projection};
 use state_machine::{CommandError, Namespace, ReadableState, Reply, StatementResult, WriteCommand};
 
 use super::claims::PreviousSearch;
+use super::moved::MovedMeasurements;
 use super::outcome::{StatementOutcome, WriteOutcome};
 use super::pending::PATHS_MAX;
 use super::request::{
@@ -78,6 +79,8 @@ pub struct WritePlanner {
     /// their way.
     pub(super) statements_max: usize,
     pub(super) stopped: bool,
+    /// Inserted documents get neither an `_id` nor timestamps.
+    pub(super) inserts_measurements: bool,
     /// Commands in a row that left the first open statement open.
     stale_attempts: u32,
     pub(super) competing_claims: usize,
@@ -109,12 +112,19 @@ pub(super) struct Search {
     pub remaining: Vec<RawBson>,
     /// There are no candidates besides `remaining`.
     pub is_complete: bool,
+    /// Set if `rows` are measurements of a time series.
+    pub moved: Option<MovedMeasurements>,
     pub matched: u64,
     pub modified: u64,
     pub deleted: u64,
 }
 
 impl Search {
+    /// Whether its next step is to search a snapshot.
+    fn is_unopened(&self) -> bool {
+        self.rows.is_none() && !self.is_complete
+    }
+
     /// Adds the counts of one command, and keeps the candidates that it did not reach.
     pub(super) fn add(&mut self, result: StatementResult) {
         match result {
@@ -127,6 +137,9 @@ impl Search {
             StatementResult::Deleted { n, .. } => self.deleted += n,
             StatementResult::Suspended { done, remaining } => {
                 self.remaining = remaining;
+                if let Some(moved) = &mut self.moved {
+                    moved.collect(&mut self.remaining);
+                }
                 self.add(*done);
             }
             StatementResult::Inserted | StatementResult::Failed(_) | StatementResult::Stale => {}
@@ -219,6 +232,7 @@ impl WritePlanner {
             examined: Arc::default(),
             statements_max: COMMAND_STATEMENTS_MAX,
             stopped: false,
+            inserts_measurements: false,
             stale_attempts: 0,
             competing_claims: 0,
             previous_search: None,
@@ -242,7 +256,12 @@ impl WritePlanner {
             if let Some(search) = self.suspended.remove(&self.first_open) {
                 self.search = Some(search);
             }
-            if self.search.is_none() && self.snapshot.is_none() && self.needs_snapshot() {
+            let searches = || {
+                self.search
+                    .as_ref()
+                    .map_or_else(|| self.needs_snapshot(), Search::is_unopened)
+            };
+            if self.snapshot.is_none() && searches() {
                 return Ok(Step::NeedSnapshot);
             }
             let command = match self.search {
@@ -285,6 +304,17 @@ impl WritePlanner {
     pub fn set_edition(&mut self, edition: Edition) {
         // Index scans do not implement the first edition, whose math is that of the second.
         self.options.edition = edition.max(Edition::Second);
+    }
+
+    /// Tells that the collection is a time series, where `_id` is an ordinary field. Apply rejects
+    /// or returns the statements of a planner that was told wrongly.
+    pub fn expect_time_series(&mut self) {
+        self.inserts_measurements = true;
+        for work in &mut self.work {
+            if let Work::Change(change) = work {
+                change.make_searched();
+            }
+        }
     }
 
     /// For a blocked statement, at `position` in the proposed command, of which nothing is applied.

@@ -9,6 +9,7 @@ use query_language::Context;
 use query_language::filter::{Filter, PathBounds};
 use query_language::sort::SortSpec;
 use query_language::update::{Update, UpdateContext, check_upsert_filter};
+use state_machine::catalog::time_series::TimeSeries;
 use state_machine::{CommandError, Image, Operation, Upsert, WriteTerms};
 
 use super::field_changes::FieldChanges;
@@ -267,6 +268,25 @@ impl Change {
             )?;
         }
         Ok(())
+    }
+
+    /// Rejects what a time series collection does not allow.
+    pub(super) fn check_on(&self, series: &TimeSeries) -> Result<(), DocumentError> {
+        if self.sort.is_some() {
+            return Err(DocumentError::new(
+                document::ErrorKind::InvalidOptions,
+                "Cannot perform a findAndModify with a query and sort on a time-series collection.",
+            ));
+        }
+        let Action::Update { update, .. } = &self.action else {
+            return Ok(());
+        };
+        series.check_update(
+            &self.filter,
+            update.as_raw_bson_ref(),
+            self.multi,
+            self.upsert,
+        )
     }
 
     /// Whether it is an upsert that may insert although it has candidates. If those are all the

@@ -50,7 +50,10 @@ fn put_new(
     let position = overlay.position;
     let id = overlay.catalog_mut().take_collection_id();
     let mut collection = new_collection(id, namespace, options, position);
-    if overlay.edition >= Edition::Third && !collection.is_view() {
+    if collection.time_series().is_some() {
+        collection.check_time_series(&collection.options)?;
+        collection = collection.into_time_series();
+    } else if overlay.edition >= Edition::Third && !collection.is_view() {
         let has_record_ids = gets_record_ids(overlay, &collection)?;
         let is_collated = collection.collation.is_some();
         if has_record_ids || is_collated {
@@ -137,6 +140,7 @@ pub(super) fn modify_collection(
     let before = collection.options.clone();
     if !changes.is_empty() {
         let options = merged(&collection.options, changes)?;
+        collection.check_time_series(&options)?;
         let view = Rules::of(&options).view;
         if view.is_some() != collection.is_view() {
             return Err(CommandError::InvalidOptions {
@@ -212,6 +216,8 @@ fn change_index(
     if let Some(seconds) = change.expire_after_seconds {
         let refused = if index.is_primary_key() {
             Some("the _id field does not support TTL indexes")
+        } else if collection.time_series().is_some() && index.expire_after_seconds.is_none() {
+            Some("use the collection option expireAfterSeconds for a time-series collection")
         } else if index.fields.len() != 1 {
             Some("TTL indexes are single-field indexes, compound indexes do not support TTL")
         } else {
@@ -329,6 +335,9 @@ pub(super) fn create_indexes(
     let empty = created_collection || is_empty(overlay, &collection)?;
     let (mut building, mut ready) = (Vec::new(), Vec::new());
     for request in requests {
+        if let Some(series) = collection.time_series() {
+            series.check_index(&request)?;
+        }
         let request = request.of_collection(&collection)?;
         match request.existing(&collection)? {
             Some(id) => {

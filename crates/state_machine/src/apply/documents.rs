@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use bson::{RawBsonRef, RawDocument};
+use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
 use document::path::{Path, each_index_tuple};
 use document::{DocumentError, Edition, key_encoding};
@@ -141,6 +141,24 @@ pub(super) fn replace(
     overlay.count(collection.id, 0, grown);
     let write = DocumentWrite::Update(old, raw, form);
     overlay.changes.written(collection, key, write);
+    overlay.put(key.to_vec(), new);
+    Ok(())
+}
+
+/// Writes a measurement of a time series, in the place of `old` if there is one at `key`.
+pub(super) fn store(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    key: &[u8],
+    old: Option<&RawDocument>,
+    new: RawDocumentBuf,
+) -> Result<(), Stop> {
+    check_size(&new)?;
+    change_entries(overlay, collection, key, old, Some(&new))?;
+    let (old_bytes, new) = (old.map_or(0, |old| old.as_bytes().len()), new.into_bytes());
+    overlay.budget.charge_documents(old_bytes + new.len());
+    let grown = new.len() as i64 - old_bytes as i64;
+    overlay.count(collection.id, i64::from(old.is_none()), grown);
     overlay.put(key.to_vec(), new);
     Ok(())
 }

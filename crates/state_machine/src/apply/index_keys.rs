@@ -84,6 +84,9 @@ impl<'d> NewKeys<'d> {
             edition,
             bytes_max,
         )?;
+        if multikey && let Some(series) = self.collection.time_series() {
+            series.check_arrays(index, self.document)?;
+        }
         let bytes = self.bytes + entry_bytes(&keys, keyspace::id_part(self.key).len());
         if limits_bytes && bytes > allowed && self.previous_bytes.is_none() {
             let previous_bytes = self.previous_entry_bytes(overlay)?;

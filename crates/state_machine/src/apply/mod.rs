@@ -13,6 +13,7 @@ mod documents;
 mod expire;
 mod index_build;
 mod index_keys;
+mod measurements;
 mod overlay;
 mod reclaim;
 mod record_ids;

@@ -12,7 +12,7 @@ use super::claim::{Claim, Pick};
 use super::overlay::Overlay;
 use super::rules::{self, RuleContext};
 use super::sessions::{Session, SessionCache};
-use super::{OrFault, Stop, ddl, documents};
+use super::{OrFault, Stop, ddl, documents, measurements};
 use crate::catalog::{CollectionEntry, IdKey, Namespace, StoredDocument};
 use crate::changes::UpdateForm;
 use crate::command::{Image, Operation, Upsert, WriteCommand};
@@ -110,13 +110,23 @@ impl Execution<'_> {
         collation: Option<&RawDocumentBuf>,
         claim: Option<Claim<'_>>,
     ) -> Result<StatementResult, Stop> {
-        if let Some(collection) = overlay.catalog().collection(self.namespace)
-            && collection.is_view()
-        {
+        let collection = overlay.collection(self.namespace);
+        if collection.as_ref().is_some_and(|it| it.is_view()) {
             let namespace = self.namespace.clone();
             return Err(CommandError::NotOnView { namespace }.into());
         }
         let context = self.in_collation(overlay, collation)?;
+        if let Some(collection) = &collection
+            && let Some(series) = collection.time_series()
+        {
+            let target = measurements::Target {
+                collection,
+                series,
+                context: &context,
+                now_ms: self.circumstances.now_ms,
+            };
+            return target.run(overlay, operation);
+        }
         self.execute(overlay, operation, constants, claim, &context)
     }
 

@@ -20,6 +20,9 @@ pub enum Layout {
         /// entries of `_id_`, unless that index has a collation.
         id_map: u32,
     },
+    /// The meta value, the time and a record id: see [`super::time_series`]. There is no lookup by
+    /// `_id`; where a transaction needs an [`IdKey`], the id part of the key stands for it.
+    TimeSeries,
 }
 
 /// An `_id` in its stored encoding. Equal values of different numeric types have the same one.
@@ -67,7 +70,9 @@ impl CollectionEntry {
     /// The key that exists exactly if a document with this `_id` does.
     pub fn lookup_key(&self, id: &IdKey) -> Vec<u8> {
         match self.layout {
-            Layout::Clustered => keyspace::document_key_from_id_part(self.id, &id.0),
+            Layout::Clustered | Layout::TimeSeries => {
+                keyspace::document_key_from_id_part(self.id, &id.0)
+            }
             Layout::RecordId { id_map } => [&keyspace::index_prefix(id_map)[..], &id.0].concat(),
         }
     }
@@ -81,7 +86,7 @@ impl CollectionEntry {
     ) -> Result<Option<Vec<u8>>, StorageFault> {
         let key = self.lookup_key(id);
         Ok(match self.layout {
-            Layout::Clustered => Some(key),
+            Layout::Clustered | Layout::TimeSeries => Some(key),
             Layout::RecordId { .. } => {
                 read(&key)?.map(|record| keyspace::document_key_from_id_part(self.id, &record))
             }
@@ -103,7 +108,7 @@ impl CollectionEntry {
     /// See [`Layout::RecordId`].
     pub(crate) fn id_map(&self) -> Option<u32> {
         match self.layout {
-            Layout::Clustered => None,
+            Layout::Clustered | Layout::TimeSeries => None,
             Layout::RecordId { id_map } => Some(id_map),
         }
     }

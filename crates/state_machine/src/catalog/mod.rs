@@ -26,6 +26,7 @@ mod spec_check;
 #[cfg(test)]
 mod tests;
 mod text;
+pub mod time_series;
 mod views;
 mod wildcard;
 

@@ -23,6 +23,11 @@ const ORIGINAL: OptionVersions = OptionVersions {
     record: 1,
 };
 
+const TIME_SERIES: OptionVersions = OptionVersions {
+    command: 6,
+    record: 7,
+};
+
 const OPTIONS: &[(&str, OptionVersions)] = &[
     ("changeStreamPreAndPostImages", ORIGINAL),
     ("clusteredIndex", ORIGINAL),
@@ -31,9 +36,11 @@ const OPTIONS: &[(&str, OptionVersions)] = &[
     ("cstore.autoIncrement", ORIGINAL),
     ("cstore.required", ORIGINAL),
     ("cstore.timestamps", ORIGINAL),
+    ("expireAfterSeconds", TIME_SERIES),
     ("indexOptionDefaults", ORIGINAL),
     ("pipeline", ORIGINAL),
     ("storageEngine", ORIGINAL),
+    ("timeseries", TIME_SERIES),
     ("validationAction", ORIGINAL),
     ("validationLevel", ORIGINAL),
     ("validator", ORIGINAL),

@@ -4,6 +4,8 @@
 
 use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf};
 
+use super::time_series::TimeSeries;
+
 /// Under this name of `create` and `collMod` stand the options that MongoDB does not have.
 pub const OWN_OPTIONS: &str = "cstore";
 
@@ -66,6 +68,8 @@ pub struct Rules {
     pub validator: Option<Validator>,
     /// Set when this is a view: it has no documents of its own.
     pub view: Option<View>,
+    /// Set when this is a time series collection.
+    pub time_series: Option<TimeSeries>,
     /// A field that counts up.
     pub sequence: Option<Sequence>,
     /// Fields of times.
@@ -82,6 +86,7 @@ impl Rules {
         let mut rules = Rules {
             validator: validator(options),
             view: view(options),
+            time_series: TimeSeries::of(options),
             keeps_images: keeps_images(options),
             ..Rules::default()
         };

@@ -30,7 +30,8 @@ const VERSION_OF_WRITE_JOURNALS: u8 = 5;
 /// A collection with long keys, a collated `_id_` or MongoDB's stop words. Each index ends with a
 /// flag for its stop words, and the record with one for long keys.
 const VERSION_OF_LONG_KEYS: u8 = 6;
-/// Ends with the layout: 0 for clustered, or 1 for record ids and then the id of the `_id` map.
+/// Ends with the layout: 0 for clustered, 1 for record ids and then the id of the `_id` map, or 2
+/// for a time series.
 pub(super) const VERSION_OF_LAYOUTS: u8 = 7;
 
 /// What this machine stored cannot be what was written.
@@ -75,6 +76,7 @@ fn encode_layout(output: &mut Output, layout: Layout) {
             output.u8(1);
             output.u32(id_map);
         }
+        Layout::TimeSeries => output.u8(2),
     }
 }
 
@@ -84,6 +86,7 @@ fn decode_layout(input: &mut Input<'_>) -> Result<Layout, DecodeError> {
         1 => Ok(Layout::RecordId {
             id_map: input.u32("id of the _id map")?,
         }),
+        2 => Ok(Layout::TimeSeries),
         value => Err(DecodeError::UnknownValue {
             field: "layout",
             value,

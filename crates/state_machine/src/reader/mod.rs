@@ -30,6 +30,7 @@ use std::sync::atomic::Ordering;
 use bson::Timestamp;
 use storage_engine::{Engine, EngineStats, StorageFault};
 
+use crate::catalog::Namespace;
 use crate::cluster_time::{ClockReading, index_of};
 use crate::command::Command;
 
@@ -78,6 +79,13 @@ impl Reader {
     /// The last log index that may have changed the collection `config.settings`, in the same sense.
     pub fn settings_since(&self) -> u64 {
         self.shared.settings_since.load(Ordering::Acquire)
+    }
+
+    /// Whether this is the name of a time series collection at the applied index. Cheaper than a
+    /// snapshot.
+    pub fn is_time_series(&self, namespace: &Namespace) -> bool {
+        let published = self.shared.published.read();
+        published.catalog.time_series(namespace).is_some()
     }
 
     /// The state as of the applied index.

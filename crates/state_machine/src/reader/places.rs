@@ -68,6 +68,10 @@ impl Snapshot {
                 continue;
             }
             let is_filed = match IdKey::of_document(&bytes) {
+                _ if collection.time_series().is_some() => {
+                    let measurement = collection.time_series().zip(document);
+                    measurement.is_some_and(|(series, it)| series.is_stored_at(it, &key, next))
+                }
                 None => false,
                 // The next insert would overwrite it.
                 Some(_)

@@ -45,7 +45,9 @@ pub(super) fn keys(shared: &Shared, command: &[u8]) -> Vec<PrefetchKey> {
     // What cannot be read is refused when it is applied.
     match Command::decode(command) {
         Ok(Command::Write(write)) => {
-            if let Some(collection) = catalog.collection(&write.namespace) {
+            if let Some(collection) = catalog.collection(&write.namespace)
+                && collection.time_series().is_none()
+            {
                 for statement in &write.statements {
                     collect(collection, &write, &statement.operation, &mut keys);
                 }

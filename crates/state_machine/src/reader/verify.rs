@@ -104,6 +104,9 @@ impl Snapshot {
             return Ok(None);
         };
         let mut found = IndexVerification::default();
+        if collection.time_series().is_some() && collection.index_by_id(0).is_none() {
+            self.verify_documents(collection, &mut found, &mut ScanProgress::default())?;
+        }
         for index in collection.ready_indexes() {
             if index.is_id() {
                 self.verify_documents(collection, &mut found, progress)?;

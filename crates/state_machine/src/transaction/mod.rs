@@ -285,6 +285,9 @@ impl Transaction {
                 (Some(old), Some(new)) if self.reports_statements || *old != **new => {
                     document(new).map(DocumentChange::Replace)
                 }
+                (Some(_), None) if collection.time_series().is_some() => {
+                    Some(DocumentChange::Delete(keyspace::id_part(key).to_vec()))
+                }
                 (Some(old), None) => {
                     IdKey::of_document(&old).map(|id| DocumentChange::Delete(id.into_bytes()))
                 }

@@ -109,7 +109,14 @@ impl TransactionView {
             }
         }
         let scanned = self.catalog.collections().filter(|it| log.has_scanned(it));
-        reads.places = scanned.map(|it| WriteSet::place(&it.namespace)).collect();
+        for collection in scanned {
+            // No change event tells which measurements were written, so every write conflicts.
+            let hashes = match collection.time_series() {
+                Some(_) => &mut reads.documents,
+                None => &mut reads.places,
+            };
+            hashes.push(WriteSet::place(&collection.namespace));
+        }
         Some(reads)
     }
 

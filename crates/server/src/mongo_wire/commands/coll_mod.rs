@@ -10,7 +10,7 @@ use state_machine::{
 
 use super::collection_options::{self, IMAGES};
 use super::view_definition::ViewDefinition;
-use super::{Command, Prepared};
+use super::{Command, Prepared, time_series_options};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -27,18 +27,13 @@ pub(super) static COMMAND: Command = Command {
             "viewOn",
             "pipeline",
             "index",
+            "timeseries",
+            "expireAfterSeconds",
+            time_series_options::MIXED_SCHEMA,
             IMAGES,
             OWN_OPTIONS,
         ],
-        refused: &[
-            "cappedSize",
-            "cappedMax",
-            "expireAfterSeconds",
-            "timeseries",
-            "timeseriesBucketsMayHaveMixedSchemaData",
-            "recordPreImages",
-            "dryRun",
-        ],
+        refused: &["cappedSize", "cappedMax", "recordPreImages", "dryRun"],
     }),
     access: Access::Write,
     in_api_1: true,
@@ -73,13 +68,13 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             Some(index) => Some(read_index(index, &snapshot, &namespace)?),
             None => None,
         };
+        let collection = snapshot.collection(&namespace);
+        let mut changes = collection_options::read(request, view, &snapshot, collection)?;
+        if let Some(collection) = collection {
+            time_series_options::add_changes(request, collection, &mut changes)?;
+        }
         let command = Replicated::ModifyCollection {
-            changes: collection_options::read(
-                request,
-                view,
-                &snapshot,
-                snapshot.collection(&namespace),
-            )?,
+            changes,
             index: index.clone(),
             namespace,
         };

@@ -122,6 +122,20 @@ fn write_storage(
         write_count(fields, "avgObjSize", average);
     }
     write_count(fields, "storageSize", size);
+    if snapshot.catalog().time_series(namespace).is_some() {
+        // Clients recognize a time series by this section. Each measurement is stored by itself.
+        let Namespace {
+            database,
+            collection,
+        } = namespace;
+        fields.open_document("timeseries");
+        fields.string(
+            "bucketsNs",
+            &format!("{database}.system.buckets.{collection}"),
+        );
+        write_count(fields, "bucketCount", counts.documents);
+        fields.close();
+    }
     fields.bool("capped", false);
     let (names, sizes) = match snapshot.collection(namespace) {
         Some(collection) => (

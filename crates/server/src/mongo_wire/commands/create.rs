@@ -13,7 +13,7 @@ use super::collection_options::{self, IMAGES};
 use super::foreign_collation::{adopted, adopted_index};
 use super::storage_options::{self, CLUSTERED_INDEX};
 use super::view_definition::ViewDefinition;
-use super::{Command, Prepared};
+use super::{Command, Prepared, time_series_options};
 use crate::command_entry::{Access, InTransaction};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -37,18 +37,15 @@ pub(super) static COMMAND: Command = Command {
             CLUSTERED_INDEX,
             "storageEngine",
             "indexOptionDefaults",
+            "timeseries",
+            "expireAfterSeconds",
             // These describe capped collections, which are refused, save for profiles.
             "capped",
             "size",
             "max",
             OWN_OPTIONS,
         ],
-        refused: &[
-            "timeseries",
-            "expireAfterSeconds",
-            "encryptedFields",
-            "temp",
-        ],
+        refused: &["encryptedFields", "temp"],
     }),
     access: Access::Write,
     in_api_1: true,
@@ -103,6 +100,7 @@ pub(super) fn plan(
     view: Option<ViewDefinition<'_>>,
     snapshot: &Snapshot,
 ) -> Result<Replicated, Failure> {
+    time_series_options::check_create(request)?;
     refuse_capped(request)?;
     let mut options = collection_options::read(request, view, snapshot, None)?;
     let collation = match request.document("collation")? {
@@ -114,6 +112,7 @@ pub(super) fn plan(
         options.append(cstr!("collation"), collation.document());
     }
     storage_options::add(request, &mut options)?;
+    time_series_options::add(request, &mut options)?;
     if options.get("validator")?.is_some() {
         add_default(&mut options, cstr!("validationLevel"), "strict")?;
         add_default(&mut options, cstr!("validationAction"), "error")?;
@@ -237,7 +236,6 @@ pub fn refused_options(options: &RawDocument) -> Vec<RefusedOption> {
                 "it is capped, and would grow without limit on this server".to_owned()
             }
             "capped" => continue,
-            "timeseries" => "it is a time series".to_owned(),
             "validator" => match value.as_document().map(check_validator) {
                 Some(Ok(())) => continue,
                 Some(Err(failure)) => format!("its validator: {}", failure.message),

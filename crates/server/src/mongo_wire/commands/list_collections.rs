@@ -86,11 +86,16 @@ fn row(collection: &CollectionEntry, name_only: bool) -> Result<RawDocumentBuf, 
     let mut row = DocumentWriter::new();
     row.string("name", &collection.namespace.collection);
     let view = collection.is_view();
-    row.string("type", if view { "view" } else { "collection" });
-    if view && !name_only {
+    let kind = match collection.time_series() {
+        Some(_) => "timeseries",
+        None if view => "view",
+        None => "collection",
+    };
+    row.string("type", kind);
+    if kind != "collection" && !name_only {
         row.document("options", &collection.options);
         row.open_document("info");
-        row.bool("readOnly", true);
+        row.bool("readOnly", view);
         row.close();
     } else if !name_only {
         row.document("options", &collection.options);

@@ -70,6 +70,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 pub(super) fn shown(collection: &CollectionEntry, index: &IndexEntry) -> RawDocumentBuf {
     let mut spec = index.spec.clone();
     if index.is_id()
+        && index.is_primary_key()
         && let Ok(collation) = collection.options.get_document("collation")
     {
         spec.append(cstr!("collation"), collation);

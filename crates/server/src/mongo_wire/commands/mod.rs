@@ -74,6 +74,7 @@ mod server_status;
 mod sessions;
 mod set_parameter;
 mod storage_options;
+mod time_series_options;
 mod top;
 mod transaction;
 mod unsupported;

@@ -108,7 +108,9 @@ async fn target(
     let namespace = Namespace::new(request.database, request.collection()?);
     let snapshot = read_point::snapshot(invocation).await?;
     match snapshot.collection(&namespace).cloned() {
-        Some(view) if view.is_view() => Err(CommandError::NotOnView { namespace }.into()),
+        Some(view) if view.is_view() || view.time_series().is_some() => {
+            Err(CommandError::NotOnView { namespace }.into())
+        }
         collection => Ok(collection.map(|collection| (snapshot, collection))),
     }
 }

@@ -4,12 +4,13 @@ use database::{catalog, values};
 use document::raw::DocumentWriter;
 use state_machine::catalog::validate_namespace;
 use state_machine::limits::NAMESPACE_BYTES_MAX;
-use state_machine::{Command as Replicated, Namespace};
+use state_machine::{Command as Replicated, CommandError, Namespace};
 
 use super::{Command, Prepared};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::read_point;
 use crate::request::{Fields, Type};
 use crate::security::{Need, actions};
 
@@ -47,6 +48,14 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     Ok(Prepared::new(need, async move {
         check_name(&from)?;
         check_name(&to)?;
+        // Apply allows both, for `$out`.
+        let snapshot = read_point::leader_snapshot(&invocation.server.database).await?;
+        if snapshot.catalog().time_series(&from).is_some() {
+            return Err(CommandError::NotOnView { namespace: from }.into());
+        }
+        if snapshot.collection(&from).is_some() && snapshot.catalog().time_series(&to).is_some() {
+            return Err(CommandError::NamespaceExists { namespace: to }.into());
+        }
         let command = Replicated::RenameCollection {
             from,
             to,

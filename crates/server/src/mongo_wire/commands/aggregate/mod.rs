@@ -330,7 +330,8 @@ async fn described(
     }
     let namespace = Namespace::new(request.database, request.collection()?);
     let snapshot = read_point::snapshot(invocation).await?;
-    if snapshot.catalog().is_view(&namespace) {
+    let is_time_series = snapshot.catalog().time_series(&namespace).is_some();
+    if snapshot.catalog().is_view(&namespace) || (is_time_series && stage == "$planCacheStats") {
         return Err(not_first(stage));
     }
     Ok((snapshot, namespace))

@@ -128,7 +128,9 @@ fn write_catalog(source: &Source<'_>, fields: &mut DocumentWriter) {
     };
     write_count(fields, "collections", count(false, false));
     write_count(fields, "capped", 0);
-    write_count(fields, "timeseries", 0);
+    let collections = snapshot.catalog().collections();
+    let time_series = collections.filter(|it| it.time_series().is_some()).count();
+    write_count(fields, "timeseries", time_series as u64);
     write_count(fields, "views", count(true, false));
     write_count(fields, "internalCollections", count(false, true));
     write_count(fields, "internalViews", count(true, true));

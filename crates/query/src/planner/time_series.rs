@@ -1,0 +1,111 @@
+//! Chooses between the key order of a time series collection and its secondary indexes.
+
+use document::key_encoding::Direction;
+use document::order;
+use query_language::sort::SortSpec;
+use state_machine::ReadableState;
+use state_machine::catalog::time_series::TimeSeries;
+use state_machine::catalog::{CollectionEntry, IndexEntry};
+
+use super::bounds;
+use super::conjunction::Conjunction;
+use super::plan::{Access, IndexScan, Plan};
+use super::requirements::Requirements;
+use super::series_scan::{SeriesScan, span_of};
+use crate::request::{Hint, QueryError, ScanDirection};
+use crate::scan::measurements::Measurements;
+use crate::scan::step::ScanStep;
+
+/// Keys that planning reads to find out whether only one series matches.
+const PROBED_KEYS_MAX: usize = 20_000;
+
+/// The plan for `wanted`. With `needs_keys`, its access knows the key of every document.
+pub(crate) fn choose(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    series: &TimeSeries,
+    wanted: &Requirements<'_>,
+    needs_keys: bool,
+) -> Result<Plan, QueryError> {
+    let conjunction = Conjunction::of_filter(wanted.filter, wanted.collation);
+    let mut scan = SeriesScan::new(collection.id, series, &conjunction);
+    let mut indexes = collection.indexes.iter();
+    if !indexes.any(|index| index.is_series_order() && is_hinted(index, wanted.hint)) {
+        let plan = super::choose(state, collection, wanted)?;
+        let is_kept = match &plan.access {
+            Access::Nothing => true,
+            Access::Collection(direction) => {
+                scan.direction = *direction;
+                !scan.is_bounded() && !needs_keys && time_order(series, wanted).is_none()
+            }
+            Access::Index(index) => {
+                wanted.hint.is_some() || !scan.names_series || adds_bounds(series, index)
+            }
+            _ => !needs_keys,
+        };
+        if is_kept {
+            return Ok(plan);
+        }
+    }
+    let mut must_sort = wanted.sort.is_some_and(|sort| !sort.is_empty());
+    if let Some(direction) = time_order(series, wanted)
+        && let Some(only) = only_series(state, &scan)?
+    {
+        (scan.spans, scan.direction, must_sort) = (vec![span_of(&only)], direction, false);
+    }
+    Ok(Plan {
+        access: Access::Series(scan),
+        must_sort,
+        covers_filter: false,
+        covering: None,
+        rejected: Vec::new(),
+    })
+}
+
+fn is_hinted(index: &IndexEntry, hint: Option<&Hint>) -> bool {
+    !index.hidden
+        && match hint {
+            Some(Hint::Name(name)) => *name == index.name,
+            Some(Hint::KeyPattern(key)) => order::compare_documents(key, &index.key).is_eq(),
+            Some(Hint::Natural(_)) | None => false,
+        }
+}
+
+/// Whether an index scan does anything that the key order cannot do for a few series.
+fn adds_bounds(series: &TimeSeries, scan: &IndexScan) -> bool {
+    let mut fields = scan.index.fields.iter().zip(&scan.bounds);
+    fields.any(|((path, _), intervals)| {
+        path.as_str() != series.time_field
+            && !series.is_meta_path(path.as_str())
+            && bounds::is_selective(intervals)
+    })
+}
+
+/// The direction in which one series gives the wanted order, if that is by time alone.
+fn time_order(series: &TimeSeries, wanted: &Requirements<'_>) -> Option<ScanDirection> {
+    match wanted.sort.map(SortSpec::fields)? {
+        [only] if only.path == series.time_field && !only.by_score => Some(match only.direction {
+            Direction::Ascending => ScanDirection::Forward,
+            Direction::Descending => ScanDirection::Backward,
+        }),
+        _ => None,
+    }
+}
+
+/// The key prefix of the only series in which `scan` finds anything, if a probe can tell.
+fn only_series(
+    state: &dyn ReadableState,
+    scan: &SeriesScan,
+) -> Result<Option<Vec<u8>>, QueryError> {
+    let mut measurements = Measurements::new(scan.clone());
+    let mut found = None;
+    for _ in 0..PROBED_KEYS_MAX {
+        match measurements.next(state)? {
+            ScanStep::Item(_) if found.is_some() => break,
+            ScanStep::Item(_) => found = Some(measurements.leave_series().to_vec()),
+            ScanStep::Skipped => {}
+            ScanStep::End => return Ok(found),
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,123 @@
+//! The options `timeseries` and `expireAfterSeconds` of `create` and `collMod`.
+
+use bson::raw::cstr;
+use bson::{RawBsonRef, RawDocumentBuf};
+use database::{time_series, values, wall_ms};
+use state_machine::{CollectionEntry, OWN_OPTIONS};
+
+use crate::failure::{Code, Failure};
+use crate::request::Request;
+
+const EXPIRY: &str = "expireAfterSeconds";
+/// Accepted without effect: it describes MongoDB's buckets.
+pub(super) const MIXED_SCHEMA: &str = "timeseriesBucketsMayHaveMixedSchemaData";
+
+/// Options that a time series collection cannot have.
+const EXCLUDED: &[&str] = &[
+    "autoIndexId",
+    "changeStreamPreAndPostImages",
+    "clusteredIndex",
+    "idIndex",
+    "pipeline",
+    "validationAction",
+    "validationLevel",
+    "validator",
+    "viewOn",
+    OWN_OPTIONS,
+];
+
+/// Fails if `create` asks for a time series together with an option that excludes it.
+pub(super) fn check_create(request: &Request<'_>) -> Result<(), Failure> {
+    if request.field("timeseries")?.is_none() {
+        return Ok(());
+    }
+    if request.boolean("capped")? {
+        return Err(not_allowed("capped"));
+    }
+    check_excluded(request)
+}
+
+/// Adds them to the options of a new collection.
+pub(super) fn add(request: &Request<'_>, options: &mut RawDocumentBuf) -> Result<(), Failure> {
+    let expiry = request.field(EXPIRY)?;
+    let Some(given) = request.document("timeseries")? else {
+        return expiry.map_or(Ok(()), |_| {
+            Err(without_time_series(
+                request.field("clusteredIndex")?.is_some(),
+            ))
+        });
+    };
+    let series = time_series::options("create.timeseries", given)?;
+    if let Some(value) = expiry {
+        let seconds = time_series::expire_after_seconds(EXPIRY, value, wall_ms())?;
+        options.append(cstr!("expireAfterSeconds"), seconds);
+    }
+    options.append(cstr!("timeseries"), series);
+    Ok(())
+}
+
+/// Adds them to the changes of a `collMod`.
+pub(super) fn add_changes(
+    request: &Request<'_>,
+    collection: &CollectionEntry,
+    changes: &mut RawDocumentBuf,
+) -> Result<(), Failure> {
+    // Null does not stand for a missing value here.
+    let expiry = request.body.get(EXPIRY)?;
+    if let Some(value) = expiry.filter(|value| value.as_str().is_none()) {
+        values::number("collMod.expireAfterSeconds", value)?;
+    }
+    let Ok(current) = collection.options.get_document("timeseries") else {
+        for option in ["timeseries", MIXED_SCHEMA] {
+            if request.field(option)?.is_some() {
+                let message =
+                    format!("option only supported on a time-series collection: {option}");
+                return Err(Failure::new(Code::InvalidOptions, message));
+            }
+        }
+        let is_clustered = collection.options.get_document("clusteredIndex").is_ok();
+        return expiry.map_or(Ok(()), |_| Err(without_time_series(is_clustered)));
+    };
+    check_excluded(request)?;
+    match expiry {
+        None => {}
+        Some(RawBsonRef::String("off")) => {
+            changes.append(cstr!("expireAfterSeconds"), RawBsonRef::Null);
+        }
+        Some(RawBsonRef::String(other)) => {
+            let message = format!("'{EXPIRY}' must be a number or 'off', got '{other}'");
+            return Err(Failure::new(Code::InvalidOptions, message));
+        }
+        Some(value) => {
+            let seconds = time_series::expire_after_seconds(EXPIRY, value, wall_ms())?;
+            changes.append(cstr!("expireAfterSeconds"), seconds);
+        }
+    }
+    if let Some(given) = request.document("timeseries")? {
+        changes.append(cstr!("timeseries"), time_series::modified(current, given)?);
+    }
+    Ok(())
+}
+
+fn check_excluded(request: &Request<'_>) -> Result<(), Failure> {
+    for option in EXCLUDED {
+        if request.field(option)?.is_some() {
+            return Err(not_allowed(option));
+        }
+    }
+    Ok(())
+}
+
+fn not_allowed(option: &str) -> Failure {
+    let message = format!("option not supported on a time-series collection: {option}");
+    Failure::new(Code::InvalidOptions, message)
+}
+
+/// The error for `expireAfterSeconds` on any other collection.
+fn without_time_series(is_clustered: bool) -> Failure {
+    if is_clustered {
+        return Failure::not_supported(format!("'{EXPIRY}' on a clustered collection"));
+    }
+    let message = format!("'{EXPIRY}' is only supported on time-series collections");
+    Failure::new(Code::InvalidOptions, message)
+}

@@ -1,0 +1,85 @@
+//! What distinguishes a time series collection in the catalog.
+
+use std::sync::Arc;
+
+use bson::RawDocumentBuf;
+use document::key_encoding::Direction;
+use document::path::Path;
+use document::raw::DocumentWriter;
+
+use super::TimeSeries;
+use crate::catalog::{
+    Catalog, CollectionEntry, IndexEntry, IndexRequest, IndexState, Layout, Namespace, Rules,
+};
+use crate::error::CommandError;
+
+impl CollectionEntry {
+    /// Its options as a time series collection, if it is one.
+    pub fn time_series(&self) -> Option<&TimeSeries> {
+        self.rules.time_series.as_ref()
+    }
+
+    /// This new collection in the time series layout: without `_id_`, and with MongoDB's automatic
+    /// index if it has a meta field.
+    pub(crate) fn into_time_series(mut self) -> CollectionEntry {
+        let index = self.time_series().and_then(|series| {
+            let (meta, time) = (series.meta_field.as_ref()?, &series.time_field);
+            let mut key = DocumentWriter::new();
+            key.i32(meta, 1);
+            key.i32(time, 1);
+            let fields =
+                [meta, time].map(|name| (Path::parse(name.as_str()), Direction::Ascending));
+            let request = IndexRequest {
+                name: format!("{meta}_1_{time}_1"),
+                key: key.finish(),
+                fields: fields.into(),
+                unique: false,
+                collation: self.collation.clone(),
+                ..IndexRequest::of_id()
+            };
+            Some(Arc::new(request.into_entry(0, IndexState::Ready)))
+        });
+        self.indexes = index.into_iter().collect();
+        self.layout = Layout::TimeSeries;
+        self
+    }
+
+    /// Fails if these options would change what its keys are made of, or give a time series a rule
+    /// that its writes do not apply.
+    pub(crate) fn check_time_series(&self, options: &RawDocumentBuf) -> Result<(), CommandError> {
+        let fields = |series: &TimeSeries| (series.time_field.clone(), series.meta_field.clone());
+        let rules = Rules::of(options);
+        let has_others = rules.touch_documents() || rules.keeps_images || rules.view.is_some();
+        let message = match (self.time_series().map(fields), rules.time_series) {
+            (old, new) if old != new.as_ref().map(fields) => {
+                "the time and meta fields of a collection cannot change"
+            }
+            (Some(_), _) if has_others => {
+                "a time series collection cannot have a validator, generated fields or change images"
+            }
+            _ => return Ok(()),
+        };
+        let message = message.to_owned();
+        Err(CommandError::InvalidOptions { message })
+    }
+}
+
+impl IndexEntry {
+    /// Whether this is the automatic index of a time series collection. It has no entries, because
+    /// the measurements themselves are in its order.
+    pub fn is_series_order(&self) -> bool {
+        self.is_id() && !self.is_primary_key()
+    }
+}
+
+impl Catalog {
+    /// The options of the time series collection of this name, if it is one.
+    pub fn time_series(&self, namespace: &Namespace) -> Option<&TimeSeries> {
+        self.collection(namespace)?.time_series()
+    }
+
+    /// MongoDB implements a time series collection as a view, and rejects some operations on both.
+    pub fn is_view_or_time_series(&self, namespace: &Namespace) -> bool {
+        self.is_view(namespace) || self.time_series(namespace).is_some()
+    }
+}

@@ -1,0 +1,97 @@
+//! The key of a measurement, after its collection's prefix:
+//!
+//! ```text
+//! series · time, i64 BE with the sign bit inverted · record id, u64 BE
+//! ```
+//!
+//! The series is the key encoding of the meta value (null if it is missing), and empty in a
+//! collection without a meta field. No series is a prefix of another. The record id is unique in
+//! the collection, and stays the same when an update moves the measurement to another series.
+
+use bson::spec::BinarySubtype;
+use bson::{Binary, RawBson, RawBsonRef};
+use document::key_encoding;
+use sha2::{Digest, Sha256};
+
+use crate::limits::KEY_BYTES_MAX;
+
+/// A longer series is cut to this length and followed by the SHA-256 of the whole. Every entry of a
+/// secondary index repeats it.
+pub const SERIES_BYTES_MAX: usize = 256;
+
+const _: () = assert!(SERIES_BYTES_MAX + 32 + 16 <= KEY_BYTES_MAX);
+
+/// The parts of a measurement's key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MeasurementKey<'a> {
+    /// The same for all measurements with equal meta values.
+    pub series: &'a [u8],
+    /// Milliseconds since the epoch.
+    pub time_ms: i64,
+    /// Orders measurements of the same time by insertion.
+    pub record_id: u64,
+}
+
+/// How write commands and their replies name a measurement, in place of an `_id`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Candidate<'a> {
+    /// The measurement with this key.
+    At(MeasurementKey<'a>),
+    /// In a reply: the measurement with this record id has been deleted or moved since the search.
+    Vanished(u64),
+    /// The search found nothing. A command without any candidate has not searched.
+    NoMatch,
+}
+
+impl<'a> MeasurementKey<'a> {
+    /// Takes the id part of a document's key apart.
+    pub fn parse(id_part: &'a [u8]) -> Option<Self> {
+        let (rest, record_id) = id_part.split_last_chunk()?;
+        let (series, time) = rest.split_last_chunk()?;
+        Some(MeasurementKey {
+            series,
+            time_ms: i64::from_be_bytes(*time) ^ i64::MIN,
+            record_id: u64::from_be_bytes(*record_id),
+        })
+    }
+
+    /// The id part of the document's key.
+    pub fn encode(&self) -> Vec<u8> {
+        let time = (self.time_ms ^ i64::MIN).to_be_bytes();
+        [self.series, &time, &self.record_id.to_be_bytes()].concat()
+    }
+}
+
+impl<'a> Candidate<'a> {
+    /// Any other value was planned for an ordinary collection of the same name, and names nothing.
+    pub fn parse(value: RawBsonRef<'a>) -> Self {
+        match value {
+            RawBsonRef::Binary(key) => {
+                MeasurementKey::parse(key.bytes).map_or(Candidate::NoMatch, Candidate::At)
+            }
+            RawBsonRef::Int64(record_id) => Candidate::Vanished(record_id.cast_unsigned()),
+            _ => Candidate::NoMatch,
+        }
+    }
+
+    /// Its form in a command or reply.
+    pub fn encode(&self) -> RawBson {
+        match self {
+            Candidate::At(key) => RawBson::Binary(Binary {
+                subtype: BinarySubtype::Generic,
+                bytes: key.encode(),
+            }),
+            Candidate::Vanished(record_id) => RawBson::Int64(record_id.cast_signed()),
+            Candidate::NoMatch => RawBson::Null,
+        }
+    }
+}
+
+/// The series of a meta value.
+pub(super) fn series(meta: RawBsonRef<'_>) -> Vec<u8> {
+    let encoded = key_encoding::id_key(meta);
+    if encoded.len() <= SERIES_BYTES_MAX {
+        return encoded;
+    }
+    [&encoded[..SERIES_BYTES_MAX], &Sha256::digest(&encoded)[..]].concat()
+}

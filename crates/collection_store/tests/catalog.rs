@@ -68,3 +68,26 @@ fn a_ttl_index_deletes_expired_documents() -> Result<()> {
     wait_until(|| ids(&sessions) == [2]);
     Ok(())
 }
+
+#[test]
+fn measurements_of_a_time_series_expire_and_survive_a_restart() -> Result<()> {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let options = || Options::new().ttl_interval(Duration::from_secs(1));
+    let database = Database::open_with(directory.path(), options())?;
+    let readings = database.collection::<Document>("readings");
+    let (fields, hour) = (
+        doc! { "timeField": "at", "metaField": "m" },
+        Duration::from_secs(3_600),
+    );
+    readings.create(CollectionOptions::new().time_series(fields, Some(hour)))?;
+    let old = (0..1_100).map(|n| doc! { "_id": 1, "m": n % 3, "at": DateTime::from_millis(n) });
+    readings.insert_many(old)?;
+    readings.insert_one(&doc! { "_id": 2, "m": 1, "at": DateTime::now() })?;
+    assert!(readings.insert_one(&doc! { "m": 1 }).is_err());
+    drop((readings, database));
+
+    let database = Database::open_with(directory.path(), options())?;
+    let readings = database.collection::<Document>("readings");
+    wait_until(|| ids(&readings) == [2]);
+    Ok(())
+}

@@ -151,6 +151,7 @@ impl ParsedFind {
         remembers: bool,
     ) -> Result<PlannedFind, QueryError> {
         let Some(collection) = state.catalog().collection(&self.namespace) else {
+            planner::time_series::reject_buckets(state, &self.namespace)?;
             return Ok(PlannedFind {
                 collection: None,
                 plan: Plan::nothing(),

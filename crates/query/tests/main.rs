@@ -20,5 +20,6 @@ mod point_read;
 mod support;
 mod suspension;
 mod text_model;
+mod time_series;
 mod update_rules;
 mod write_planning;

@@ -41,6 +41,7 @@ mod running;
 mod security;
 mod settings;
 
+pub use database::time_series::buckets::unpack as unpack_bucket;
 pub use mongo_wire::{DryRunCollection, DryRunError, RefusedOption, refused_options};
 pub use program_log::{BadLevel, Level, LevelOption, Levels, LogFormat, ProgramLog};
 pub use running::RunningServer;

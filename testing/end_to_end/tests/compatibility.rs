@@ -167,7 +167,7 @@ async fn every_row_of_the_compatibility_page_is_true() {
         .expect("an index for $text");
     let mut wrong = Vec::new();
     for row in &rows {
-        let fresh = doc! { "n": 3, "s": "abc", "a": [1, 2], "l": [1, 2], "o": { "x": 1 } };
+        let fresh = doc! { "n": 3, "s": "abc", "a": [1, 2], "l": [1, 2], "o": { "x": 1 }, "at": bson::DateTime::now() };
         collection
             .replace_one(doc! { "_id": 1 }, fresh)
             .upsert(true)

@@ -22,6 +22,8 @@ async fn fill(database: &Database) {
         doc! { "create": "with/blank and slash", "validator": { "n": { "$gte": 0_i64 } } },
         doc! { "create": "many", "viewOn": "people", "pipeline": [{ "$match": { "n": { "$gt": 5 } } }] },
         doc! { "create": "counted", "cstore": { "autoIncrement": { "field": "no" } } },
+        doc! { "create": "series", "timeseries": { "timeField": "t", "metaField": "m" } },
+        doc! { "insert": "series", "documents": [{ "t": bson::DateTime::MIN, "m": 2 }, { "t": bson::DateTime::MAX, "m": 1 }] },
         doc! { "insert": "counted", "documents": [{ "a": 1 }, { "a": 2 }] },
     ] {
         database.run_command(command).await.expect("done");
@@ -83,7 +85,7 @@ async fn dumps_come_back_as_they_were_and_damaged_ones_change_nothing() {
     let said = cluster
         .cstore(&["dump", "--db", "shop", "--out", text(&folder)])
         .await;
-    assert!(said.contains("3,002 documents"), "{said}");
+    assert!(said.contains("3,004 documents"), "{said}");
     cluster
         .cstore(&["dump", "--db", "shop", "--gzip", &into_archive])
         .await;

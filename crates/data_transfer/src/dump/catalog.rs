@@ -124,7 +124,11 @@ fn metadata(
     let name = row.get_str("name").unwrap_or_default();
     let mut metadata = Metadata {
         collection: name.to_owned(),
-        kind: row.get_str("type").unwrap_or_default().to_owned(),
+        kind: match row.get_str("type").unwrap_or_default() {
+            // In a dump, that type stands for MongoDB's buckets; this one holds measurements.
+            "timeseries" => "collection".to_owned(),
+            kind => kind.to_owned(),
+        },
         options: row.get_document("options").cloned().unwrap_or_default(),
         indexes: Vec::new(),
         uuid: match row.get_document("info").map(|info| info.get("uuid")) {

@@ -3,6 +3,7 @@
 use bson::{Document, RawDocumentBuf};
 use server::DryRunCollection;
 use state_machine::Namespace;
+use state_machine::catalog::time_series::BUCKETS_PREFIX;
 use state_machine::catalog::validate_namespace;
 
 use super::options::RestoreOptions;
@@ -82,6 +83,15 @@ impl Plan {
             if !is_meant(&args.collection, &entry.collection) {
                 continue;
             }
+            if let Some(problem) = time_series_problem(entry, args) {
+                let list = if args.skip_unsupported {
+                    &mut plan.left_out
+                } else {
+                    &mut problems
+                };
+                list.push(format!("{name}: {problem}"));
+                continue;
+            }
             if let Some(reason) = not_restored(entry) {
                 plan.left_out.push(format!("{name}: {reason}"));
                 continue;
@@ -156,14 +166,22 @@ fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<O
     }))
 }
 
+/// Why the measurements of a time series would be lost or incomplete.
+fn time_series_problem(entry: &Entry, args: &RestoreOptions) -> Option<&'static str> {
+    if entry.collection.starts_with(BUCKETS_PREFIX) {
+        Some("the dump has no metadata for these buckets of a time series")
+    } else if entry.has_buckets() && args.oplog_replay {
+        Some("--oplog-replay cannot apply MongoDB's writes to the buckets of a time series")
+    } else {
+        None
+    }
+}
+
 /// Why an entry stays where it is.
 fn not_restored(entry: &Entry) -> Option<&'static str> {
     match (entry.database.as_str(), entry.collection.as_str()) {
         ("config" | "local", _) => Some("internal to the source cluster"),
         (_, "system.js") => Some("server-side JavaScript is not supported"),
-        (_, name) if name.starts_with("system.buckets.") => {
-            Some("time series collections are not supported")
-        }
         (_, name) if name.starts_with("system.") => Some("internal to the source server"),
         _ => None,
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bson::RawDocumentBuf;
 use flate2::bufread::MultiGzDecoder;
+use state_machine::catalog::time_series::BUCKETS_PREFIX;
 
 use crate::TransferError;
 use crate::dump_format::{
@@ -40,6 +41,35 @@ impl Entry {
 
     pub fn is_view(&self) -> bool {
         self.metadata.as_ref().is_some_and(Metadata::is_view)
+    }
+
+    /// Whether its documents are MongoDB's buckets of a time series.
+    pub fn has_buckets(&self) -> bool {
+        self.metadata
+            .as_ref()
+            .is_some_and(|it| it.kind == "timeseries")
+    }
+
+    /// Passes a document of the dump to `take`; of a bucket, each measurement.
+    fn unpack(
+        &self,
+        place: usize,
+        document: Option<RawDocumentBuf>,
+        take: Take<'_>,
+    ) -> Result<(), TransferError> {
+        let Some(bucket) = document.as_ref().filter(|_| self.has_buckets()) else {
+            return take(place, document);
+        };
+        let series = self
+            .metadata
+            .as_ref()
+            .and_then(|it| it.options.get_document("timeseries").ok());
+        let meta_field = series.and_then(|series| series.get_str("metaField").ok());
+        let measurements = server::unpack_bucket(bucket, meta_field)
+            .map_err(|error| TransferError::Failed(format!("{}: {error}", self.name())))?;
+        measurements
+            .into_iter()
+            .try_for_each(|it| take(place, Some(it)))
     }
 
     pub fn name(&self) -> String {
@@ -119,6 +149,9 @@ impl Source {
         progress: &TransferProgress,
         take: Take<'_>,
     ) -> Result<(), TransferError> {
+        let entries = &self.entries;
+        let take: Take<'_> =
+            &mut |place, document| entries[place].unpack(place, document, &mut *take);
         match &mut self.kind {
             Kind::Folder => {
                 for (place, entry) in self.entries.iter().enumerate() {
@@ -177,13 +210,14 @@ fn read_archive<R: Read>(
             ArchiveItem::Document(document) => Some(document),
             ArchiveItem::End => None,
         };
-        match places.get(&archive.current()) {
+        let (database, collection) = archive.current();
+        let series = collection.strip_prefix(BUCKETS_PREFIX);
+        let series = series.and_then(|name| places.get(&(database, name)));
+        let series = series.filter(|place| entries[**place].has_buckets());
+        match series.or_else(|| places.get(&(database, collection))) {
             Some(place) if is_wanted(*place) => take(*place, document)?,
             Some(_) => {}
-            // What MongoDB keeps a time series in; its entry is refused by name.
-            None if archive.current().1.starts_with("system.buckets.") => {}
             None => {
-                let (database, collection) = archive.current();
                 let reason = format!(
                     "the archive contains {database}.{collection}, which its header does not \
                      list"
@@ -371,6 +405,17 @@ fn add_database(source: &mut Source, path: &Path, database: &str) -> Result<(), 
             entry.has_documents = true;
         }
     }
+    let series: Vec<String> = found
+        .iter()
+        .filter(|(_, it)| it.has_buckets())
+        .map(|(stem, _)| stem.clone())
+        .collect();
+    for stem in series {
+        let buckets = found.remove(&format!("{BUCKETS_PREFIX}{stem}"));
+        if let (Some(buckets), Some(entry)) = (buckets, found.get_mut(&stem)) {
+            (entry.file, entry.has_documents) = (buckets.file, true);
+        }
+    }
     source.entries.extend(found.into_values());
     Ok(())
 }
@@ -394,6 +439,8 @@ fn one_file(
     let file_name = file_name.unwrap_or_default();
     let stem = without_gz(&file_name);
     let stem = stem.strip_suffix(DOCUMENTS).unwrap_or(stem);
+    let series = stem.strip_prefix(BUCKETS_PREFIX);
+    let stem = series.unwrap_or(stem);
     let Some(database) = database else {
         let reason = "the file contains a single collection; specify the target database with --db";
         return Err(named(path, reason.to_owned()));
@@ -405,6 +452,10 @@ fn one_file(
         if beside.is_file() {
             metadata = Some(metadata_of(&beside, &own)?);
         }
+    }
+    if series.is_some() && metadata.is_none() {
+        let reason = format!("the buckets of a time series need {stem}{METADATA} beside them");
+        return Err(named(path, reason));
     }
     Ok(Source {
         path: path.to_owned(),

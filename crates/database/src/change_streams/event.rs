@@ -167,7 +167,9 @@ fn write_rest(
                 let (name, value) = option?;
                 event.value(name.as_str(), value);
             }
-            write_id_index(event);
+            if options.get("timeseries")?.is_none() {
+                write_id_index(event);
+            }
             event.close();
             let is_view = options.get("viewOn")?.is_some();
             event.string("nsType", if is_view { "view" } else { "collection" });

@@ -3,9 +3,8 @@
 use document::key_encoding::Direction;
 use document::order;
 use query_language::sort::SortSpec;
-use state_machine::ReadableState;
-use state_machine::catalog::time_series::TimeSeries;
-use state_machine::catalog::{CollectionEntry, IndexEntry};
+use state_machine::catalog::time_series::{BUCKETS_PREFIX, TimeSeries};
+use state_machine::{CollectionEntry, CommandError, IndexEntry, Namespace, ReadableState};
 
 use super::bounds;
 use super::conjunction::Conjunction;
@@ -60,6 +59,25 @@ pub(crate) fn choose(
         covering: None,
         rejected: Vec::new(),
     })
+}
+
+/// Fails a read of MongoDB's buckets of a time series, which `mongodump` would take for empty.
+pub(crate) fn reject_buckets(
+    state: &dyn ReadableState,
+    namespace: &Namespace,
+) -> Result<(), CommandError> {
+    let name = namespace.collection.strip_prefix(BUCKETS_PREFIX);
+    match name.map(|name| Namespace::new(&*namespace.database, name)) {
+        Some(series) if state.catalog().time_series(&series).is_some() => {
+            Err(CommandError::NotSupported {
+                what: format!(
+                    "reading the buckets of the time series {series} (query the collection itself, \
+                     or use cstore dump)"
+                ),
+            })
+        }
+        _ => Ok(()),
+    }
 }
 
 fn is_hinted(index: &IndexEntry, hint: Option<&Hint>) -> bool {

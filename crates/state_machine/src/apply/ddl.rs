@@ -336,7 +336,7 @@ pub(super) fn create_indexes(
     let (mut building, mut ready) = (Vec::new(), Vec::new());
     for request in requests {
         if let Some(series) = collection.time_series() {
-            series.check_index(&request)?;
+            series.check_index(&request, collection.collation.as_ref())?;
         }
         let request = request.of_collection(&collection)?;
         match request.existing(&collection)? {

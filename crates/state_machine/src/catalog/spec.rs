@@ -327,6 +327,11 @@ impl IndexRequest {
             && matches!(&self.fields[..], [(path, Direction::Ascending)] if path.as_str() == "_id")
     }
 
+    /// In a time series, an index on `_id` is a secondary one.
+    fn is_primary_key_of(&self, collection: &CollectionEntry) -> bool {
+        self.is_id() && collection.time_series().is_none()
+    }
+
     /// What `listIndexes` shows.
     fn spec(&self) -> RawDocumentBuf {
         let mut spec = RawDocumentBuf::new();
@@ -391,7 +396,7 @@ impl IndexRequest {
         mut self,
         collection: &CollectionEntry,
     ) -> Result<IndexRequest, CommandError> {
-        if !self.collation_given && !self.is_id() {
+        if !self.collation_given && !self.is_primary_key_of(collection) {
             self.collation = collection.collation.clone();
         }
         if let (IndexKind::Text(_), Some(collation)) = (&self.kind, &self.collation) {
@@ -415,7 +420,7 @@ impl IndexRequest {
         &self,
         collection: &CollectionEntry,
     ) -> Result<Option<u32>, CommandError> {
-        if self.is_id() {
+        if self.is_primary_key_of(collection) {
             return self.existing_id_index();
         }
         if self.name == "_id_" {

@@ -5,6 +5,7 @@ use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;
 use database::wall_ms;
 use document::raw::DocumentWriter;
+use state_machine::catalog::time_series::BUCKETS_PREFIX;
 use state_machine::{CommandError, Namespace, Snapshot};
 
 use super::collection_stats_options::Sections;
@@ -117,11 +118,6 @@ fn write_storage(
     let counts = snapshot.counts(namespace).unwrap_or_default();
     let size = counts.bytes / scale;
     write_count(fields, "size", size);
-    write_count(fields, "count", counts.documents);
-    if let Some(average) = counts.bytes.checked_div(counts.documents) {
-        write_count(fields, "avgObjSize", average);
-    }
-    write_count(fields, "storageSize", size);
     if snapshot.catalog().time_series(namespace).is_some() {
         // Clients recognize a time series by this section. Each measurement is stored by itself.
         let Namespace {
@@ -131,11 +127,17 @@ fn write_storage(
         fields.open_document("timeseries");
         fields.string(
             "bucketsNs",
-            &format!("{database}.system.buckets.{collection}"),
+            &format!("{database}.{BUCKETS_PREFIX}{collection}"),
         );
         write_count(fields, "bucketCount", counts.documents);
         fields.close();
+    } else {
+        write_count(fields, "count", counts.documents);
+        if let Some(average) = counts.bytes.checked_div(counts.documents) {
+            write_count(fields, "avgObjSize", average);
+        }
     }
+    write_count(fields, "storageSize", size);
     fields.bool("capped", false);
     let (names, sizes) = match snapshot.collection(namespace) {
         Some(collection) => (

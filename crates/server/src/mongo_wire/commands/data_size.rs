@@ -104,7 +104,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             write(&Size::default(), began, &mut fields);
             return Ok(fields.into());
         };
-        if collection.is_view() {
+        if collection.is_view() || collection.time_series().is_some() {
             return Err(CommandError::NotOnView { namespace }.into());
         }
         let is_limited = limits.bytes.is_some() || limits.documents.is_some();

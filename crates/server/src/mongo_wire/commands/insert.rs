@@ -6,7 +6,7 @@ use query::write::{BulkStatement, InsertRequest, WriteOptions, WriteOutcome, Wri
 use state_machine::Namespace;
 
 use super::count::write_count;
-use super::{Command, Prepared};
+use super::{Command, Prepared, insert_buckets};
 use crate::command_entry::{Access, Class, InTransaction};
 use crate::diagnostics::Counters;
 use crate::failure::{Code, Failure};
@@ -48,9 +48,18 @@ pub(super) static COMMAND: Command = Command {
 
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let documents = invocation.request.required_documents("documents")?;
-    let options = options(invocation, documents.len())?;
+    let mut options = options(invocation, documents.len())?;
+    let series = insert_buckets::target(&options.namespace);
+    let has_buckets = series.is_some();
+    options.namespace = series.unwrap_or(options.namespace);
     let need = need(&options, actions!("insert"));
     Ok(Prepared::new(need, async move {
+        if has_buckets {
+            insert_buckets::run(invocation, options, &documents).await?;
+            let mut fields = DocumentWriter::new();
+            write_count(&mut fields, "n", documents.len() as u64);
+            return Ok(fields.into());
+        }
         let documents = documents.into_iter().map(ToOwned::to_owned).collect();
         let planner = WritePlanner::insert(options, InsertRequest { documents });
         let outcome = write_path::run(&invocation.context, planner).await?;

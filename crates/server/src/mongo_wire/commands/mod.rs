@@ -51,6 +51,7 @@ mod handler;
 pub(crate) mod hello;
 mod host_info;
 mod insert;
+mod insert_buckets;
 mod kill_cursors;
 mod kill_op;
 mod list_collections;

@@ -17,6 +17,9 @@ use crate::keyspace;
 
 pub use key::{Candidate, MeasurementKey, SERIES_BYTES_MAX};
 
+/// MongoDB keeps the buckets of a time series under this prefix and its name.
+pub const BUCKETS_PREFIX: &str = "system.buckets.";
+
 /// The options of a time series collection that affect its contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimeSeries {

@@ -2,7 +2,7 @@
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::path::index_keys_in;
-use document::{DocumentError, ErrorKind, raw};
+use document::{Collation, DocumentError, ErrorKind, raw};
 
 use super::TimeSeries;
 use crate::catalog::{IndexEntry, IndexRequest};
@@ -51,8 +51,13 @@ impl TimeSeries {
         Ok(())
     }
 
-    /// Rejects the kinds and options of indexes that a time series cannot have.
-    pub(crate) fn check_index(&self, index: &IndexRequest) -> Result<(), CommandError> {
+    /// Rejects the kinds and options of indexes that a time series cannot have. `collation` is
+    /// that of the collection.
+    pub(crate) fn check_index(
+        &self,
+        index: &IndexRequest,
+        collation: Option<&Collation>,
+    ) -> Result<(), CommandError> {
         let rejected = |message: &str| Err(invalid(message).into());
         if index.unique {
             return rejected("Unique indexes are not supported on time-series collections");
@@ -66,6 +71,12 @@ impl TimeSeries {
             return rejected("Sparse indexes are not supported on time-series measurements");
         }
         let partial = index.partial.as_ref().map(|partial| partial.document());
+        if partial.is_some() && index.collation.is_some() && index.collation.as_ref() != collation {
+            let message = "On a time-series collection, partialFilterExpression and collation \
+                           arguments are incompatible";
+            let message = message.to_owned();
+            return Err(CommandError::IndexOptionsConflict { message });
+        }
         if index.expire_after_seconds.is_some() {
             if !partial.is_some_and(|filter| self.selects_by_meta(filter).unwrap_or(false)) {
                 return rejected(
@@ -78,11 +89,6 @@ impl TimeSeries {
                     "TTL indexes on non-time fields are not supported on time-series collections",
                 );
             }
-        }
-        if index.is_id() {
-            return Err(CommandError::NotSupported {
-                what: "the index {_id: 1} on a time series collection (use {_id: -1})".to_owned(),
-            });
         }
         Ok(())
     }

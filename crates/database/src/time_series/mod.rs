@@ -1,6 +1,12 @@
 //! Validates the options of time series collections for `create`, `collMod`, `$out` and the
 //! embedded library, and puts them into the form that MongoDB lists.
 
+pub mod buckets;
+mod column;
+mod simple8b;
+#[cfg(test)]
+mod tests;
+
 use bson::raw::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::raw::DocumentWriter;
 use document::{DocumentError, ErrorKind};

@@ -1,9 +1,10 @@
 """The families of cases. A family generates cases and observes their results on one server."""
 
-from families import aggregations, changes, reads, transactions, writes
+from families import aggregations, changes, reads, time_series, transactions, writes
 
 FAMILIES = [
     *(reads.FILTERS, reads.PROJECTIONS, reads.SORTS, writes.UPDATES),
     *(aggregations.EXPRESSIONS, aggregations.PIPELINES, aggregations.JOINS, aggregations.WINDOWS),
     *(changes.EVENTS, changes.OPLOG, transactions.TRANSACTIONS),
+    time_series.TIME_SERIES,
 ]

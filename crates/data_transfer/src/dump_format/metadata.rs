@@ -9,6 +9,11 @@ use crate::import::Json;
 /// them.
 const OWN_OPTIONS: &str = state_machine::OWN_OPTIONS;
 
+/// The options of a time series, which are kept aside in the same way under [`OWN_TIME_SERIES`]:
+/// `mongorestore` would take the measurements for buckets and reject them all.
+const TIME_SERIES_OPTIONS: [&str; 2] = ["expireAfterSeconds", "timeseries"];
+const OWN_TIME_SERIES: &str = "cstoreTimeSeries";
+
 /// Options and indexes of a collection.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Metadata {
@@ -41,6 +46,12 @@ impl Metadata {
     pub fn to_json(&self) -> String {
         let mut options = self.options.clone();
         let own = options.remove(OWN_OPTIONS);
+        let mut series = Document::new();
+        if options.contains_key("timeseries") {
+            for name in TIME_SERIES_OPTIONS {
+                series.extend(options.remove(name).map(|value| (name.to_owned(), value)));
+            }
+        }
         let indexes = self.indexes.iter().cloned().map(Bson::Document);
         let mut document = Document::new();
         if !options.is_empty() {
@@ -56,6 +67,9 @@ impl Metadata {
         }
         if let Some(own) = own {
             document.insert(OWN_OPTIONS, own);
+        }
+        if !series.is_empty() {
+            document.insert(OWN_TIME_SERIES, series);
         }
         Bson::Document(document)
             .into_canonical_extjson()
@@ -79,7 +93,9 @@ impl Metadata {
         };
         for (name, value) in document {
             match (name.as_str(), value) {
-                ("options", Bson::Document(options)) => metadata.options.extend(options),
+                ("options" | OWN_TIME_SERIES, Bson::Document(options)) => {
+                    metadata.options.extend(options)
+                }
                 ("indexes", Bson::Array(indexes)) => {
                     for index in indexes {
                         match index {
@@ -122,6 +138,7 @@ mod tests {
             kind: "collection".to_owned(),
             options: doc! {
                 "validator": { "age": { "$gte": 18_i64 }, "since": { "$lt": bson::DateTime::from_millis(5) } },
+                "timeseries": { "timeField": "t" },
                 "cstore": { "required": ["name"] },
             },
             indexes: vec![doc! { "v": 2, "key": { "b": 1, "a": -1.5 }, "name": "b_1_a_-1" }],
@@ -130,6 +147,7 @@ mod tests {
         let text = metadata.to_json();
         let options = text.split("\"indexes\"").next().expect("there are some");
         assert!(!options.contains("cstore"), "{text}");
+        assert!(!options.contains("timeseries"), "{text}");
         assert_eq!(Metadata::parse(&text, "x"), Ok(metadata));
     }
 

@@ -1,7 +1,7 @@
 //! Chooses between the key order of a time series collection and its secondary indexes.
 
 use document::key_encoding::Direction;
-use document::order;
+use document::{DocumentError, ErrorKind, order};
 use query_language::sort::SortSpec;
 use state_machine::catalog::time_series::{BUCKETS_PREFIX, TimeSeries};
 use state_machine::{CollectionEntry, CommandError, IndexEntry, Namespace, ReadableState};
@@ -69,12 +69,11 @@ pub(crate) fn reject_buckets(
     let name = namespace.collection.strip_prefix(BUCKETS_PREFIX);
     match name.map(|name| Namespace::new(&*namespace.database, name)) {
         Some(series) if state.catalog().time_series(&series).is_some() => {
-            Err(CommandError::NotSupported {
-                what: format!(
-                    "reading the buckets of the time series {series} (query the collection itself, \
-                     or use cstore dump)"
-                ),
-            })
+            let message = format!(
+                "the time series {series} has no buckets on this server; query it by that name, or \
+                 use cstore dump instead of mongodump"
+            );
+            Err(DocumentError::new(ErrorKind::CommandNotSupported, message).into())
         }
         _ => Ok(()),
     }

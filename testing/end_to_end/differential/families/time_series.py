@@ -24,7 +24,8 @@ def _time(rng: Random) -> datetime:
 def _by_meta(rng: Random) -> Document:
     filters: list[Document] = [
         {"m": rng.choice(_METAS)},
-        {"m": {rng.choice(["$in", "$nin"]): rng.sample(_METAS, 2)}},
+        # In an update, MongoDB mistakes a document in these lists for a filter on other fields.
+        {"m": {rng.choice(["$in", "$nin"]): rng.sample([1, 2, "a", "b", None], 2)}},
         {"m.s": {rng.choice(["$eq", "$gt", "$lte", "$ne"]): rng.randint(1, 3)}},
         {"m": {"$exists": chance(rng, 0.5)}},
     ]

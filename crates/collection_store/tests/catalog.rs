@@ -84,6 +84,10 @@ fn measurements_of_a_time_series_expire_and_survive_a_restart() -> Result<()> {
     readings.insert_many(old)?;
     readings.insert_one(&doc! { "_id": 2, "m": 1, "at": DateTime::now() })?;
     assert!(readings.insert_one(&doc! { "m": 1 }).is_err());
+    // These names are not valid in the key pattern of the automatic index.
+    let odd =
+        CollectionOptions::new().time_series(doc! { "timeField": "$t", "metaField": "" }, None);
+    database.collection::<Document>("odd").create(odd)?;
     drop((readings, database));
 
     let database = Database::open_with(directory.path(), options())?;

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use bson::RawDocumentBuf;
-use document::key_encoding::Direction;
-use document::path::Path;
+use bson::{RawDocumentBuf, rawdoc};
+use document::Edition;
 use document::raw::DocumentWriter;
 
 use super::TimeSeries;
 use crate::catalog::{
-    Catalog, CollectionEntry, IndexEntry, IndexRequest, IndexState, Layout, Namespace, Rules,
+    Catalog, CollectionEntry, IndexEntry, IndexState, Layout, Namespace, Rules, parse_index_spec,
 };
 use crate::error::CommandError;
 
@@ -20,23 +19,18 @@ impl CollectionEntry {
     }
 
     /// This new collection in the time series layout: without `_id_`, and with MongoDB's automatic
-    /// index if it has a meta field.
+    /// index if it has a meta field and both field names are valid in a key pattern.
     pub(crate) fn into_time_series(mut self) -> CollectionEntry {
         let index = self.time_series().and_then(|series| {
             let (meta, time) = (series.meta_field.as_ref()?, &series.time_field);
             let mut key = DocumentWriter::new();
             key.i32(meta, 1);
             key.i32(time, 1);
-            let fields =
-                [meta, time].map(|name| (Path::parse(name.as_str()), Direction::Ascending));
-            let request = IndexRequest {
-                name: format!("{meta}_1_{time}_1"),
-                key: key.finish(),
-                fields: fields.into(),
-                unique: false,
-                collation: self.collation.clone(),
-                ..IndexRequest::of_id()
-            };
+            let spec = rawdoc! { "key": key.finish(), "name": format!("{meta}_1_{time}_1") };
+            // The catalog parses the key pattern again when it is loaded.
+            let request = parse_index_spec(&spec, Edition::Third).ok();
+            let mut request = request.filter(|request| request.kind.is_ordered())?;
+            request.collation = self.collation.clone();
             Some(Arc::new(request.into_entry(0, IndexState::Ready)))
         });
         self.indexes = index.into_iter().collect();

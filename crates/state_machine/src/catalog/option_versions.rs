@@ -23,12 +23,18 @@ const ORIGINAL: OptionVersions = OptionVersions {
     record: 1,
 };
 
+const CAPPED: OptionVersions = OptionVersions {
+    command: 6,
+    record: super::record::VERSION_OF_LAYOUTS,
+};
+
 const TIME_SERIES: OptionVersions = OptionVersions {
     command: 6,
-    record: 7,
+    record: super::record::VERSION_OF_LAYOUTS,
 };
 
 const OPTIONS: &[(&str, OptionVersions)] = &[
+    ("capped", CAPPED),
     ("changeStreamPreAndPostImages", ORIGINAL),
     ("clusteredIndex", ORIGINAL),
     ("collation", ORIGINAL),
@@ -38,7 +44,9 @@ const OPTIONS: &[(&str, OptionVersions)] = &[
     ("cstore.timestamps", ORIGINAL),
     ("expireAfterSeconds", TIME_SERIES),
     ("indexOptionDefaults", ORIGINAL),
+    ("max", CAPPED),
     ("pipeline", ORIGINAL),
+    ("size", CAPPED),
     ("storageEngine", ORIGINAL),
     ("timeseries", TIME_SERIES),
     ("validationAction", ORIGINAL),

@@ -10,7 +10,7 @@ use state_machine::{
 
 use super::collection_options::{self, IMAGES};
 use super::view_definition::ViewDefinition;
-use super::{Command, Prepared, time_series_options};
+use super::{Command, Prepared, capped, time_series_options};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -27,13 +27,15 @@ pub(super) static COMMAND: Command = Command {
             "viewOn",
             "pipeline",
             "index",
+            "cappedSize",
+            "cappedMax",
             "timeseries",
             "expireAfterSeconds",
             time_series_options::MIXED_SCHEMA,
             IMAGES,
             OWN_OPTIONS,
         ],
-        refused: &["cappedSize", "cappedMax", "recordPreImages", "dryRun"],
+        refused: &["recordPreImages", "dryRun"],
     }),
     access: Access::Write,
     in_api_1: true,
@@ -70,6 +72,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         };
         let collection = snapshot.collection(&namespace);
         let mut changes = collection_options::read(request, view, &snapshot, collection)?;
+        let limits = capped::limits(request, "cappedSize", "cappedMax")?;
+        capped::append_all(&mut changes, &limits)?;
         if let Some(collection) = collection {
             time_series_options::add_changes(request, collection, &mut changes)?;
         }

@@ -8,7 +8,8 @@ use document::raw::DocumentWriter;
 
 use super::TimeSeries;
 use crate::catalog::{
-    Catalog, CollectionEntry, IndexEntry, IndexState, Layout, Namespace, Rules, parse_index_spec,
+    Cap, Catalog, CollectionEntry, IndexEntry, IndexState, Layout, Namespace, Rules,
+    parse_index_spec,
 };
 use crate::error::CommandError;
 
@@ -48,8 +49,8 @@ impl CollectionEntry {
             (old, new) if old != new.as_ref().map(fields) => {
                 "the time and meta fields of a collection cannot change"
             }
-            (Some(_), _) if has_others => {
-                "a time series collection cannot have a validator, generated fields or change images"
+            (Some(_), _) if has_others || Cap::of_options(options).is_some() => {
+                "a time series collection cannot have a cap, validator, generated fields or images"
             }
             _ => return Ok(()),
         };

@@ -65,7 +65,7 @@ impl FindRequest {
             return Err(DocumentError::bad_value(message).into());
         }
         match state.catalog().collection(&self.namespace) {
-            Some(view) if view.is_view() => {
+            Some(view) if view.is_view() || view.time_series().is_some() => {
                 let message = "Tailable cursors are not supported in aggregation.";
                 return Err(DocumentError::new(ErrorKind::InvalidPipelineOperator, message).into());
             }

@@ -540,11 +540,6 @@ pub(crate) fn says_nothing(value: RawBsonRef<'_>) -> bool {
 /// The feature that an option belongs to, where the option's own name does not say it.
 const FEATURES: &[(&str, &[&str])] = &[
     (
-        "time series collections",
-        &["timeseries", "timeseriesBucketsMayHaveMixedSchemaData"],
-    ),
-    ("collection-level expiry", &["expireAfterSeconds"]),
-    (
         "change streams",
         &["changeStreamPreAndPostImages", "recordPreImages"],
     ),

@@ -14,6 +14,7 @@ mod documents;
 mod expire;
 mod index_build;
 mod index_keys;
+mod measurements;
 mod overlay;
 mod reclaim;
 mod record_ids;

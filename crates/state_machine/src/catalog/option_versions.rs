@@ -28,6 +28,11 @@ const CAPPED: OptionVersions = OptionVersions {
     record: super::record::VERSION_OF_LAYOUTS,
 };
 
+const TIME_SERIES: OptionVersions = OptionVersions {
+    command: 6,
+    record: super::record::VERSION_OF_LAYOUTS,
+};
+
 const OPTIONS: &[(&str, OptionVersions)] = &[
     ("capped", CAPPED),
     ("changeStreamPreAndPostImages", ORIGINAL),
@@ -37,11 +42,13 @@ const OPTIONS: &[(&str, OptionVersions)] = &[
     ("cstore.autoIncrement", ORIGINAL),
     ("cstore.required", ORIGINAL),
     ("cstore.timestamps", ORIGINAL),
+    ("expireAfterSeconds", TIME_SERIES),
     ("indexOptionDefaults", ORIGINAL),
     ("max", CAPPED),
     ("pipeline", ORIGINAL),
     ("size", CAPPED),
     ("storageEngine", ORIGINAL),
+    ("timeseries", TIME_SERIES),
     ("validationAction", ORIGINAL),
     ("validationLevel", ORIGINAL),
     ("validator", ORIGINAL),

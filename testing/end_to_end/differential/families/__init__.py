@@ -1,6 +1,6 @@
 """The families of cases. A family generates cases and observes their results on one server."""
 
-from families import aggregations, capped, changes, conversions, natural_order, reads, transactions, writes
+from families import aggregations, capped, changes, conversions, natural_order, reads, time_series, transactions, writes
 
 FAMILIES = [
     capped.CAPPED,
@@ -9,4 +9,5 @@ FAMILIES = [
     *(changes.EVENTS, changes.OPLOG, transactions.TRANSACTIONS),
     conversions.CONVERSIONS,
     natural_order.NATURAL_ORDER,
+    time_series.TIME_SERIES,
 ]

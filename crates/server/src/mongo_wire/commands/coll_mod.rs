@@ -11,7 +11,7 @@ use state_machine::{
 
 use super::collection_options::{self, IMAGES};
 use super::view_definition::ViewDefinition;
-use super::{Command, Prepared, capped};
+use super::{Command, Prepared, capped, time_series_options};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -31,15 +31,13 @@ pub(super) static COMMAND: Command = Command {
             "dryRun",
             "cappedSize",
             "cappedMax",
+            "timeseries",
+            "expireAfterSeconds",
+            time_series_options::MIXED_SCHEMA,
             IMAGES,
             OWN_OPTIONS,
         ],
-        refused: &[
-            "expireAfterSeconds",
-            "timeseries",
-            "timeseriesBucketsMayHaveMixedSchemaData",
-            "recordPreImages",
-        ],
+        refused: &["recordPreImages"],
     }),
     access: Access::Write,
     in_api_1: true,
@@ -82,6 +80,9 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let mut changes = collection_options::read(request, view, &snapshot, collection)?;
         let limits = capped::limits(request, "cappedSize", "cappedMax")?;
         capped::append_all(&mut changes, &limits)?;
+        if let Some(collection) = collection {
+            time_series_options::add_changes(request, collection, &mut changes)?;
+        }
         let command = Replicated::ModifyCollection {
             changes,
             index: index.clone(),

@@ -5,6 +5,7 @@ use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;
 use database::wall_ms;
 use document::raw::DocumentWriter;
+use state_machine::catalog::time_series::BUCKETS_PREFIX;
 use state_machine::{CommandError, Namespace, Snapshot};
 
 use super::collection_stats_options::Sections;
@@ -117,9 +118,24 @@ fn write_storage(
     let counts = snapshot.counts(namespace).unwrap_or_default();
     let size = counts.bytes / scale;
     write_count(fields, "size", size);
-    write_count(fields, "count", counts.documents);
-    if let Some(average) = counts.bytes.checked_div(counts.documents) {
-        write_count(fields, "avgObjSize", average);
+    if snapshot.catalog().time_series(namespace).is_some() {
+        // Clients recognize a time series by this section. Each measurement is stored by itself.
+        let Namespace {
+            database,
+            collection,
+        } = namespace;
+        fields.open_document("timeseries");
+        fields.string(
+            "bucketsNs",
+            &format!("{database}.{BUCKETS_PREFIX}{collection}"),
+        );
+        write_count(fields, "bucketCount", counts.documents);
+        fields.close();
+    } else {
+        write_count(fields, "count", counts.documents);
+        if let Some(average) = counts.bytes.checked_div(counts.documents) {
+            write_count(fields, "avgObjSize", average);
+        }
     }
     write_count(fields, "storageSize", size);
     let cap = snapshot.collection(namespace).and_then(|it| it.cap());

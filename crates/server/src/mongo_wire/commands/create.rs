@@ -13,7 +13,7 @@ use super::collection_options::{self, IMAGES};
 use super::foreign_collation::{adopted, adopted_index};
 use super::storage_options::{self, CLUSTERED_INDEX};
 use super::view_definition::ViewDefinition;
-use super::{Command, Prepared, capped};
+use super::{Command, Prepared, capped, time_series_options};
 use crate::command_entry::{Access, InTransaction};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -37,17 +37,14 @@ pub(super) static COMMAND: Command = Command {
             CLUSTERED_INDEX,
             "storageEngine",
             "indexOptionDefaults",
+            "timeseries",
+            "expireAfterSeconds",
             "capped",
             "size",
             "max",
             OWN_OPTIONS,
         ],
-        refused: &[
-            "timeseries",
-            "expireAfterSeconds",
-            "encryptedFields",
-            "temp",
-        ],
+        refused: &["encryptedFields", "temp"],
     }),
     access: Access::Write,
     in_api_1: true,
@@ -102,6 +99,7 @@ pub(super) fn plan(
     view: Option<ViewDefinition<'_>>,
     snapshot: &Snapshot,
 ) -> Result<Replicated, Failure> {
+    time_series_options::check_create(request)?;
     let mut options = capped::create_options(request)?;
     let shared = collection_options::read(request, view, snapshot, None)?;
     capped::append_all(&mut options, &shared)?;
@@ -114,6 +112,7 @@ pub(super) fn plan(
         options.append(cstr!("collation"), collation.document());
     }
     storage_options::add(request, &mut options)?;
+    time_series_options::add(request, &mut options)?;
     if options.get("validator")?.is_some() {
         add_default(&mut options, cstr!("validationLevel"), "strict")?;
         add_default(&mut options, cstr!("validationAction"), "error")?;
@@ -211,7 +210,6 @@ pub fn refused_options(options: &RawDocument) -> Vec<RefusedOption> {
     for (name, value) in options.iter().flatten() {
         let name = name.as_str();
         let reason = match name {
-            "timeseries" => "it is a time series".to_owned(),
             "validator" => match value.as_document().map(check_validator) {
                 Some(Ok(())) => continue,
                 Some(Err(failure)) => format!("its validator: {}", failure.message),

@@ -132,7 +132,9 @@ fn write_catalog(source: &Source<'_>, fields: &mut DocumentWriter) {
         collection.cap().is_some() && !INTERNAL_DATABASES.contains(&database)
     });
     write_count(fields, "capped", capped.count() as u64);
-    write_count(fields, "timeseries", 0);
+    let collections = snapshot.catalog().collections();
+    let time_series = collections.filter(|it| it.time_series().is_some()).count();
+    write_count(fields, "timeseries", time_series as u64);
     write_count(fields, "views", count(true, false));
     write_count(fields, "internalCollections", count(false, true));
     write_count(fields, "internalViews", count(true, true));

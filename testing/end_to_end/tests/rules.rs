@@ -11,7 +11,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("platform", &["splitmix"]),
     ("write_ahead_log", &["platform"]),
     ("document", &[]),
-    ("query_language", &["document", "splitmix"]),
+    ("geometry", &["document"]),
+    ("query_language", &["document", "geometry", "splitmix"]),
     ("storage_engine", &["platform"]),
     (
         "state_machine",
@@ -182,6 +183,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "thiserror",
         ],
     ),
+    ("geometry", &["bson", "libm", "robust"]),
     (
         "query_language",
         &[
@@ -216,6 +218,7 @@ const DETERMINISTIC: &[&str] = &[
     "splitmix",
     "consensus",
     "document",
+    "geometry",
     "query_language",
     "state_machine",
     "query",

@@ -1,0 +1,93 @@
+//! The cells of a `2d` index: a quadtree over a square of the plane.
+
+use crate::cell::{self, Cell, CellId, LEAF_DIAMETER_MAX};
+use crate::covering::{self, Annulus, Overlap};
+use crate::flat::{FlatPoint, Rectangle};
+use crate::point::{Point, RADIANS_PER_DEGREE};
+use crate::region::{Area, Region};
+
+/// The square from `min` to `max` on both axes, with 2^bits cells on each. Coverings are ascending
+/// and disjoint, and the cell of a matching point is in the range of one of their cells.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Grid {
+    level: u8,
+    min: f64,
+    max: f64,
+}
+
+impl Grid {
+    /// None unless `bits` is in 1..=32 and `max - min` is positive and finite. More than 30 bits
+    /// give the cells of 30, which changes no result.
+    pub fn new(bits: u8, min: f64, max: f64) -> Option<Grid> {
+        let level = bits.min(CellId::LEVEL_MAX);
+        let is_valid = (1..=32).contains(&bits) && min < max && (max - min).is_finite();
+        is_valid.then_some(Grid { level, min, max })
+    }
+
+    /// The index key of `point`; None if it is outside the closed square.
+    pub fn cell(&self, point: FlatPoint) -> Option<CellId> {
+        let index = |coordinate: f64| {
+            let fraction = (coordinate - self.min) / (self.max - self.min);
+            let is_inside = (self.min..=self.max).contains(&coordinate);
+            is_inside.then(|| cell::index_at(fraction, self.level))
+        };
+        let cell = Cell {
+            face: 0,
+            level: self.level,
+            i: index(point.x)?,
+            j: index(point.y)?,
+        };
+        Some(cell.id())
+    }
+
+    /// Covers a flat region or a `$centerSphere`; None for a `$geometry`.
+    pub fn cover(&self, region: &Region, cells_max: usize) -> Option<Vec<CellId>> {
+        match &region.0 {
+            Area::Flat(shape) => Some(self.cover_by(cells_max, |cell| shape.overlap(cell))),
+            Area::Cap(cap) => Some(self.cover_spherical_annulus(cap, cells_max)),
+            Area::Shapes(_) | Area::OutOfRange => None,
+        }
+    }
+
+    /// Covers an annulus of the plane.
+    pub fn cover_annulus(&self, annulus: &Annulus<FlatPoint>, cells_max: usize) -> Vec<CellId> {
+        self.cover_by(cells_max, |cell| cell.overlap_with(annulus))
+    }
+
+    /// Covers the longitudes and latitudes in an annulus of the sphere, which may span the
+    /// antimeridian or a pole.
+    pub fn cover_spherical_annulus(&self, annulus: &Annulus, cells_max: usize) -> Vec<CellId> {
+        self.cover_by(cells_max, |cell| {
+            let (west, east) = (cell.min.x.max(-180.0), cell.max.x.min(180.0));
+            let (south, north) = (cell.min.y.max(-90.0), cell.max.y.min(90.0));
+            let middle = Point::from_degrees((west + east) / 2.0, (south + north) / 2.0);
+            let Some(middle) = middle.filter(|_| west <= east && south <= north) else {
+                return Overlap::None;
+            };
+            // Any point is reached from the middle along a meridian and then along a parallel.
+            let widest = libm::cos(south.max(-north).max(0.0) * RADIANS_PER_DEGREE);
+            let degrees = (north - south + (east - west) * widest) / 2.0;
+            let radius = degrees * RADIANS_PER_DEGREE + LEAF_DIAMETER_MAX;
+            let distance = annulus.center.distance(middle);
+            annulus.overlap((distance - radius).max(0.0), distance + radius)
+        })
+    }
+
+    fn cover_by(&self, cells_max: usize, overlap: impl Fn(&Rectangle) -> Overlap) -> Vec<CellId> {
+        // Exceeds the rounding errors here and in `cell`.
+        let margin = self.min.abs().max(self.max.abs()) * 1e-14;
+        let at = |fraction: f64| self.min + fraction * (self.max - self.min);
+        let root = std::iter::once(Cell::face(0));
+        covering::cover(root, self.level, cells_max, |cell| {
+            let [x, y] = cell.extent();
+            let corner = |end: usize, margin: f64| FlatPoint {
+                x: at(x[end]) + margin,
+                y: at(y[end]) + margin,
+            };
+            overlap(&Rectangle {
+                min: corner(0, -margin),
+                max: corner(1, margin),
+            })
+        })
+    }
+}

@@ -1,0 +1,52 @@
+//! Geometry on the sphere and in the plane, with MongoDB's semantics.
+//!
+//! A [`Geometry`] is a stored value: a legacy coordinate pair or a GeoJSON object. A [`Region`] is
+//! the shape in a query. On the sphere, edges are the shorter great-circle arcs and distances are
+//! radians; [`EARTH_RADIUS_METERS`] converts them.
+//!
+//! # Indexing
+//!
+//! A geometry is indexed under [`Geometry::cells`]. If it matches a region, one of those cells
+//! overlaps one of [`Region::cover`]: it lies in that cell's range or is one of its ancestors. The
+//! same holds for [`Annulus::cover`] and a geometry whose distance is in the annulus. A [`Grid`]
+//! does this for points in the plane. Coverings are approximate, so every candidate is rechecked.
+//!
+//! # Boundaries
+//!
+//! - A point stands for its leaf cell, which is about 1 cm wide. It matches a line, polygon or cap
+//!   that touches this cell.
+//! - Lines and polygons are compared exactly. Polygons that only share edges or vertices do not
+//!   intersect. A line along a polygon's edge is inside if the interior is on its left. Lines that
+//!   share a vertex intersect.
+//! - A vertex in the middle of another shape's edge is on one side of it, decided by rounding.
+//!
+//! # Determinism
+//!
+//! Results are the same bits on every platform: only IEEE 754 basic operations and the pinned
+//! `libm` are used. Work is charged to [`document::work`]. Validity, predicates, the cells of stored
+//! geometries and the charges are part of the log and index formats.
+#![forbid(unsafe_code)]
+
+mod box_tree;
+mod cell;
+mod chains;
+mod covering;
+mod edge;
+mod flat;
+mod geojson;
+mod grid;
+mod orientation;
+mod point;
+mod polygon;
+mod region;
+mod shapes;
+mod stored;
+mod vector;
+
+pub use cell::CellId;
+pub use covering::Annulus;
+pub use flat::FlatPoint;
+pub use grid::Grid;
+pub use point::{EARTH_RADIUS_METERS, Point};
+pub use region::{Region, Relation};
+pub use stored::Geometry;

@@ -31,11 +31,11 @@ pub(crate) fn is_pair(value: RawBsonRef<'_>) -> bool {
     }
 }
 
-/// Parses a GeoJSON object, and returns the steps that it took instead of charging them. Validation
-/// has a work limit of its own, so that the same objects are valid in reads and in apply.
-pub(crate) fn parse(object: &RawDocument) -> (Result<Parsed, DocumentError>, u64) {
+/// Validation has a work limit of its own, so that it is bounded in reads too, and the same objects
+/// are valid there as in apply.
+pub(crate) fn parse(object: &RawDocument) -> Result<Parsed, DocumentError> {
     if type_of(object) == Some("Point") {
-        return (point(object).map(Parsed::Point), 0);
+        return point(object).map(Parsed::Point);
     }
     let limits = Limits::for_input(object.as_bytes().len());
     let (parsed, steps) = work::metered(limits, || {
@@ -56,7 +56,8 @@ pub(crate) fn parse(object: &RawDocument) -> (Result<Parsed, DocumentError>, u64
             "the geometry has too many edges close to each other to be validated; simplify it",
         ))
     };
-    (parsed.unwrap_or_else(too_complex), steps)
+    work::charge_steps(steps as usize)?;
+    parsed.unwrap_or_else(too_complex)
 }
 
 fn type_of(object: &RawDocument) -> Option<&str> {

@@ -35,7 +35,7 @@ pub enum Relation {
 
 impl Region {
     /// Parses the operand of `$geometry`, `$box`, `$center`, `$centerSphere` or `$polygon`. Errors
-    /// are `BadValue`. The caller's meter is not charged, since parsed filters are cached.
+    /// are `BadValue`.
     pub fn parse(specifier: &str, value: RawBsonRef<'_>) -> Result<Region, DocumentError> {
         let at_pair = |pair: FlatPoint| match Point::from_degrees(pair.x, pair.y) {
             Some(point) => Area::Shapes(Shapes::new(vec![Shape::Point(point.0)])),
@@ -55,7 +55,7 @@ impl Region {
                 Area::Cap(Annulus { center, min, max })
             }
             ("$geometry", Some(_)) if geojson::is_pair(value) => at_pair(FlatPoint::parse(value)?),
-            ("$geometry", Some(object)) => match geojson::parse(object).0? {
+            ("$geometry", Some(object)) => match geojson::parse(object)? {
                 Parsed::Point(pair) => at_pair(pair),
                 Parsed::Shapes(shapes, _) => Area::Shapes(shapes),
             },
@@ -114,6 +114,19 @@ impl Region {
             (Area::Shapes(own), Relation::Intersects) => parts.any(|part| own.intersects(part)),
             (Area::Cap(_), Relation::Intersects) | (Area::Flat(_) | Area::OutOfRange, _) => false,
         }
+    }
+
+    /// Whether polygons of this region contain every part of `other`, so that whatever matches
+    /// `other` matches this region too. False if either is not a `$geometry`.
+    pub fn encloses(&self, other: &Region) -> bool {
+        let (Area::Shapes(own), Area::Shapes(other)) = (&self.0, &other.0) else {
+            return false;
+        };
+        // Points and lines on a boundary match more than the polygon that contains them.
+        let is_enclosed = |part: &Shape| {
+            matches!(part, Shape::Polygon(polygon) if !polygon.is_big()) && own.contains(part)
+        };
+        other.parts().iter().all(is_enclosed)
     }
 
     /// Disjoint cells of the sphere, ascending, that contain the region: at most `cells_max`, or one

@@ -44,9 +44,7 @@ impl Geometry {
         if geojson::is_pair(value) {
             return Ok(Geometry(Stored::Point(FlatPoint::parse_leading(value)?)));
         }
-        let (parsed, steps) = geojson::parse(object);
-        work::charge_steps(steps as usize)?;
-        match parsed? {
+        match geojson::parse(object)? {
             Parsed::Point(point) => Ok(Geometry(Stored::Point(point))),
             Parsed::Shapes(shapes, Winding::Any) => Ok(Geometry(Stored::Shapes(shapes))),
             Parsed::Shapes(_, Winding::Strict) => Err(DocumentError::bad_value(

@@ -99,6 +99,10 @@ impl Polygon {
         self.bounds
     }
 
+    pub fn is_big(&self) -> bool {
+        self.winding == Winding::Strict
+    }
+
     /// Whether `point` is in the interior. The answer for a vertex is arbitrary.
     pub fn contains_point(&self, point: Vector) -> bool {
         self.bounds.overlaps(&Bounds::of(point)) && self.encloses(point)
@@ -118,7 +122,7 @@ impl Polygon {
     pub fn intersects_line(&self, line: &Chains) -> bool {
         // In MongoDB, only a big polygon intersects a line that touches it from outside.
         self.is_entered_by(line, &[Side::Inside, Side::Along])
-            || (self.winding == Winding::Strict && self.rings.meets(line))
+            || (self.is_big() && self.rings.meets(line))
     }
 
     pub fn intersects(&self, other: &Polygon) -> bool {

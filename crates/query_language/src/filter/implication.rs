@@ -99,6 +99,10 @@ fn test_implies(narrow: &dyn Predicate, wide: &dyn Predicate) -> bool {
     if wide.is_existence() {
         return !narrow.matches(None);
     }
+    if let (Some(narrow), Some(wide)) = (narrow.geo_condition(), wide.geo_condition()) {
+        return narrow.relation == wide.relation
+            && (narrow.operand == wide.operand || wide.region.encloses(&narrow.region));
+    }
     if narrow.leaf_arrays() != LeafArrays::Traverse || wide.leaf_arrays() != LeafArrays::Traverse {
         return false;
     }

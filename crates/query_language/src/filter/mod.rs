@@ -7,6 +7,7 @@
 
 mod branches;
 mod equality_set;
+mod geo_conditions;
 mod implication;
 mod node;
 mod operators;
@@ -28,8 +29,8 @@ use document::{Edition, validate};
 
 use crate::context::Context;
 pub use crate::intervals::{IndexBounds, Interval};
+pub use node::{GeoCondition, PathBounds, Predicate};
 use node::{Node, ValueForm, as_document};
-pub use node::{PathBounds, Predicate};
 pub(crate) use operators::{clause_names, operator_names};
 use place::Place;
 pub use text_condition::{TextCondition, no_text_index};
@@ -57,12 +58,16 @@ pub struct Disjunct<'a> {
     /// Those beside the disjunction, and of these the ones whose bounds every branch takes along.
     others: Arc<[&'a Node]>,
     bounding: Arc<[&'a Node]>,
+    /// The first few of `others` that have geospatial conditions.
+    geo: Arc<[&'a Node]>,
 }
 
 /// Intervals that the branches of a disjunction take along from the conditions beside it, all
 /// branches together. Bounds that are left out only mean that documents are read which the whole
 /// filter then refuses.
 const INTERVALS_TAKEN_ALONG_MAX: usize = 100_000;
+/// Likewise for geospatial conditions, in each branch.
+const GEO_CONDITIONS_TAKEN_ALONG_MAX: usize = 4;
 
 impl<'a> Disjunct<'a> {
     /// As [`Filter::conjunct_bounds`].
@@ -156,6 +161,9 @@ impl Filter {
             fits.is_some()
         });
         let bounding: Arc<[&Node]> = bounding.collect();
+        let has_geo = |node: &&Node| !geo_conditions::conditions_of([*node]).is_empty();
+        let geo = others.iter().copied().filter(has_geo);
+        let geo: Arc<[&Node]> = geo.take(GEO_CONDITIONS_TAKEN_ALONG_MAX).collect();
         let whole = branches.iter().map(|branch| {
             let mut own = Vec::new();
             branch.collect_conjuncts(&mut own);
@@ -163,6 +171,7 @@ impl Filter {
                 own,
                 others: Arc::clone(&others),
                 bounding: Arc::clone(&bounding),
+                geo: Arc::clone(&geo),
             }
         });
         Some(whole.collect())

@@ -1,10 +1,13 @@
 //! What a filter is made of: a tree of conjunctions, disjunctions and negations over tests; a test
 //! is a path and a [`Predicate`] on one value.
 
-use bson::raw::{RawBsonRef, RawDocument};
+use std::sync::Arc;
+
+use bson::raw::{RawBsonRef, RawDocument, RawDocumentBuf};
 use bson::spec::ElementType;
 use document::path::{LeafArrays, Path};
 use document::{Collation, DocumentError, order, work};
+use geometry::{Region, Relation};
 
 use super::branches::Branches;
 use super::equality_set::EqualitySet;
@@ -25,6 +28,19 @@ pub struct PathBounds<'a> {
     pub exact: bool,
     /// Strings in the intervals are sort keys of the filter's collation.
     pub collated: bool,
+}
+
+/// A `$geoWithin` or `$geoIntersects` on one path. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct GeoCondition {
+    /// The dotted path.
+    pub path: String,
+    /// Which of the operators it is.
+    pub relation: Relation,
+    /// The prepared shape.
+    pub region: Arc<Region>,
+    /// The shape as it was written, such as `{$box: […]}`.
+    pub operand: Arc<RawDocumentBuf>,
 }
 
 /// A condition on one value.
@@ -82,7 +98,20 @@ pub trait Predicate: std::fmt::Debug + Send + Sync {
     fn types(&self) -> Option<&[ElementType]> {
         None
     }
+
+    /// The region, if this is `$geoWithin` or `$geoIntersects`.
+    fn geo_condition(&self) -> Option<&GeoCondition> {
+        None
+    }
+
+    /// What one member must satisfy, if this is `$elemMatch`.
+    fn member_condition(&self) -> Option<MemberCondition<'_>> {
+        None
+    }
 }
+
+/// The condition inside `$elemMatch`.
+pub struct MemberCondition<'a>(pub(super) &'a Node, pub(super) ValueForm);
 
 #[derive(Debug)]
 pub(super) enum Node {

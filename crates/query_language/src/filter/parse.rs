@@ -61,14 +61,7 @@ fn field(
 }
 
 fn unknown_operator(name: &str) -> DocumentError {
-    const GEOSPATIAL: [&str; 6] = [
-        "$geoIntersects",
-        "$geoNear",
-        "$geoWithin",
-        "$near",
-        "$nearSphere",
-        "$within",
-    ];
+    const GEOSPATIAL: [&str; 3] = ["$geoNear", "$near", "$nearSphere"];
     if GEOSPATIAL.contains(&name) {
         return DocumentError::new(
             document::ErrorKind::CommandNotSupported,

@@ -6,6 +6,7 @@ use bson::raw::{CString, RawBson, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf};
 use document::path::{LeafArrays, Path};
 use document::{display, raw, work};
+use geometry::Geometry;
 
 use super::Filter;
 use super::place::is_operator_document;
@@ -182,6 +183,11 @@ impl Explainer<'_> {
             found.extend(value.map(RawBson::from));
             work::hold(MEMBER_BYTES + value.map_or(0, work::value_bytes)).is_err()
         });
+        let has_geometry = || {
+            Path::parse(path).any(self.document, LeafArrays::Traverse, &mut |value| {
+                value.is_some_and(|value| Geometry::parse_stored(value).is_ok())
+            })
+        };
         let reason = match (operator, &found[..]) {
             ("$exists", []) => "path does not exist",
             ("$exists", _) => "path does exist",
@@ -195,6 +201,15 @@ impl Explainer<'_> {
             ("$all", _) => "array did not contain all specified values",
             ("$elemMatch", _) => "array did not satisfy the child predicate",
             ("$not", _) => "the negated condition was satisfied",
+            ("$geoWithin" | "$within" | "$geoIntersects", _) if !has_geometry() => {
+                "could not find a valid geometry at the given path"
+            }
+            ("$geoWithin" | "$within", _) => {
+                "none of the considered geometries were contained within the expression’s geometry"
+            }
+            ("$geoIntersects", _) => {
+                "none of the considered geometries intersected the expression’s geometry"
+            }
             _ => "comparison failed",
         };
         details.append(cstr!("reason"), reason);

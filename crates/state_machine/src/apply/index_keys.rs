@@ -149,7 +149,9 @@ impl<'d> NewKeys<'d> {
         charge_partial_filter(overlay, index, document);
         // Small filters and documents are not worth a second evaluation.
         if let Some(partial) = partial
-            && partial.document().as_bytes().len() as u64 * bytes as u64 > UNMETERED_PRODUCT_MAX
+            && (partial.is_geospatial()
+                || partial.document().as_bytes().len() as u64 * bytes as u64
+                    > UNMETERED_PRODUCT_MAX)
         {
             overlay
                 .budget

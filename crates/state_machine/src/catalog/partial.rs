@@ -1,11 +1,11 @@
 //! `partialFilterExpression`: which documents a partial index holds.
 //!
 //! The expression may use what MongoDB allows there: equality, `$exists: true`, `$gt $gte $lt
-//! $lte`, `$type`, `$in`, `$and` and `$or`. All of it can be decided on the document alone, so
-//! every member keeps the same entries.
+//! $lte`, `$type`, `$in`, `$geoWithin`, `$geoIntersects`, `$and` and `$or`. All of it can be
+//! decided on the document alone, so every member keeps the same entries.
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
-use document::{Collation, DocumentError};
+use document::{Collation, DocumentError, Edition, raw};
 use query_language::Context;
 use query_language::filter::{Disjunct, Filter};
 
@@ -18,11 +18,15 @@ pub(super) const OPTION: &str = "partialFilterExpression";
 /// Conditions nest this deep at most.
 const NESTING_MAX: usize = 10;
 
+/// Allowed since the third edition.
+const GEOSPATIAL: [&str; 3] = ["$geoIntersects", "$geoWithin", "$within"];
+
 /// The documents of a partial index.
 #[derive(Debug, Clone)]
 pub struct PartialFilter {
     document: RawDocumentBuf,
     filter: Filter,
+    is_geospatial: bool,
 }
 
 impl PartialEq for PartialFilter {
@@ -33,17 +37,21 @@ impl PartialEq for PartialFilter {
 
 impl PartialFilter {
     /// Reads the option's value.
-    pub(super) fn parse(value: RawBsonRef<'_>) -> Result<PartialFilter, CommandError> {
+    pub(super) fn parse(
+        value: RawBsonRef<'_>,
+        edition: Edition,
+    ) -> Result<PartialFilter, CommandError> {
         let RawBsonRef::Document(document) = value else {
             return Err(DocumentError::type_mismatch(format!(
                 "The field '{OPTION}' must be an object"
             ))
             .into());
         };
-        check_conditions(document, 0)?;
+        check_conditions(document, 0, edition)?;
         Ok(PartialFilter {
             filter: Filter::parse(document)?,
             document: document.to_owned(),
+            is_geospatial: is_geospatial(document),
         })
     }
 
@@ -52,7 +60,7 @@ impl PartialFilter {
         spec: &RawDocument,
         collation: Option<&Collation>,
     ) -> Option<PartialFilter> {
-        let parsed = PartialFilter::parse(spec.get(OPTION).ok()??).ok()?;
+        let parsed = PartialFilter::parse(spec.get(OPTION).ok()??, Edition::default()).ok()?;
         parsed.in_collation(collation).ok()
     }
 
@@ -64,13 +72,18 @@ impl PartialFilter {
         let context = Context::none().with_collation(collation.cloned());
         Ok(PartialFilter {
             filter: Filter::parse_in(&self.document, &context)?,
-            document: self.document,
+            ..self
         })
     }
 
     /// The expression as it was given.
     pub fn document(&self) -> &RawDocument {
         &self.document
+    }
+
+    /// Whether it validates geometries, which can cost much more than reading them.
+    pub(crate) fn is_geospatial(&self) -> bool {
+        self.is_geospatial
     }
 
     /// Whether the index holds `document`.
@@ -89,7 +102,24 @@ impl PartialFilter {
     }
 }
 
-fn check_conditions(conditions: &RawDocument, depth: usize) -> Result<(), CommandError> {
+/// Whether a partial filter has a geospatial condition. Requests bound the depth of the recursion.
+pub(super) fn is_geospatial(conditions: &RawDocument) -> bool {
+    raw::elements(conditions).any(|element| match (element.name, element.value()) {
+        ("$and" | "$or", RawBsonRef::Array(clauses)) => raw::members(clauses)
+            .filter_map(RawBsonRef::as_document)
+            .any(is_geospatial),
+        (_, RawBsonRef::Document(operators)) => {
+            raw::elements(operators).any(|operator| GEOSPATIAL.contains(&operator.name))
+        }
+        _ => false,
+    })
+}
+
+fn check_conditions(
+    conditions: &RawDocument,
+    depth: usize,
+    edition: Edition,
+) -> Result<(), CommandError> {
     if depth > NESTING_MAX {
         return Err(not_supported(conditions));
     }
@@ -99,14 +129,18 @@ fn check_conditions(conditions: &RawDocument, depth: usize) -> Result<(), Comman
             ("$and" | "$or", RawBsonRef::Array(clauses)) => {
                 for clause in clauses {
                     match clause.map_err(DocumentError::from)? {
-                        RawBsonRef::Document(clause) => check_conditions(clause, depth + 1)?,
+                        RawBsonRef::Document(clause) => {
+                            check_conditions(clause, depth + 1, edition)?
+                        }
                         _ => return Err(not_supported(conditions)),
                     }
                 }
             }
             (operator, _) if operator.starts_with('$') => return Err(not_supported(conditions)),
             (_, RawBsonRef::RegularExpression(_)) => return Err(not_supported(conditions)),
-            (_, RawBsonRef::Document(operators)) => check_operators(operators, conditions)?,
+            (_, RawBsonRef::Document(operators)) => {
+                check_operators(operators, conditions, edition)?
+            }
             _ => {}
         }
     }
@@ -114,7 +148,11 @@ fn check_conditions(conditions: &RawDocument, depth: usize) -> Result<(), Comman
 }
 
 /// `operators` may also be a document to be equal to.
-fn check_operators(operators: &RawDocument, whole: &RawDocument) -> Result<(), CommandError> {
+fn check_operators(
+    operators: &RawDocument,
+    whole: &RawDocument,
+    edition: Edition,
+) -> Result<(), CommandError> {
     for element in operators {
         let (name, value) = element.map_err(DocumentError::from)?;
         let allowed = match name.as_str() {
@@ -127,6 +165,7 @@ fn check_operators(operators: &RawDocument, whole: &RawDocument) -> Result<(), C
                 value,
                 RawBsonRef::Boolean(true) | RawBsonRef::Int32(1) | RawBsonRef::Int64(1)
             ),
+            name if GEOSPATIAL.contains(&name) => edition >= Edition::Third,
             name => !name.starts_with('$'),
         };
         if !allowed {

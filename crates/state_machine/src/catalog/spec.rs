@@ -35,6 +35,10 @@ const OF_FORMAT_2: &[&str] = &[collation::OPTION, expiry::OPTION, partial::OPTIO
 
 /// The oldest command format whose members do not refuse what `spec` asks for.
 pub(crate) fn format_of(spec: &RawDocument) -> u8 {
+    let filter = spec.get_document(partial::OPTION);
+    if filter.is_ok_and(partial::is_geospatial) {
+        return 6;
+    }
     let mut names = spec.iter().flatten().map(|(name, _)| name);
     if kind::is_of_format_3(spec) {
         3
@@ -118,7 +122,7 @@ pub(crate) fn parse_index_spec(
             (wildcard::PROJECTION, value) => {
                 wildcard_projection = value.as_document().map(ToOwned::to_owned);
             }
-            (partial::OPTION, value) => partial = Some(PartialFilter::parse(value)?),
+            (partial::OPTION, value) => partial = Some(PartialFilter::parse(value, edition)?),
             // The version is ours to choose; dropDups and ns are MongoDB's past.
             ("v" | "dropDups" | "ns", _) => {}
             (option, _) if UNSUPPORTED.contains(&option) => {

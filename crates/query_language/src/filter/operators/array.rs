@@ -8,7 +8,7 @@ use document::value_order::ValueOrder;
 
 use super::{comparison, regular_expression};
 use crate::filter::equality_set::EqualitySet;
-use crate::filter::node::{Node, Predicate, ValueForm, as_document};
+use crate::filter::node::{MemberCondition, Node, Predicate, ValueForm, as_document};
 use crate::filter::parse;
 use crate::filter::place::{Operand, is_operator_document};
 
@@ -106,6 +106,10 @@ impl Predicate for Size {
 impl Predicate for ElemMatch {
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         value.is_some_and(|value| self.member(value).is_some())
+    }
+
+    fn member_condition(&self) -> Option<MemberCondition<'_>> {
+        Some(MemberCondition(&self.condition, self.form))
     }
 
     fn member(&self, value: RawBsonRef<'_>) -> Option<usize> {

@@ -5,6 +5,7 @@ mod bits;
 mod comparison;
 mod existence;
 mod expression;
+mod geo;
 mod json_schema;
 mod logical;
 mod membership;
@@ -34,6 +35,8 @@ const OPERATORS: &[(&str, ParseOperator)] = &[
     ("$elemMatch", array::parse_elem_match),
     ("$eq", comparison::parse_eq),
     ("$exists", existence::parse),
+    ("$geoIntersects", geo::parse_intersects),
+    ("$geoWithin", geo::parse_within),
     ("$gt", comparison::parse_gt),
     ("$gte", comparison::parse_gte),
     ("$in", membership::parse_in),
@@ -47,6 +50,7 @@ const OPERATORS: &[(&str, ParseOperator)] = &[
     ("$regex", regular_expression::parse),
     ("$size", array::parse_size),
     ("$type", type_of::parse),
+    ("$within", geo::parse_within),
 ];
 
 /// Operators in place of a field.

@@ -41,6 +41,8 @@ mod polygon;
 mod region;
 mod shapes;
 mod stored;
+#[cfg(test)]
+mod tests;
 mod vector;
 
 pub use cell::CellId;

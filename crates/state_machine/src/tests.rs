@@ -7,6 +7,7 @@ mod editions;
 mod events;
 mod expiry;
 mod extended;
+mod geo_filters;
 mod host;
 mod index_build;
 mod kinds;

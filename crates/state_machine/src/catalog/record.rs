@@ -112,6 +112,13 @@ fn version_of(collection: &CollectionEntry) -> u8 {
 
 /// The oldest version whose programs keep `index` rightly.
 fn version_for(index: &IndexEntry) -> u8 {
+    if index
+        .partial
+        .as_ref()
+        .is_some_and(PartialFilter::is_geospatial)
+    {
+        return VERSION_OF_LAYOUTS;
+    }
     let is_unique_text = index.unique && matches!(index.kind, IndexKind::Text(_));
     if has_mongo_stop_words(index) || (index.is_primary_key() && !index.is_id()) {
         VERSION_OF_LONG_KEYS

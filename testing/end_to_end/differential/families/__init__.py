@@ -1,9 +1,9 @@
 """The families of cases. A family generates cases and observes their results on one server."""
 
-from families import aggregations, changes, reads, transactions, writes
+from families import aggregations, changes, geo, reads, transactions, writes
 
 FAMILIES = [
-    *(reads.FILTERS, reads.PROJECTIONS, reads.SORTS, writes.UPDATES),
+    *(reads.FILTERS, reads.PROJECTIONS, reads.SORTS, writes.UPDATES, geo.GEO),
     *(aggregations.EXPRESSIONS, aggregations.PIPELINES, aggregations.JOINS, aggregations.WINDOWS),
     *(changes.EVENTS, changes.OPLOG, transactions.TRANSACTIONS),
 ]

@@ -43,6 +43,26 @@ impl Edge {
         chord.padded(sine_squared / (1.0 + cosine) + ROUNDING)
     }
 
+    pub fn middle(self) -> Vector {
+        // Of these two directions, the first is precise for short edges and the second for long ones.
+        if self.start.dot(self.end) > 0.0 {
+            (self.start + self.end).normalized()
+        } else {
+            (self.end - self.start).cross(self.normal()).normalized()
+        }
+    }
+
+    /// The edge without a tiny `angle` at each end; None if too little of it would remain.
+    pub fn shortened(self, angle: f64) -> Option<Edge> {
+        ((self.end - self.start).length() > 4.0 * angle).then(|| {
+            let axis = self.normal().normalized() * angle;
+            Edge {
+                start: self.start + axis.cross(self.start),
+                end: self.end - axis.cross(self.end),
+            }
+        })
+    }
+
     #[inline]
     pub fn shares_vertex(self, other: Edge) -> bool {
         self.start == other.start
@@ -69,7 +89,7 @@ impl Edge {
             return chord_enters(self.start, self.end, poles);
         }
         // A chord that passes close to the center projects onto the sphere imprecisely.
-        let middle = (self.end - self.start).cross(self.normal()).normalized();
+        let middle = self.middle();
         chord_enters(self.start, middle, poles) || chord_enters(middle, self.end, poles)
     }
 

@@ -18,7 +18,8 @@
 //! - Lines and polygons are compared exactly. Polygons that only share edges or vertices do not
 //!   intersect. A line along a polygon's edge is inside if the interior is on its left. Lines that
 //!   share a vertex intersect.
-//! - A vertex in the middle of another shape's edge is on one side of it, decided by rounding.
+//! - A line that ends or turns in the middle of a polygon's edge does not cross it. Any other vertex
+//!   in the middle of an edge is on one side of it, decided by rounding.
 //!
 //! # Determinism
 //!

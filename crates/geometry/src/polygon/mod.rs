@@ -2,7 +2,7 @@
 //!
 //! Rings are oriented so that the interior is on their left. A chain that crosses no edge of a
 //! polygon can change sides only at a vertex that they share. The predicates therefore look for
-//! crossings, examine shared vertices, and locate the first vertex of each chain.
+//! crossings, examine shared vertices, and locate a vertex of each chain.
 
 mod validate;
 
@@ -19,6 +19,8 @@ use crate::vector::{Bounds, Vector};
 
 /// A ring along a great circle keeps its direction despite rounding.
 const CURVATURE_ERROR: f64 = 1e-14;
+/// How far a line's vertex may be beyond a ring that it is meant to touch, in radians (6 µm).
+const LINE_END_TOLERANCE: f64 = 1e-12;
 
 #[derive(Debug)]
 pub(crate) struct Polygon {
@@ -110,19 +112,26 @@ impl Polygon {
 
     pub fn contains_line(&self, line: &Chains) -> bool {
         line.numbers().all(|number| {
-            let side = self.side(line, number);
-            matches!(side, None | Some(Side::Inside | Side::Along))
+            let side = self.side_of_line(line.edge(number));
+            matches!(side, Side::Inside | Side::Along)
         })
     }
 
     pub fn contains(&self, other: &Polygon) -> bool {
-        self.contains_line(&other.rings) && !other.is_entered_by(&self.rings, &[Side::Inside])
+        let is_inside = |number| {
+            let side = self.side_of_ring(&other.rings, number);
+            matches!(side, None | Some(Side::Inside | Side::Along))
+        };
+        other.rings.numbers().all(is_inside) && !other.is_entered_by(&self.rings, &[Side::Inside])
     }
 
     pub fn intersects_line(&self, line: &Chains) -> bool {
+        let enters = line.any_within(&self.bounds, |number| {
+            let side = self.side_of_line(line.edge(number));
+            matches!(side, Side::Inside | Side::Along | Side::Crossing)
+        });
         // In MongoDB, only a big polygon intersects a line that touches it from outside.
-        self.is_entered_by(line, &[Side::Inside, Side::Along])
-            || (self.is_big() && self.rings.meets(line))
+        enters || (self.is_big() && self.rings.meets(line))
     }
 
     pub fn intersects(&self, other: &Polygon) -> bool {
@@ -140,29 +149,47 @@ impl Polygon {
         }
     }
 
-    /// Whether an edge of `chains` crosses a ring or runs on one of `sides`.
-    fn is_entered_by(&self, chains: &Chains, sides: &[Side]) -> bool {
-        chains.any_within(&self.bounds, |number| {
-            let side = self.side(chains, number);
+    /// Whether an edge of another polygon's `rings` crosses a ring or runs on one of `sides`.
+    fn is_entered_by(&self, rings: &Chains, sides: &[Side]) -> bool {
+        rings.any_within(&self.bounds, |number| {
+            let side = self.side_of_ring(rings, number);
             side.is_some_and(|side| side == Side::Crossing || sides.contains(&side))
         })
     }
 
-    /// The side of an edge of `chains`; None if it stays on the side of its predecessor.
-    fn side(&self, chains: &Chains, number: usize) -> Option<Side> {
-        let edge = chains.edge(number);
+    /// The side of an edge of another polygon; None if it stays on the side of its predecessor.
+    fn side_of_ring(&self, rings: &Chains, number: usize) -> Option<Side> {
+        let edge = rings.edge(number);
+        match self.trace(edge, 0..0) {
+            Trace { crossings: 1.., .. } => Some(Side::Crossing),
+            Trace { departure, .. } => departure.or_else(|| {
+                let is_first = rings.starts_chain(number);
+                is_first.then(|| self.side_of_point(edge.start))
+            }),
+        }
+    }
+
+    /// A line that ends or turns on a ring does not cross it, whichever way its vertex was rounded.
+    fn side_of_line(&self, edge: Edge) -> Side {
         let trace = self.trace(edge, 0..0);
-        if trace.crossings > 0 {
-            return Some(Side::Crossing);
+        if trace.crossings == 0 {
+            let departure = trace.departure;
+            return departure.unwrap_or_else(|| self.side_of_point(edge.start));
         }
-        if trace.departure.is_some() || !chains.starts_chain(number) {
-            return trace.departure;
+        match edge.shortened(LINE_END_TOLERANCE) {
+            Some(inner) if self.trace(inner, 0..0).crossings == 0 => {
+                self.side_of_point(inner.middle())
+            }
+            _ => Side::Crossing,
         }
-        Some(if self.contains_point(edge.start) {
+    }
+
+    fn side_of_point(&self, point: Vector) -> Side {
+        if self.contains_point(point) {
             Side::Inside
         } else {
             Side::Outside
-        })
+        }
     }
 
     fn encloses(&self, point: Vector) -> bool {

@@ -203,5 +203,5 @@ fn fingerprint() {
             }
         }
     });
-    assert_eq!((digest, steps), (7_995_553_394_825_447_238, 52_997));
+    assert_eq!((digest, steps), (7_995_553_394_825_447_238, 53_049));
 }

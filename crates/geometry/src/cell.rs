@@ -216,6 +216,16 @@ impl Patch {
         Patch::new(cell, 0.0)
     }
 
+    /// The leaf cell of `point`. Rounding can assign a point to a cell that it just misses, as on
+    /// the antimeridian; the patch is then widened to include it.
+    pub fn around(point: Vector) -> Patch {
+        let leaf = Cell::leaf(point);
+        match Patch::exact(leaf) {
+            exact if exact.contains(point) => exact,
+            _ => Patch::new(leaf, 1e-15),
+        }
+    }
+
     /// Slightly larger than the cell, so that rounding cannot make a covering miss a match.
     pub fn padded(cell: Cell) -> Patch {
         Patch::new(cell, 1e-12)

@@ -44,7 +44,8 @@ impl Edge {
     }
 
     pub fn middle(self) -> Vector {
-        // Of these two directions, the first is precise for short edges and the second for long ones.
+        // Of these two directions, the first is precise for short edges and the second for long
+        // ones.
         if self.start.dot(self.end) > 0.0 {
             (self.start + self.end).normalized()
         } else {

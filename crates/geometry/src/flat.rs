@@ -194,7 +194,8 @@ impl FlatShape {
 
 impl FlatPolygon {
     /// Counts the edges at or to the right of `point`. As in MongoDB, vertices and horizontal and
-    /// vertical edges belong to the polygon, and a slanted edge does if the interior is to its left.
+    /// vertical edges belong to the polygon, and a slanted edge does if the interior is to its
+    /// left.
     fn contains(&self, point: FlatPoint) -> bool {
         let ray = Bounds {
             min: point.vector(),

@@ -18,14 +18,14 @@
 //! - Lines and polygons are compared exactly. Polygons that only share edges or vertices do not
 //!   intersect. A line along a polygon's edge is inside if the interior is on its left. Lines that
 //!   share a vertex intersect.
-//! - A line that ends or turns in the middle of a polygon's edge does not cross it. Any other vertex
-//!   in the middle of an edge is on one side of it, decided by rounding.
+//! - A line that ends or turns in the middle of a polygon's edge does not cross it. Any other
+//!   vertex in the middle of an edge is on one side of it, decided by rounding.
 //!
 //! # Determinism
 //!
 //! Results are the same bits on every platform: only IEEE 754 basic operations and the pinned
-//! `libm` are used. Work is charged to [`document::work`]. Validity, predicates, the cells of stored
-//! geometries and the charges are part of the log and index formats.
+//! `libm` are used. Work is charged to [`document::work`]. Validity, predicates, the cells of
+//! stored geometries and the charges are part of the log and index formats.
 #![forbid(unsafe_code)]
 
 mod box_tree;

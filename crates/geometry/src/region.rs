@@ -129,8 +129,8 @@ impl Region {
         other.parts().iter().all(is_enclosed)
     }
 
-    /// Disjoint cells of the sphere, ascending, that contain the region: at most `cells_max`, or one
-    /// for each face that it touches. None for a flat region.
+    /// Disjoint cells of the sphere, ascending, that contain the region: at most `cells_max`, or
+    /// one for each face that it touches. None for a flat region.
     pub fn cover(&self, cells_max: usize) -> Option<Vec<CellId>> {
         match &self.0 {
             Area::Flat(_) | Area::OutOfRange => None,

@@ -33,7 +33,7 @@ impl Shape {
                 let excess = center.angle(*point) - radius;
                 excess <= 0.0
                     || (excess < LEAF_DIAMETER_MAX
-                        && Patch::exact(Cell::leaf(*point)).distance(center) <= radius)
+                        && Patch::around(*point).distance(center) <= radius)
             }
             // The point that is farthest from the center is the one nearest to its antipode.
             _ => PI - self.distance(-center) <= radius,
@@ -79,7 +79,7 @@ impl Shape {
 
     /// Whether the shape has a point in the leaf cell of `point`.
     fn touches(&self, point: Vector) -> bool {
-        let leaf = || Patch::exact(Cell::leaf(point));
+        let leaf = || Patch::around(point);
         match self {
             Shape::Point(own) => Cell::leaf(*own) == Cell::leaf(point),
             Shape::Line(line) => line.enters(&leaf()),

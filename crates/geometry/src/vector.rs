@@ -50,8 +50,8 @@ impl Vector {
         libm::atan2(self.cross(other).length(), self.dot(other))
     }
 
-    /// tan²(angle / 2) between unit vectors: orders like the angle, needs no trigonometry, and stays
-    /// precise near 0 and π.
+    /// tan²(angle / 2) between unit vectors: orders like the angle, needs no trigonometry, and
+    /// stays precise near 0 and π.
     #[inline]
     pub fn separation(self, other: Vector) -> f64 {
         (self - other).length_squared() / (self + other).length_squared()

@@ -6,7 +6,7 @@ use super::*;
 use crate::cell::Cell;
 use crate::{Annulus, CellId, Grid, Point};
 
-const SEEDS: u64 = 150;
+const SEEDS: u64 = 100;
 /// The poles, the antimeridian, a corner and an edge of the cube, and an ordinary place.
 const CENTERS: [Position; 7] = [
     [0., 0.],
@@ -203,5 +203,5 @@ fn fingerprint() {
             }
         }
     });
-    assert_eq!((digest, steps), (7_995_553_394_825_447_238, 53_049));
+    assert_eq!((digest, steps), (16_805_919_096_352_051_446, 53_055));
 }

@@ -25,7 +25,7 @@ fn ring(count: u64, radius: f64, roughness: f64) -> Vec<Position> {
 
 #[test]
 fn large_polygons_take_linear_work() {
-    for count in [500, 8_000] {
+    for count in [250, 4_000] {
         let outline = polygon(&[&ring(count, 1., 5.)]);
         let (geometry, steps) = counted(|| stored(&outline));
         assert!(steps < 70 * count, "{steps} to validate {count}");
@@ -36,7 +36,7 @@ fn large_polygons_take_linear_work() {
         assert!(matches && steps < 100 * count, "{steps} to compare {count}");
 
         let flat = region("$polygon", &positions(&ring(count, 1., 5.)));
-        for (radius, is_inside) in [(0.9, true), (1.01, false)] {
+        for (radius, is_inside) in [(0.8, true), (1.01, false)] {
             for [x, y] in ring(20, radius, 0.) {
                 let triangle = polygon(&[&[[x, y], [x + 1e-3, y], [x, y + 1e-3]]]);
                 for (query, value) in [

@@ -89,6 +89,10 @@ fn poles_the_antimeridian_and_big_polygons() {
         &polygon(&[&rectangle(170, -10, -170, 10)]),
         &[(pair([-180., 0.]), WITHIN), (pair([0., 0.]), APART)],
     );
+    check(
+        &polygon(&[&rectangle(179, 88, 180, 90)]),
+        &[(point([180., 89.]), WITHIN), (point([180., 90.]), WITHIN)],
+    );
     let mut clockwise = rectangle(0, 0, 10, 10);
     clockwise.reverse();
     check(

@@ -34,7 +34,8 @@ pub(super) fn conditions_of<'n>(
         };
         let mut inner = Vec::new();
         on_members.collect_conjuncts(&mut inner);
-        // A nested `$elemMatch` on the member itself looks into an array of arrays; a path does not.
+        // A nested `$elemMatch` on the member itself looks into an array of arrays; a path does
+        // not.
         inner.retain(|node| match node {
             Node::Test(_, test) => form == ValueForm::Fields || test.geo_condition().is_some(),
             _ => false,

@@ -24,7 +24,7 @@ pub struct CollectionOptions(Document);
 
 impl Index {
     /// An index on a key pattern: `doc! { "a": 1, "b": -1 }`, `doc! { "title": "text" }`,
-    /// `doc! { "id": "hashed" }` or `doc! { "$**": 1 }`.
+    /// `doc! { "id": "hashed" }`, `doc! { "at": "2dsphere" }` or `doc! { "$**": 1 }`.
     pub fn new(key: Document) -> Self {
         let part = |(path, kind): (&String, &Bson)| match kind {
             Bson::String(kind) => format!("{path}_{kind}"),

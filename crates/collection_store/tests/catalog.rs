@@ -68,3 +68,16 @@ fn a_ttl_index_deletes_expired_documents() -> Result<()> {
     wait_until(|| ids(&sessions) == [2]);
     Ok(())
 }
+
+#[test]
+fn a_geospatial_index_finds_the_nearest_document() -> Result<()> {
+    let (_directory, database) = open();
+    let places = database.collection::<Document>("places");
+    places.create_index(Index::new(doc! { "at": "2dsphere" }))?;
+    places.insert_one(&doc! { "_id": 1, "at": [20, 0] })?;
+    places.insert_one(&doc! { "_id": 2, "at": [10, 0] })?;
+    assert!(places.insert_one(&doc! { "at": [0, 91] }).is_err());
+    let nearest = places.find_one(doc! { "at": { "$nearSphere": [0, 0] } })?;
+    assert_eq!(nearest, Some(doc! { "_id": 2, "at": [10, 0] }));
+    Ok(())
+}

@@ -108,17 +108,23 @@ impl Rectangle {
     }
 
     pub fn overlap_with(&self, annulus: &Annulus<FlatPoint>) -> Overlap {
+        let [nearest, farthest] = self.distances(annulus.center);
+        annulus.overlap(nearest, farthest)
+    }
+
+    /// Bounds on the distance from `center` to a point of the rectangle.
+    pub fn distances(&self, center: FlatPoint) -> [f64; 2] {
         let (below, above) = (
-            self.min.vector() - annulus.center.vector(),
-            annulus.center.vector() - self.max.vector(),
+            self.min.vector() - center.vector(),
+            center.vector() - self.max.vector(),
         );
         let nearest = |axis: usize| below.0[axis].max(above.0[axis]).max(0.0);
         let farthest = |axis: usize| below.0[axis].abs().max(above.0[axis].abs());
         // `length` is monotonic only to within rounding.
-        annulus.overlap(
+        [
             length(nearest(0), nearest(1)) * (1.0 - 1e-14),
             length(farthest(0), farthest(1)) * (1.0 + 1e-14),
-        )
+        ]
     }
 
     fn spanning(a: FlatPoint, b: FlatPoint) -> Rectangle {

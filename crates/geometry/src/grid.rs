@@ -58,36 +58,57 @@ impl Grid {
     /// antimeridian or a pole.
     pub fn cover_spherical_annulus(&self, annulus: &Annulus, cells_max: usize) -> Vec<CellId> {
         self.cover_by(cells_max, |cell| {
-            let (west, east) = (cell.min.x.max(-180.0), cell.max.x.min(180.0));
-            let (south, north) = (cell.min.y.max(-90.0), cell.max.y.min(90.0));
-            let middle = Point::from_degrees((west + east) / 2.0, (south + north) / 2.0);
-            let Some(middle) = middle.filter(|_| west <= east && south <= north) else {
-                return Overlap::None;
-            };
-            // Any point is reached from the middle along a meridian and then along a parallel.
-            let widest = libm::cos(south.max(-north).max(0.0) * RADIANS_PER_DEGREE);
-            let degrees = (north - south + (east - west) * widest) / 2.0;
-            let radius = degrees * RADIANS_PER_DEGREE + LEAF_DIAMETER_MAX;
-            let distance = annulus.center.distance(middle);
-            annulus.overlap((distance - radius).max(0.0), distance + radius)
+            match cell.spherical_distances(annulus.center) {
+                Some([nearest, farthest]) => annulus.overlap(nearest, farthest),
+                None => Overlap::None,
+            }
         })
     }
 
-    fn cover_by(&self, cells_max: usize, overlap: impl Fn(&Rectangle) -> Overlap) -> Vec<CellId> {
-        // Exceeds the rounding errors here and in `cell`.
+    /// `min` and `max`.
+    pub fn bounds(&self) -> [f64; 2] {
+        [self.min, self.max]
+    }
+
+    pub(crate) fn level(&self) -> u8 {
+        self.level
+    }
+
+    /// The area of `cell`, with a margin that exceeds the rounding errors here and in `cell`.
+    pub(crate) fn rectangle(&self, cell: Cell) -> Rectangle {
         let margin = self.min.abs().max(self.max.abs()) * 1e-14;
         let at = |fraction: f64| self.min + fraction * (self.max - self.min);
+        let [x, y] = cell.extent();
+        let corner = |end: usize, margin: f64| FlatPoint {
+            x: at(x[end]) + margin,
+            y: at(y[end]) + margin,
+        };
+        Rectangle {
+            min: corner(0, -margin),
+            max: corner(1, margin),
+        }
+    }
+
+    fn cover_by(&self, cells_max: usize, overlap: impl Fn(&Rectangle) -> Overlap) -> Vec<CellId> {
         let root = std::iter::once(Cell::face(0));
         covering::cover(root, self.level, cells_max, |cell| {
-            let [x, y] = cell.extent();
-            let corner = |end: usize, margin: f64| FlatPoint {
-                x: at(x[end]) + margin,
-                y: at(y[end]) + margin,
-            };
-            overlap(&Rectangle {
-                min: corner(0, -margin),
-                max: corner(1, margin),
-            })
+            overlap(&self.rectangle(cell))
         })
+    }
+}
+
+impl Rectangle {
+    /// Bounds on the distance from `center` to its longitudes and latitudes; None if it has none.
+    pub(crate) fn spherical_distances(&self, center: Point) -> Option<[f64; 2]> {
+        let (west, east) = (self.min.x.max(-180.0), self.max.x.min(180.0));
+        let (south, north) = (self.min.y.max(-90.0), self.max.y.min(90.0));
+        let middle = Point::from_degrees((west + east) / 2.0, (south + north) / 2.0);
+        let middle = middle.filter(|_| west <= east && south <= north)?;
+        // Any point is reached from the middle along a meridian and then along a parallel.
+        let widest = libm::cos(south.max(-north).max(0.0) * RADIANS_PER_DEGREE);
+        let degrees = (north - south + (east - west) * widest) / 2.0;
+        let radius = degrees * RADIANS_PER_DEGREE + LEAF_DIAMETER_MAX;
+        let distance = center.distance(middle);
+        Some([(distance - radius).max(0.0), distance + radius])
     }
 }

@@ -41,6 +41,7 @@ mod point;
 mod polygon;
 mod region;
 mod shapes;
+mod space;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -52,4 +53,5 @@ pub use flat::FlatPoint;
 pub use grid::Grid;
 pub use point::{EARTH_RADIUS_METERS, Point};
 pub use region::{Region, Relation};
+pub use space::{Center, Space};
 pub use stored::Geometry;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bson::{Bson, RawArray, RawBson, RawDocument, RawDocumentBuf};
-use document::DocumentError;
+use document::{DocumentError, raw};
 use query_language::Context;
 use query_language::aggregation::{
     BorrowedDocuments, Collections, CountShape, DocumentStream, LeadingFind, LendDocuments,
@@ -18,6 +18,7 @@ use crate::cursor::{FindCursor, SharedRows};
 use crate::find::{ParsedFind, in_collation_of, in_text_of};
 use crate::interrupt::Interrupt;
 use crate::pipeline_rows::{InputFailure, PipelineRows};
+use crate::planner::near_search;
 use crate::request::{AggregateRequest, QueryError};
 use crate::row::Row;
 use crate::scan::row_transform::RowOptions;
@@ -187,11 +188,20 @@ pub(crate) fn with_collections(
     };
     let interrupt = request.interrupt.clone();
     let context = in_collation_of(state, &request.namespace, request.context);
-    let context = in_text_of(state, &request.namespace, context);
+    let mut context = in_text_of(state, &request.namespace, context);
+    if has_geo_near(&request.pipeline) {
+        let key = near_search::default_key(state, &request.namespace);
+        context = context.with_default_near_key(key);
+    }
     request.context = context
         .with_collections(Arc::new(collections))
         .with_stop(move || interrupt.reason().is_some());
     request
+}
+
+fn has_geo_near(pipeline: &RawArray) -> bool {
+    let mut stages = raw::members(pipeline).filter_map(|stage| stage.as_document());
+    stages.any(|stage| raw::field(stage, "$geoNear").is_some())
 }
 
 /// The document of a count.

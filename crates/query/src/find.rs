@@ -146,7 +146,7 @@ impl ParsedFind {
     }
 
     fn plan_with(
-        self,
+        mut self,
         state: &dyn ReadableState,
         remembers: bool,
     ) -> Result<PlannedFind, QueryError> {
@@ -173,6 +173,11 @@ impl ParsedFind {
             cached_by: remembers.then(|| self.shape()),
         };
         let plan = planner::choose(state, collection, &wanted)?;
+        if let Some(near) = self.filter.near().filter(|_| plan.must_sort) {
+            self.sort.take_if(|sort| sort.is_empty());
+            self.sort
+                .get_or_insert_with(|| SortSpec::nearest_first(near));
+        }
         Ok(PlannedFind {
             collection: Some(Arc::clone(collection)),
             plan,

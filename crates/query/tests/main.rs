@@ -6,6 +6,7 @@ mod covered_model;
 mod cursors;
 mod find_model;
 mod foreign;
+mod geo_model;
 mod id_collation;
 mod index_usage;
 mod intersection_model;

@@ -30,6 +30,7 @@ pub mod filter;
 pub mod interruption;
 mod intervals;
 mod math;
+pub mod near;
 mod pattern;
 pub mod projection;
 pub mod resources;

@@ -8,6 +8,7 @@ mod events;
 mod expiry;
 mod extended;
 mod geo_filters;
+mod geo_indexes;
 mod host;
 mod index_build;
 mod kinds;

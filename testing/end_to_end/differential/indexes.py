@@ -27,9 +27,18 @@ _SETS: dict[str, list[Document]] = {
     UNIQUE: [{"key": {"a": 1}, "unique": True, "sparse": True}],
 }
 
+# These reject documents without valid locations, so `choose` leaves them out.
+GEOSPATIAL: dict[str, list[Document]] = {
+    "sphere": [{"key": {"p": "2dsphere"}}],
+    "sphere_prefix": [{"key": {"g": -1, "p": "2dsphere", "n": 1}}],
+    "sphere_array": [{"key": {"d.p": "2dsphere", "g": 1}}],
+    "plane": [{"key": {"p": "2d", "n": 1}}],
+    "plane_coarse": [{"key": {"p": "2d"}, "bits": 4, "min": -200, "max": 300}],
+}
+
 
 def specifications(name: str) -> list[Document]:
-    return [{**index, "name": f"index{position}"} for position, index in enumerate(_SETS[name])]
+    return [{**index, "name": f"index{position}"} for position, index in enumerate((_SETS | GEOSPATIAL)[name])]
 
 
 def choose(rng: Random) -> str:

@@ -131,7 +131,7 @@ async fn dumps_come_back_as_they_were_and_damaged_ones_change_nothing() {
     }
 
     // What this server does not have is named before anything is written, or left out by name.
-    let capped = r#"{"options":{"capped":true,"size":{"$numberInt":"4096"}},"indexes":[{"v":2,"key":{"at":"2dsphere"},"name":"at_2dsphere"}],"collectionName":"log"}"#;
+    let capped = r#"{"options":{"capped":true,"size":{"$numberInt":"4096"}},"indexes":[{"v":2,"key":{"at":"columnstore"},"name":"at_columns"}],"collectionName":"log"}"#;
     std::fs::write(folder.join("shop/log.metadata.json"), capped).expect("writable");
     std::fs::write(folder.join("shop/log.bson"), b"").expect("writable");
     let restore = [
@@ -142,7 +142,7 @@ async fn dumps_come_back_as_they_were_and_damaged_ones_change_nothing() {
     ];
     let refusal = cluster.cstore_refuses(&restore).await;
     assert!(
-        refusal.contains("shop.log: it is capped") && refusal.contains("at_2dsphere"),
+        refusal.contains("shop.log: it is capped") && refusal.contains("at_columns"),
         "{refusal}"
     );
     let names = client.list_database_names().await.expect("listed");

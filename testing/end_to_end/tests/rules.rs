@@ -16,9 +16,12 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("storage_engine", &["platform"]),
     (
         "state_machine",
-        &["document", "query_language", "storage_engine"],
+        &["document", "geometry", "query_language", "storage_engine"],
     ),
-    ("query", &["document", "query_language", "state_machine"]),
+    (
+        "query",
+        &["document", "geometry", "query_language", "state_machine"],
+    ),
     ("peer_transport", &["consensus", "platform", "tls"]),
     (
         "node",

@@ -8,8 +8,10 @@ use document::key_encoding::Direction;
 use document::text::TextSearch;
 use query_language::filter::{Interval, TextCondition};
 use query_language::projection::Projection;
+use query_language::sort::SortSpec;
 
 use crate::find::{ParsedFind, PlannedFind};
+use crate::planner::near_search;
 use crate::planner::plan::{Access, IndexScan, UnionScan};
 use crate::request::{QueryError, ScanDirection};
 
@@ -73,10 +75,11 @@ pub(super) fn winning_plan(
 
 fn sort_pattern(find: &ParsedFind) -> Document {
     let fields = find.sort.iter().flat_map(|sort| sort.fields());
+    let score = find.sort.as_ref().map(SortSpec::score_name);
     fields
         .map(|field| {
             let order = match field.by_score {
-                true => bson::bson!({ "$meta": "textScore" }),
+                true => bson::bson!({ "$meta": score }),
                 false => Bson::Int32(sign(field.direction)),
             };
             (field.path.clone(), order)
@@ -148,6 +151,19 @@ fn access_stage(
         Access::Collection(direction) => {
             let mut stage = filtered(doc! { "stage": "COLLSCAN" });
             stage.insert("direction", direction_name(*direction));
+            stage
+        }
+        Access::Index(scan) if scan.near.is_some() => {
+            let mut stage = doc! {
+                "stage": near_search::stage(&scan.index),
+                "keyPattern": to_document(&scan.index.key)?,
+                "indexName": scan.index.name.as_str(),
+                "indexVersion": 2,
+            };
+            if find.filter.conjunct_count() > 1 {
+                let input = std::mem::replace(&mut stage, filtered(doc! { "stage": "FETCH" }));
+                stage.insert("inputStage", input);
+            }
             stage
         }
         Access::Index(scan) if counts_entries => index_stage(scan, "COUNT_SCAN")?,

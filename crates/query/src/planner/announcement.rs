@@ -107,6 +107,9 @@ impl PlannedFind {
             Access::Collection(_) => PlanSummary::Collection,
             Access::Id(_) if self.find.filter.conjunct_count() == 1 => PlanSummary::Id,
             Access::Id(_) => PlanSummary::IdAndMore,
+            Access::Index(scan) if scan.near.is_some() => {
+                PlanSummary::Near(Arc::clone(&scan.index))
+            }
             Access::Index(scan) => PlanSummary::Index(Arc::clone(&scan.index)),
             Access::Intersection(scan) => {
                 let sides = scan.sides.iter();

@@ -19,6 +19,7 @@ use state_machine::keyspace;
 use super::bounds;
 use super::conjunction::Conjunction;
 use super::covering::Covering;
+use super::geo_bounds;
 use super::index_kind;
 use super::plan::{Access, IndexScan, UnionScan};
 use crate::request::ScanDirection;
@@ -65,6 +66,7 @@ impl Candidate {
             .collect();
         let mut bounds = field_bounds(index, &suitable);
         index_kind::adapt(index, &mut bounds);
+        let has_region = geo_bounds::narrow(index, conjunction, &mut bounds);
         let in_order = index.collation.as_ref() == conjunction.collation;
         let sort = sort.filter(|sort| in_order && !sort.is_by_score());
         let mut scan = index_scan(collection, index, bounds);
@@ -98,7 +100,7 @@ impl Candidate {
         Candidate {
             unique_key: index.unique && point_fields == index.fields.len(),
             leaves_out: index.sparse && conjunction.needs(index.fields[0].0.as_str()),
-            sound: is_sound(index, conjunction),
+            sound: is_sound(index, conjunction) && (has_region || geo_bounds::geo(index).is_none()),
             bounds_all: !index.multikey
                 && suitable.len() == conjunction.bounds.len()
                 && conjunction.bounds.iter().all(on_index),
@@ -229,6 +231,7 @@ pub(crate) fn index_scan(
         ranges,
         direction: ScanDirection::Forward,
         seeking_fields,
+        near: None,
     }
 }
 
@@ -313,8 +316,8 @@ fn index_order(
             next += 1;
         }
         let (field, direction_of_field) = index.fields.get(next)?;
-        let is_hashed = index_kind::is_hashed(index, next);
-        if field.as_str() != wanted.path || index.multikey || is_hashed {
+        let is_derived = index_kind::is_derived(index, next);
+        if field.as_str() != wanted.path || index.multikey || is_derived {
             return None;
         }
         let needed = if *direction_of_field == wanted.direction {

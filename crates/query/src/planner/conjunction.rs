@@ -5,7 +5,7 @@ use std::ops::Bound;
 use bson::RawBson;
 use document::Collation;
 use document::collation::holds_strings;
-use query_language::filter::{Disjunct, Filter, Interval, PathBounds};
+use query_language::filter::{Disjunct, Filter, GeoCondition, Interval, PathBounds};
 use state_machine::catalog::{IndexEntry, PartialFilter};
 
 /// Conditions that all have to hold.
@@ -58,6 +58,14 @@ impl<'a> Conjunction<'a> {
             |one: &Interval| end_has_strings(&one.lower) || end_has_strings(&one.upper);
         let wanted = self.collation.filter(|_| bounds.collated);
         index.collation.as_ref() == wanted || !bounds.intervals.iter().any(has_strings)
+    }
+
+    /// Its `$geoWithin` and `$geoIntersects` conditions.
+    pub fn geo_conditions(&self) -> Vec<GeoCondition> {
+        match &self.source {
+            Source::Filter(filter) => filter.geo_conditions(),
+            Source::Disjunct(disjunct) => disjunct.geo_conditions(),
+        }
     }
 
     pub fn needs(&self, path: &str) -> bool {

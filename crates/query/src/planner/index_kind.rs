@@ -75,6 +75,10 @@ pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
         IndexKind::WildcardPath { path } => {
             path == bounds.path && bounds.intervals.iter().all(is_of_one_class)
         }
+        IndexKind::Geo(geo) => geo
+            .positions()
+            .iter()
+            .all(|position| index.fields[*position].0.as_str() != bounds.path),
         _ => true,
     }
 }
@@ -95,7 +99,7 @@ pub(crate) fn given_fields(index: &IndexEntry) -> usize {
 /// Turns intervals of values into intervals of what the index holds.
 pub(crate) fn adapt(index: &IndexEntry, bounds: &mut [Vec<Interval>]) {
     match &index.kind {
-        IndexKind::Ordered | IndexKind::Wildcard(_) | IndexKind::Text(_) => {}
+        IndexKind::Ordered | IndexKind::Wildcard(_) | IndexKind::Text(_) | IndexKind::Geo(_) => {}
         IndexKind::Hashed { field } => bounds[*field] = hashes(&bounds[*field]),
         IndexKind::WildcardPath { path } => {
             bounds[0] = vec![Interval::point(RawBson::String(path.clone()))];
@@ -127,11 +131,21 @@ pub(crate) fn is_hashed(index: &IndexEntry, position: usize) -> bool {
     index.kind == IndexKind::Hashed { field: position }
 }
 
+/// Whether a field holds hashes or cells, which tell neither its values nor their order.
+pub(crate) fn is_derived(index: &IndexEntry, position: usize) -> bool {
+    is_hashed(index, position) || is_cells(index, position)
+}
+
+/// Whether the cells of locations stand in this field.
+pub(crate) fn is_cells(index: &IndexEntry, position: usize) -> bool {
+    matches!(&index.kind, IndexKind::Geo(geo) if geo.positions().contains(&position))
+}
+
 /// The fields whose values the index holds: positions and paths.
 pub(crate) fn value_fields(index: &IndexEntry) -> impl Iterator<Item = (usize, &str)> {
     let fields = index.fields.iter().enumerate();
     let fields = fields.map(|(position, (path, _))| (position, path.as_str()));
-    fields.filter(|(position, _)| !is_hashed(index, *position))
+    fields.filter(|(position, _)| !is_derived(index, *position))
 }
 
 /// Whether the interval stays within one class of values, and not one that a wildcard index leaves

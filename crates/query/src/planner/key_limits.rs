@@ -105,6 +105,7 @@ impl KeyLimits<'_> {
         let from = from.unwrap_or_else(|| prefix.to_vec());
         let to = to.or_else(|| bounds::end_of(&prefix));
         Ok(IndexScan {
+            near: None,
             collection_id: collection.id,
             has_key_limits: true,
             index: std::sync::Arc::clone(index),

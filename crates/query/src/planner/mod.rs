@@ -14,10 +14,12 @@ mod cached_choice;
 pub(crate) mod candidate;
 mod conjunction;
 pub(crate) mod covering;
+pub(crate) mod geo_bounds;
 pub(crate) mod index_filters;
 pub(crate) mod index_kind;
 mod intersection;
 pub(crate) mod key_limits;
+pub(crate) mod near_search;
 pub(crate) mod plan;
 pub(crate) mod plan_cache;
 mod plan_summary;
@@ -57,6 +59,9 @@ pub(crate) fn choose(
     collection: &CollectionEntry,
     wanted: &Requirements<'_>,
 ) -> Result<Plan, QueryError> {
+    if let Some(near) = wanted.filter.near() {
+        return near_search::plan(collection, near, wanted);
+    }
     if let Some(text) = wanted.filter.text() {
         return text_search::plan(collection, text, wanted);
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bson::RawBson;
 use query_language::filter::Interval;
+use query_language::near::Near;
 use state_machine::catalog::IndexEntry;
 
 use super::bounds::{self, KeyRange};
@@ -91,6 +92,8 @@ pub(crate) struct IndexScan {
     pub seeking_fields: usize,
     /// What the fields behind those have to lie in.
     pub check: Option<KeyCheck>,
+    /// Set if entries are visited nearest first instead of by `ranges`.
+    pub near: Option<Arc<NearScan>>,
 }
 
 impl IndexScan {
@@ -106,6 +109,16 @@ impl IndexScan {
     pub fn may_repeat(&self) -> bool {
         self.index.multikey
     }
+}
+
+/// How a geospatial index is searched outward from a point.
+#[derive(Debug)]
+pub(crate) struct NearScan {
+    pub near: Arc<Near>,
+    /// The keys up to the location field: one for each combination of the values before it.
+    pub prefixes: Vec<Vec<u8>>,
+    /// What the fields behind a prefix have to lie in.
+    pub check: Option<KeyCheck>,
 }
 
 /// Several scans.

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use document::key_encoding::Direction;
 use state_machine::catalog::{IndexEntry, describe};
 
+use super::near_search;
+
 /// How an operation reaches its documents.
 #[derive(Debug, Clone)]
 pub enum PlanSummary {
@@ -26,6 +28,8 @@ pub enum PlanSummary {
     Counter,
     /// Entries of an index.
     Index(Arc<IndexEntry>),
+    /// Entries of a geospatial index, nearest first.
+    Near(Arc<IndexEntry>),
     /// Entries of an index, which are counted only.
     CountIndex(Arc<IndexEntry>),
     /// Entries of an index, one for each value.
@@ -45,6 +49,7 @@ impl fmt::Display for PlanSummary {
             PlanSummary::Collection => formatter.write_str("COLLSCAN"),
             PlanSummary::Counter => formatter.write_str("RECORD_STORE_FAST_COUNT"),
             PlanSummary::Index(index) => write_scan(formatter, "IXSCAN", index),
+            PlanSummary::Near(index) => write_scan(formatter, near_search::stage(index), index),
             PlanSummary::CountIndex(index) => write_scan(formatter, "COUNT_SCAN", index),
             PlanSummary::DistinctIndex(index) => write_scan(formatter, "DISTINCT_SCAN", index),
             PlanSummary::Indexes(indexes) => {

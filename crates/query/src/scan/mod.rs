@@ -5,6 +5,7 @@ pub(crate) mod entries;
 pub(crate) mod intersection;
 pub(crate) mod key_check;
 mod long_keys;
+mod nearest;
 mod range;
 pub(crate) mod row_transform;
 pub(crate) mod sorting;
@@ -27,6 +28,7 @@ use crate::request::{QueryError, ScanDirection};
 use crate::row::Row;
 use entries::Entries;
 use intersection::Intersection;
+use nearest::Nearest;
 use range::RangeScan;
 use step::{ScanCounts, ScanStep};
 use union::Union;
@@ -56,6 +58,7 @@ enum Source {
     Id(Arc<CollectionEntry>, IdKey),
     Documents(RangeScan),
     Entries(Box<Entries>),
+    Nearest(Box<Nearest>),
     Union(Union),
     Intersection(Box<Intersection>),
 }
@@ -88,7 +91,10 @@ impl Scan {
             Access::Collection(direction) => {
                 Source::Documents(documents_of(state, collection_id, direction))
             }
-            Access::Index(scan) => Source::Entries(Box::new(Entries::new(scan, sort_resources))),
+            Access::Index(scan) => match Nearest::new(&scan, resources) {
+                Some(nearest) => Source::Nearest(Box::new(nearest)),
+                None => Source::Entries(Box::new(Entries::new(scan, sort_resources))),
+            },
             Access::Union(scan) => Source::Union(Union::new(scan, sort, resources)),
             Access::Intersection(scan) => Source::Intersection(Box::new(Intersection::new(scan))),
         };
@@ -126,7 +132,10 @@ impl Scan {
         while count < limit {
             self.check()?;
             let more = match &mut self.source {
-                Source::Finished | Source::Union(_) | Source::Intersection(_) => false,
+                Source::Finished
+                | Source::Nearest(_)
+                | Source::Union(_)
+                | Source::Intersection(_) => false,
                 Source::Id(collection, id) => {
                     let found = self.state.get_key(&collection.lookup_key(id))?.is_some();
                     self.source = Source::Finished;
@@ -155,6 +164,7 @@ impl Scan {
     pub fn suspend(&mut self) -> usize {
         match &mut self.source {
             Source::Finished | Source::Id(..) => {}
+            Source::Nearest(nearest) => return nearest.suspend(),
             Source::Documents(documents) => documents.suspend(),
             Source::Intersection(intersection) => intersection.suspend(),
             Source::Entries(entries) => return entries.suspend(),
@@ -284,6 +294,10 @@ impl Scan {
                     ScanStep::Skipped => ScanStep::Skipped,
                     ScanStep::End => ScanStep::End,
                 }
+            }
+            Source::Nearest(nearest) => {
+                let step = nearest.step(state, &mut self.counts)?;
+                return Ok(step.map(RowContent::Document));
             }
             Source::Union(union) => {
                 // It counts documents when it fetches them, which may be long before their turn.

@@ -381,7 +381,7 @@ impl WritePlanner {
             filter: &filter,
             filter_document: &change.filter,
             found: &found.keys,
-            is_sorted: change.sort.is_some(),
+            is_sorted: change.sort.is_some() || filter.near().is_some(),
             takes_all: change.multi,
         };
         let Some(taken) = draft.pending.foresee(&question) else {

@@ -177,8 +177,18 @@ impl WritePlanner {
 
     /// Plans a `findAndModify`. Its document comes out as [`WriteOutcome::value`].
     pub fn find_and_modify(options: WriteOptions, request: FindAndModifyRequest) -> WritePlanner {
-        let context = checking(&options.terms).without_random();
+        let mut context = checking(&options.terms).without_random();
         let specification = request.projection.clone();
+        // A projection may ask for the distance.
+        if specification.is_some()
+            && let Ok(Ok(filter)) = work::metered(work::Limits::for_input(0), || {
+                Filter::parse_in(&request.filter, &context)
+            })
+            .0
+            && filter.near().is_some()
+        {
+            context = context.scored_by(&filter);
+        }
         let projection = request
             .projection
             .as_deref()

@@ -539,7 +539,11 @@ fn is_direct(
         return false;
     };
     let one_of_several_sorted = ids.len() > 1 && !multi && sort.is_some();
-    hint.is_none() && ids.len() <= DIRECT_IDS_MAX && !one_of_several_sorted
+    // `$near` needs its index, and decides which comes first.
+    hint.is_none()
+        && filter.near().is_none()
+        && ids.len() <= DIRECT_IDS_MAX
+        && !one_of_several_sorted
 }
 
 fn listed_ids(filter: &Filter) -> usize {

@@ -72,7 +72,14 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
         }
         taken += 1;
     }
-    let filter_document = conjunction(&filters);
+    let mut filter_document = conjunction(&filters);
+    if let Some((stage, _)) = placed.get_mut(taken)
+        && let Stage::Other(other) = stage.as_ref()
+        && let Some((search, rest)) = other.without_search()?
+    {
+        filter_document = search;
+        *stage = Arc::new(rest);
+    }
     if sort.is_none()
         && (skip, limit, &count) == (0, None, &None)
         && let Some((stage, _)) = placed.get_mut(taken)

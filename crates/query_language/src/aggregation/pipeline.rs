@@ -10,7 +10,7 @@ use super::borrowed::BorrowedDocuments;
 use super::pushed::{self, PushedPipeline, Run};
 use super::stage::{Stage, rows_wanted, stoppable};
 use super::stages;
-use crate::context::{Context, DocumentStream, TextScores};
+use crate::context::{Context, DocumentStream, NearSource, TextScores};
 
 /// Stages of one pipeline at most, those before and around it included where it stands in another:
 /// each pulls from the one before it, so a row may come through as many calls inside one another.
@@ -32,7 +32,8 @@ impl Pipeline {
     /// Parses the `pipeline` array; what its expressions may know is in `context`.
     pub fn parse(stages: &RawArray, context: &Context) -> Result<Pipeline, DocumentError> {
         let mut parsed = Vec::new();
-        let mut inner = context.clone().with_scores(TextScores::None);
+        let inner = context.clone().with_scores(TextScores::None);
+        let mut inner = inner.with_near_source(NearSource::None);
         let mut levels = 0;
         for (position, stage) in raw::members(stages).enumerate() {
             let around = context.stages_around() + position + 1;
@@ -56,6 +57,9 @@ impl Pipeline {
                     40602,
                     "$documents is only valid as the first stage in a pipeline",
                 ));
+            }
+            if stage.is_geo_near() && !parsed.iter().all(|it: &Arc<Stage>| it.matches_all()) {
+                return Err(stages::geo_near::not_first());
             }
             parsed.push(Arc::new(stage));
             if levels > NESTING_UNMEASURED_MAX && context.edition() >= Edition::Second {

@@ -10,7 +10,7 @@ use document::DocumentError;
 
 use super::borrowed::BorrowedDocuments;
 use super::unwinding::Unwinding;
-use crate::context::{Context, DocumentStream};
+use crate::context::{Context, DocumentStream, NearSource};
 use crate::filter::Filter;
 use crate::sort::SortSpec;
 
@@ -52,8 +52,23 @@ impl Stage {
                 context.scored_by(filter)
             }
             Stage::Match { .. } | Stage::Sort(_) | Stage::Skip(_) | Stage::Limit(_) => context,
-            Stage::Other(_) => context.behind_change(),
+            Stage::Other(stage) => match stage.near_source() {
+                Some(source) => context.with_near_source(source),
+                None => context
+                    .behind_change()
+                    .with_near_behind(|path| stage.origin(path).is_some_and(|it| it == path)),
+            },
         })
+    }
+
+    /// Whether the stage is `$geoNear`.
+    pub fn is_geo_near(&self) -> bool {
+        matches!(self, Stage::Other(stage) if stage.near_source().is_some())
+    }
+
+    /// Whether the stage is a `$match` without conditions.
+    pub fn matches_all(&self) -> bool {
+        matches!(self, Stage::Match { filter, .. } if filter.is_always_true())
     }
 
     /// Whether the stage takes no input.
@@ -126,6 +141,16 @@ pub(super) trait RunStage: Debug + Send + Sync {
     /// The sort that this stage begins with, which an index may provide, and the rest of the stage.
     fn without_sort(&self) -> Option<(SortSpec, Box<dyn RunStage>)> {
         None
+    }
+
+    /// The proximity search that this stage begins with.
+    fn near_source(&self) -> Option<NearSource> {
+        None
+    }
+
+    /// The filter of that search, which only a planner can run, and the rest of the stage.
+    fn without_search(&self) -> Result<Option<(RawDocumentBuf, Stage)>, DocumentError> {
+        Ok(None)
     }
 
     /// Whether the stage takes no input and must come first.

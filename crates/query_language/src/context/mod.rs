@@ -7,6 +7,7 @@
 
 mod comparison;
 mod constants;
+mod near_source;
 mod scores;
 mod stop;
 
@@ -22,6 +23,7 @@ use crate::resources::{MemoryPool, QueryResources, SpillSpace};
 pub use comparison::Comparison;
 use constants::Constants;
 pub(crate) use constants::{RandomSequence, check_variable_name};
+pub(crate) use near_source::NearSource;
 pub(crate) use scores::TextScores;
 pub(crate) use stop::StopSignal;
 
@@ -33,6 +35,8 @@ pub struct Context {
     /// The text index that `$text` searches.
     text: Option<Arc<TextRules>>,
     scores: TextScores,
+    near_source: NearSource,
+    default_near_key: Option<Arc<Result<String, DocumentError>>>,
     collections: Option<Arc<dyn Collections>>,
     resources: QueryResources,
     stop: Option<StopSignal>,

@@ -14,6 +14,7 @@ mod operators;
 mod parse;
 mod place;
 mod position;
+mod proximity;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -29,6 +30,7 @@ use document::{Edition, validate};
 
 use crate::context::Context;
 pub use crate::intervals::{IndexBounds, Interval};
+use crate::near::Near;
 pub use node::{GeoCondition, PathBounds, Predicate};
 use node::{Node, ValueForm, as_document};
 pub(crate) use operators::{clause_names, operator_names};
@@ -41,6 +43,7 @@ pub use why_not::why_not;
 pub struct Filter {
     root: Arc<Node>,
     has_text: bool,
+    near: Option<Arc<Near>>,
 }
 
 /// A parsed condition on a single value, such as `$pull` and `$elemMatch` take. Cheap to clone.
@@ -97,6 +100,7 @@ impl Filter {
         let root = parse::document(query, Place::document(context))?;
         Ok(Filter {
             has_text: text::check(&root)?,
+            near: proximity::find(&root)?,
             root: Arc::new(root),
         })
     }

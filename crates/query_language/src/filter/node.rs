@@ -15,6 +15,7 @@ use super::text_condition::TextCondition;
 use crate::expression::Expression;
 use crate::interruption;
 use crate::intervals::{self, IndexBounds, Interval};
+use crate::near::Near;
 
 /// What one conjunct of a filter says about one path.
 #[derive(Debug, Clone, PartialEq)]
@@ -133,6 +134,11 @@ pub(super) enum Node {
 /// A condition on a whole document that is no combination of the others.
 pub(super) trait Condition: std::fmt::Debug + Send + Sync {
     fn holds(&self, document: &RawDocument) -> bool;
+
+    /// The search, if this is `$near`.
+    fn near(&self) -> Option<&Arc<Near>> {
+        None
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,8 +9,10 @@ use document::path::Path;
 use super::node::{Node, ValueForm};
 use super::operators;
 use super::place::{Level, Operand, Place, first_name, is_operator_document, is_reference_part};
+use super::proximity;
 use crate::context::Context;
 use crate::interruption;
+use crate::near;
 
 /// A document of conditions on fields, and of the operators that stand in place of a field.
 pub(super) fn document(query: &RawDocument, place: Place<'_>) -> Result<Node, DocumentError> {
@@ -24,6 +26,8 @@ pub(super) fn document(query: &RawDocument, place: Place<'_>) -> Result<Node, Do
                 return Err(unknown_top_level(name));
             };
             conjuncts.push(parse(value, place)?);
+        } else if let Some(near) = proximity::parse(name, value, place)? {
+            conjuncts.push(near);
         } else {
             conjuncts.push(field(
                 name,
@@ -60,15 +64,17 @@ fn field(
     }
 }
 
-fn unknown_operator(name: &str) -> DocumentError {
-    const GEOSPATIAL: [&str; 3] = ["$geoNear", "$near", "$nearSphere"];
-    if GEOSPATIAL.contains(&name) {
-        return DocumentError::new(
+fn unknown_operator(name: &str, edition: Edition) -> DocumentError {
+    if !near::is_operator(name) {
+        DocumentError::bad_value(format!("unknown operator: {name}"))
+    } else if edition >= Edition::Third {
+        near::not_top_level()
+    } else {
+        DocumentError::new(
             document::ErrorKind::CommandNotSupported,
-            format!("{name} is not supported: geospatial queries are not implemented"),
-        );
+            format!("{name} needs feature level 7; finish upgrading the cluster"),
+        )
     }
-    DocumentError::bad_value(format!("unknown operator: {name}"))
 }
 
 /// A document of operators on one path.
@@ -82,7 +88,7 @@ pub(super) fn field_operators(
     for element in conditions.iter() {
         let (name, value) = element?;
         let name = name.as_str();
-        let parse = operators::find(name).ok_or_else(|| unknown_operator(name))?;
+        let parse = operators::find(name).ok_or_else(|| unknown_operator(name, edition))?;
         conjuncts.push(parse(&Operand {
             path,
             name,

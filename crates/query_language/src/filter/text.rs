@@ -7,7 +7,7 @@ use document::{DocumentError, ErrorKind};
 use super::node::Node;
 use super::text_condition::TextCondition;
 use super::{Disjunct, Filter};
-use crate::context::{Context, TextScores};
+use crate::context::{Context, NearSource, TextScores};
 
 /// Refuses what MongoDB does: several searches, and one that is negated. Whether there is one.
 pub(super) fn check(root: &Node) -> Result<bool, DocumentError> {
@@ -57,10 +57,10 @@ impl Filter {
         found.first().map(|(condition, _)| *condition)
     }
 
-    /// Refuses a search where documents are tested that no index has found.
+    /// Refuses `$text` and `$near` where documents are tested that no index has found.
     pub fn check_no_text(&self) -> Result<(), DocumentError> {
         match self.text() {
-            None => Ok(()),
+            None => self.check_no_near(),
             Some(_) => Err(DocumentError::new(
                 ErrorKind::QueryFeatureNotAllowed,
                 "$text is not allowed in this context",
@@ -76,14 +76,16 @@ impl Filter {
 
 impl Context {
     /// For what looks at documents that `filter` found: their scores are known where it has
-    /// `$text`.
+    /// `$text`, and their distances where it has `$near`.
     pub fn scored_by(self, filter: &Filter) -> Context {
-        self.with_scores(match filter.text() {
-            None => TextScores::None,
-            Some(text) => text.search().map_or(TextScores::NoIndex, |search| {
-                TextScores::Of(Arc::clone(search))
-            }),
-        })
+        let near = filter.near().cloned();
+        self.with_near_source(near.map_or(NearSource::None, NearSource::Of))
+            .with_scores(match filter.text() {
+                None => TextScores::None,
+                Some(text) => text.search().map_or(TextScores::NoIndex, |search| {
+                    TextScores::Of(Arc::clone(search))
+                }),
+            })
     }
 }
 

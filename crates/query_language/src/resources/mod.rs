@@ -50,7 +50,7 @@ impl QueryResources {
     }
 
     /// A stage's share of the memory.
-    pub(crate) fn share(&self) -> MemoryShare {
+    pub fn share(&self) -> MemoryShare {
         self.share_of(self.bytes_max())
     }
 

@@ -24,6 +24,7 @@ use document::{DocumentError, Edition, ErrorKind, display, raw, work};
 use crate::coercion;
 use crate::context::{Context, TextScores};
 use crate::field_path::check_path;
+use crate::near::Near;
 pub use sorter::Sorter;
 
 /// Fields of a sort at most, as of a compound index.
@@ -36,7 +37,7 @@ pub struct SortField {
     pub path: String,
     /// Ascending or descending.
     pub direction: Direction,
-    /// By the score of a text search instead of the value at the path, the best first.
+    /// By the score of a text search or the distance of `$near` instead of the value at the path.
     pub by_score: bool,
 }
 
@@ -48,6 +49,7 @@ pub struct SortSpec {
     natural: Option<Direction>,
     collation: Option<Collation>,
     search: Option<Arc<TextSearch>>,
+    near: Option<Arc<Near>>,
     edition: Edition,
 }
 
@@ -69,13 +71,17 @@ impl SortSpec {
         specification: &RawDocument,
         context: &Context,
     ) -> Result<SortSpec, DocumentError> {
-        let mut search = None;
+        let (mut search, mut near) = (None, None);
         let mut fields: Vec<SortField> = Vec::new();
         let mut natural = None;
         for field in raw::elements(specification) {
             let by_score = meta_of(field.value(), context)?;
-            if let Some(what) = by_score {
-                search = score_of(what, context)?;
+            match by_score {
+                Some(RawBsonRef::String(what @ "geoNearDistance")) => {
+                    near = context.near_for(what)?
+                }
+                Some(what) => search = score_of(what, context)?,
+                None => {}
             }
             let direction = match by_score {
                 Some(_) => Direction::Descending,
@@ -122,8 +128,35 @@ impl SortSpec {
             natural,
             collation: None,
             search,
+            near,
             edition: context.edition(),
         })
+    }
+
+    /// By the distance from the center of `near`, ascending.
+    pub fn nearest_first(near: &Arc<Near>) -> SortSpec {
+        let (path, direction) = (near.path().clone(), Direction::Ascending);
+        SortSpec {
+            fields: vec![SortField {
+                path: path.as_str().to_owned(),
+                direction,
+                by_score: true,
+            }],
+            paths: vec![(path, direction)],
+            natural: None,
+            collation: None,
+            search: None,
+            near: Some(Arc::clone(near)),
+            edition: Edition::default(),
+        }
+    }
+
+    /// What `$meta` names in the fields that are [`SortField::by_score`].
+    pub fn score_name(&self) -> &'static str {
+        match self.near {
+            Some(_) => "geoNearDistance",
+            None => "textScore",
+        }
     }
 
     /// The same with strings in the order of a collation.
@@ -260,9 +293,10 @@ impl SortSpec {
                 key.extend(self.first_key(document, path));
                 continue;
             }
-            let score = match &self.search {
-                Some(search) => search.score(document)?,
-                None => 0.0,
+            let score = match (&self.search, &self.near) {
+                (Some(search), _) => search.score(document)?,
+                (None, Some(near)) => near.nearest(document).map_or(0.0, |it| it.distance),
+                (None, None) => 0.0,
             };
             key_encoding::encode(RawBsonRef::Double(score), field.direction, key);
         }
@@ -309,16 +343,10 @@ fn score_of(
 ) -> Result<Option<Arc<TextSearch>>, DocumentError> {
     match what.as_str() {
         Some("textScore") => {}
-        Some("geoNearDistance") => {
-            return Err(DocumentError::location(
-                40218,
-                "query requires $geoNear distance metadata, but it is not available",
-            ));
-        }
         Some("randVal" | "searchScore" | "vectorSearchScore") => {
             return Err(DocumentError::new(
                 ErrorKind::CommandNotSupported,
-                "Sorting by $meta is supported for \"textScore\" only",
+                "Sorting by $meta is supported for \"textScore\" and \"geoNearDistance\" only",
             ));
         }
         _ => {

@@ -11,7 +11,7 @@ use document::{DocumentError, Edition, key_encoding};
 use super::index_keys::{self, NewKeys};
 use super::overlay::Overlay;
 use super::{OrFault, Stop, record_ids};
-use crate::catalog::{CollectionEntry, IdKey, IndexEntry, Layout, duplicate_key};
+use crate::catalog::{CollectionEntry, IdKey, IndexEntry, IndexKind, Layout, duplicate_key};
 use crate::changes::{DocumentWrite, UpdateForm};
 use crate::error::CommandError;
 use crate::keyspace;
@@ -362,6 +362,11 @@ fn collision(
             }
         })
         .ok();
+        if matches!(index.kind, IndexKind::Geo(_)) {
+            // Its keys hold cells, so no tuple of values encodes to one.
+            let value = |path: &&Path| path.get(document).unwrap_or(RawBsonRef::Null);
+            colliding = paths.iter().map(value).collect();
+        }
     }
     duplicate_key(&collection.namespace, index, &colliding)
 }

@@ -264,7 +264,21 @@ fn generate(
     let long_keys = collection
         .takes_long_keys(overlay.edition)
         .then_some(&budget);
-    let keys = index.keys_within(document, edition, bytes_max, long_keys);
+    let generate = || index.keys_within(document, edition, bytes_max, long_keys);
+    let keys = if matches!(index.kind, IndexKind::Geo(_)) {
+        // Validation limits its own work. Charging it ends the entry sooner, and fails no document.
+        let unlimited = work::Limits {
+            steps: u64::MAX,
+            bytes: usize::MAX,
+        };
+        let (keys, steps) = work::metered(unlimited, generate);
+        overlay
+            .budget
+            .charge_input(usize::try_from(steps).unwrap_or(usize::MAX));
+        keys?
+    } else {
+        generate()
+    };
     overlay.budget.charge_input(budget.spent());
     keys
 }

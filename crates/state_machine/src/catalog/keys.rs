@@ -53,6 +53,14 @@ impl IndexEntry {
                 long_keys,
             ),
             IndexKind::Text(text) => text.keys(self, document, bytes_max, long_keys)?,
+            IndexKind::Geo(geo) => {
+                let rules = KeyRules {
+                    sparse: false,
+                    long_keys,
+                    ..self.rules(edition, bytes_max)
+                };
+                geo.keys(document, &self.fields, &rules)?
+            }
             IndexKind::WildcardPath { .. } => {
                 unreachable!("a view of an index for a plan; documents are indexed by the whole")
             }

@@ -7,6 +7,7 @@ use bson::{RawBsonRef, RawDocument};
 use document::text::StopWords;
 use document::{DocumentError, Edition};
 
+use super::geo::GeoIndex;
 use super::spec::{cannot_create, describe};
 use super::text::{self, TextIndex};
 use super::wildcard::{self, Wildcard};
@@ -27,6 +28,8 @@ pub enum IndexKind {
     },
     /// The terms of its text fields, between the values of the others.
     Text(Arc<TextIndex>),
+    /// The cells of the locations in its `2d` or `2dsphere` fields, the values of the others.
+    Geo(Arc<GeoIndex>),
     /// A hash of the value of one field, the values of the others. Finds equal values; holds no
     /// arrays.
     Hashed {
@@ -56,6 +59,9 @@ impl IndexKind {
         key: &RawDocument,
         specification: &RawDocument,
     ) -> Result<IndexKind, CommandError> {
+        if let Some(geo) = GeoIndex::parse(key, specification)? {
+            return Ok(IndexKind::Geo(Arc::new(geo)));
+        }
         if let Some(text) = TextIndex::parse(key, specification)? {
             return Ok(IndexKind::Text(Arc::new(text)));
         }
@@ -104,6 +110,7 @@ impl IndexKind {
             IndexKind::Wildcard(_) | IndexKind::WildcardPath { .. } => "wildcard",
             IndexKind::Hashed { .. } => HASHED,
             IndexKind::Text(_) => text::TEXT,
+            IndexKind::Geo(geo) => geo.name(),
         }
     }
 
@@ -117,7 +124,8 @@ impl IndexKind {
         if self.is_ordered() {
             return Ok(());
         }
-        let may_be_unique = matches!(self, IndexKind::Text(_)) && edition >= Edition::Second;
+        let may_be_unique =
+            matches!(self, IndexKind::Text(_) | IndexKind::Geo(_)) && edition >= Edition::Second;
         if unique && !may_be_unique {
             return Err(match self {
                 IndexKind::Hashed { .. } => DocumentError::location(

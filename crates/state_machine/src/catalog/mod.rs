@@ -13,6 +13,8 @@ mod collation;
 mod counters;
 mod default_layout;
 mod expiry;
+pub mod geo;
+mod geo_keys;
 mod keys;
 mod kind;
 mod layout;

@@ -120,7 +120,9 @@ fn version_for(index: &IndexEntry) -> u8 {
         return VERSION_OF_LAYOUTS;
     }
     let is_unique_text = index.unique && matches!(index.kind, IndexKind::Text(_));
-    if has_mongo_stop_words(index) || (index.is_primary_key() && !index.is_id()) {
+    if matches!(index.kind, IndexKind::Geo(_)) {
+        VERSION_OF_LAYOUTS
+    } else if has_mongo_stop_words(index) || (index.is_primary_key() && !index.is_id()) {
         VERSION_OF_LONG_KEYS
     } else if is_unique_text || reference_path(&index.fields).is_some() {
         VERSION_OF_SECOND_EDITION

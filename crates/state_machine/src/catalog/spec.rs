@@ -12,7 +12,7 @@ use document::{Collation, Edition};
 
 use super::{
     Attachment, CollectionEntry, IndexEntry, IndexKind, IndexState, Namespace, PartialFilter,
-    collation, expiry, kind, partial, text, wildcard,
+    collation, expiry, geo, kind, partial, text, wildcard,
 };
 use crate::CommandError;
 use crate::limits::INDEX_FIELDS_MAX;
@@ -40,7 +40,9 @@ pub(crate) fn format_of(spec: &RawDocument) -> u8 {
         return 6;
     }
     let mut names = spec.iter().flatten().map(|(name, _)| name);
-    if kind::is_of_format_3(spec) {
+    if geo::kind_in(spec).is_some() {
+        6
+    } else if kind::is_of_format_3(spec) {
         3
     } else if names.any(|name| OF_FORMAT_2.contains(&name.as_str())) {
         2
@@ -84,7 +86,7 @@ pub(super) fn is_known_option(name: &str) -> bool {
         "dropDups",
         "ns",
     ];
-    [PLAIN, OF_FORMAT_2, UNSUPPORTED, text::OPTIONS]
+    [PLAIN, OF_FORMAT_2, UNSUPPORTED, text::OPTIONS, geo::OPTIONS]
         .iter()
         .any(|names| names.contains(&name))
         || name == wildcard::PROJECTION
@@ -103,6 +105,7 @@ pub(crate) fn parse_index_spec(
     let mut partial = None;
     let mut wildcard_projection = None;
     let (mut collation, mut collation_given) = (None, false);
+    let geo_options = geo::options_of(spec, edition)?;
     for element in spec {
         let (field, value) = element.map_err(document::DocumentError::from)?;
         match (field.as_str(), value) {
@@ -118,7 +121,7 @@ pub(crate) fn parse_index_spec(
                 collation_given = true;
             }
             // Understood together with the key.
-            (option, _) if text::OPTIONS.contains(&option) => {}
+            (option, _) if text::OPTIONS.contains(&option) || geo_options.contains(&option) => {}
             (wildcard::PROJECTION, value) => {
                 wildcard_projection = value.as_document().map(ToOwned::to_owned);
             }
@@ -282,7 +285,9 @@ fn direction(name: &str, value: RawBsonRef<'_>) -> Result<Direction, CommandErro
         RawBsonRef::Int32(number) => f64::from(number),
         RawBsonRef::Int64(number) => number as f64,
         RawBsonRef::Double(number) => number,
-        RawBsonRef::String(kind::HASHED) => return Ok(Direction::Ascending),
+        RawBsonRef::String(kind::HASHED | geo::PLANE | geo::SPHERE) => {
+            return Ok(Direction::Ascending);
+        }
         RawBsonRef::String(kind) => {
             return Err(CommandError::NotSupported {
                 what: format!("an index of type '{kind}'"),
@@ -349,10 +354,13 @@ impl IndexRequest {
         if let Some(projection) = &self.wildcard_projection {
             spec.append(cstr!("wildcardProjection"), &**projection);
         }
-        if let IndexKind::Text(text) = &self.kind {
-            for (name, value) in text.options().iter().flatten() {
-                spec.append(CString::from(name), value);
-            }
+        let options = match &self.kind {
+            IndexKind::Text(text) => Some(text.options()),
+            IndexKind::Geo(geo) => Some(geo.options()),
+            _ => None,
+        };
+        for (name, value) in options.iter().flat_map(|options| options.iter().flatten()) {
+            spec.append(CString::from(name), value);
         }
         if let Some(partial) = &self.partial {
             spec.append(cstr!("partialFilterExpression"), partial.document());
@@ -405,6 +413,7 @@ impl IndexRequest {
                 describe(collation.document())
             )));
         }
+        geo::check_collation(&self)?;
         let collation = self.collation.as_ref();
         let partial = self.partial.take();
         self.partial = partial
@@ -435,13 +444,16 @@ impl IndexRequest {
                 (&index.kind, &self.kind),
                 (IndexKind::Text(_), IndexKind::Text(_))
             );
-            let same_kind = index.kind == self.kind;
+            let same_kind = index.kind == self.kind || geo::have_same_fields(index, self);
             let same_key = index.fields == self.fields && (same_kind || both_text);
             let same_options = same_kind
                 && index.unique == self.unique
                 && index.sparse == self.sparse
                 && index.partial == self.partial
                 && index.collation == self.collation;
+            if same_key && same_options {
+                geo::check_same_grid(index, self)?;
+            }
             match (index.name == self.name, same_key, same_options) {
                 (true, true, true)
                     if index.hidden != self.hidden

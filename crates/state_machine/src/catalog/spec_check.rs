@@ -5,19 +5,14 @@ use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::number::Numeric;
 use document::{DocumentError, Edition};
 
+use super::geo;
 use super::spec::{IndexRequest, cannot_create, describe, is_known_option, parse_index_spec};
 use crate::CommandError;
 
 /// The options that a specification of the `_id` index may have.
 const OF_ID: &[&str] = &["key", "name", "ns", "v", "collation"];
 /// Kinds of indexes that MongoDB has and this program does not.
-const FOREIGN_KINDS: &[&str] = &[
-    "2d",
-    "2dsphere",
-    "2dsphere_bucket",
-    "columnstore",
-    "geoHaystack",
-];
+const FOREIGN_KINDS: &[&str] = &["2dsphere_bucket", "columnstore"];
 
 /// The specifications as they are to be proposed. `ignores_unknown` leaves out options that no
 /// index has.
@@ -27,7 +22,9 @@ pub fn check_index_specs(
 ) -> Result<Vec<RawDocumentBuf>, CommandError> {
     let checked = specs.iter().map(|spec| {
         let spec = only(spec, |name, value| {
-            !says_nothing(name, value) && (!ignores_unknown || is_known_option(name))
+            !says_nothing(name, value)
+                && !geo::is_of_other_kind(name, value, spec)
+                && (!ignores_unknown || is_known_option(name))
         })?;
         check_types(&spec)?;
         let spec = without_decimals(&spec)?;
@@ -51,14 +48,14 @@ fn only(
     Ok(wanted)
 }
 
-/// Whether an option that no index here has would change nothing: tuning of MongoDB's engine, what
-/// describes planes, and what is switched off. Mappers and dumps bring them along.
+/// Whether an option that no index here has would change nothing: tuning of MongoDB's engine, and
+/// what is switched off. Mappers and dumps bring them along.
 fn says_nothing(name: &str, value: RawBsonRef<'_>) -> bool {
     match (name, value) {
         ("storageEngine", RawBsonRef::Document(engine)) => engine
             .iter()
             .all(|option| option.is_ok_and(|(engine, _)| engine == "wiredTiger")),
-        ("bits" | "min" | "max" | "bucketSize", _) => true,
+        ("bucketSize", _) => true,
         ("prepareUnique" | "clustered", RawBsonRef::Boolean(false)) => true,
         _ => false,
     }
@@ -71,7 +68,7 @@ fn check_types(spec: &RawDocument) -> Result<(), DocumentError> {
         let expected = match name.as_str() {
             "hidden" if value.as_bool().is_none() => "a boolean",
             "default_language" | "language_override" if value.as_str().is_none() => "a string",
-            "textIndexVersion" if Numeric::of(value).is_none() => "a number",
+            "textIndexVersion" | geo::VERSION if Numeric::of(value).is_none() => "a number",
             "weights" => match value {
                 RawBsonRef::Document(_) | RawBsonRef::Array(_) | RawBsonRef::String(_) => continue,
                 _ => "an object or a string",
@@ -113,7 +110,7 @@ fn check(spec: &RawDocument) -> Result<(), CommandError> {
     let key = spec.get_document("key").ok();
     for (name, kind) in key.into_iter().flatten().flatten() {
         if let RawBsonRef::String(kind) = kind
-            && !matches!(kind, "text" | "hashed")
+            && !matches!(kind, "text" | "hashed" | geo::PLANE | geo::SPHERE)
             && !FOREIGN_KINDS.contains(&kind)
         {
             return Err(cannot_create(format!(

@@ -235,8 +235,7 @@ fn creating_an_index_again_is_idempotent_and_conflicts_are_told_apart() {
 fn what_is_not_supported_is_refused_by_name() {
     let mut host = Host::new();
     for (key, options, named) in [
-        (doc! { "a": "2d" }, doc! {}, "2d"),
-        (doc! { "a": "2dsphere" }, doc! {}, "2dsphere"),
+        (doc! { "a": "columnstore" }, doc! {}, "columnstore"),
         (doc! { "a": 1, "$**": 1 }, doc! {}, "wildcard"),
     ] {
         let error = host.refused(&create_index(key, "x", options));

@@ -82,6 +82,10 @@ impl ReadSet {
         }
         let mut indexes = collection.indexes.iter().filter(|index| !index.is_id());
         indexes.any(|index| match index.keys(document) {
+            // Scans of an index that is not multikey leave out keys that this document could match by.
+            Ok((_, true)) if !index.multikey => {
+                self.ranges.touch(&keyspace::index_prefix(index.id))
+            }
             Ok((fields, _)) => fields.iter().any(|fields| {
                 let entry = keyspace::index_entry_key(index.id, index.unique, fields, id);
                 self.ranges.hold(&entry) || self.entries.contains(&entry)

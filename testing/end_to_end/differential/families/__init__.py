@@ -1,9 +1,10 @@
 """The families of cases. A family generates cases and observes their results on one server."""
 
-from families import aggregations, changes, geo, reads, transactions, writes
+from families import aggregations, changes, geo, near, reads, transactions, writes
 
 FAMILIES = [
     *(reads.FILTERS, reads.PROJECTIONS, reads.SORTS, writes.UPDATES, geo.GEO),
     *(aggregations.EXPRESSIONS, aggregations.PIPELINES, aggregations.JOINS, aggregations.WINDOWS),
+    near.NEAR,
     *(changes.EVENTS, changes.OPLOG, transactions.TRANSACTIONS),
 ]

@@ -14,8 +14,10 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
             "the match filter must be an expression in an object",
         ));
     };
+    let filter = Filter::parse_in(query, context)?;
+    filter.check_no_near()?;
     Ok(Stage::Match {
-        filter: Filter::parse_in(query, context)?,
+        filter,
         specification: query.to_owned(),
     })
 }

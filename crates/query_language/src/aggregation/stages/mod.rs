@@ -9,6 +9,7 @@ mod documents;
 mod facet;
 mod fill;
 mod foreign;
+pub(super) mod geo_near;
 mod granularity;
 mod graph_lookup;
 mod group;
@@ -51,6 +52,7 @@ const REGISTRY: &[(&str, ParseStage)] = &[
     ("$documents", documents::parse),
     ("$facet", facet::parse),
     ("$fill", fill::parse),
+    ("$geoNear", geo_near::parse),
     ("$graphLookup", graph_lookup::parse),
     ("$group", group::parse),
     ("$limit", skip_limit::parse_limit),

@@ -1,4 +1,4 @@
-//! `{$meta: "textScore"}`: how well the document fits the search that found it.
+//! `$meta`: how well the document fits the text search that found it, or how near it is.
 
 use std::sync::Arc;
 
@@ -12,11 +12,10 @@ use crate::expression::operands::fail;
 use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::Computation;
+use crate::near::Near;
 
 /// What MongoDB knows of documents besides the score.
 const OTHERS: &[&str] = &[
-    "geoNearDistance",
-    "geoNearPoint",
     "indexKey",
     "randVal",
     "recordId",
@@ -30,6 +29,13 @@ const OTHERS: &[&str] = &[
 #[derive(Debug)]
 struct Score(Arc<TextSearch>);
 
+#[derive(Debug)]
+struct Proximity {
+    near: Arc<Near>,
+    /// The location instead of the distance.
+    is_point: bool,
+}
+
 pub(super) fn parse(
     name: &str,
     argument: RawBsonRef<'_>,
@@ -38,6 +44,13 @@ pub(super) fn parse(
     let RawBsonRef::String(what) = argument else {
         return fail(17307, format!("{name} only supports strings as arguments"));
     };
+    if matches!(what, "geoNearDistance" | "geoNearPoint") {
+        let is_point = what == "geoNearPoint";
+        return Ok(match scope.context().near_for(what)? {
+            Some(near) => Node::Prepared(Arc::new(Proximity { near, is_point })).into(),
+            None => Expression::missing(),
+        });
+    }
     if what != "textScore" {
         return match OTHERS.contains(&what) {
             true => Err(DocumentError::new(
@@ -61,6 +74,18 @@ pub(super) fn parse(
                  store the score in a field in the first such stage"
             ),
         )),
+    }
+}
+
+impl Compute for Proximity {
+    fn compute(&self, environment: Environment<'_>) -> Computation {
+        Ok(self.near.nearest(environment.root).map(|nearest| {
+            if self.is_point {
+                nearest.location.into()
+            } else {
+                RawBson::Double(nearest.distance)
+            }
+        }))
     }
 }
 

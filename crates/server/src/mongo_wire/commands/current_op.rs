@@ -57,6 +57,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
         }
         let filter = Filter::parse_in(&conditions, &context(request)?)?;
+        filter.check_no_near()?;
         let mut fields = DocumentWriter::new();
         fields.open_array("inprog");
         let wanted = Wanted {

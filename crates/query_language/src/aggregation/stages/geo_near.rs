@@ -1,0 +1,306 @@
+//! `$geoNear`: the documents of a collection, nearest first, with their distances.
+//!
+//! The search is a `$near` filter that the planner takes over; the rest of the stage only adds the
+//! output fields.
+
+use std::sync::Arc;
+
+use bson::RawDocumentBuf;
+use bson::raw::{RawBson, RawBsonRef, RawDocument};
+use document::number::Numeric;
+use document::path::{Path, split_first};
+use document::raw::{self, DocumentWriter};
+use document::{DocumentError, display};
+
+use crate::aggregation::nested_field::with_field;
+use crate::aggregation::pushdown::conjunction;
+use crate::aggregation::stage::{RunStage, Stage, map};
+use crate::context::{Context, DocumentStream, NearSource};
+use crate::expression::{Expression, Value};
+use crate::field_path::check_path;
+use crate::filter::Filter;
+use crate::near::Near;
+
+const OPTIONS: &[&str] = &[
+    "distanceField",
+    "distanceMultiplier",
+    "includeLocs",
+    "key",
+    "maxDistance",
+    "minDistance",
+    "near",
+    "query",
+    "spherical",
+    "uniqueDocs",
+];
+
+/// Options of the former `geoNear` command, with MongoDB's error and what replaces them.
+const REMOVED_OPTIONS: &[(&str, i32, &str)] = &[
+    ("collation", 40227, "set it on the aggregate command"),
+    ("limit", 50858, "use a $limit stage"),
+    ("num", 50857, "use a $limit stage"),
+    ("start", 50856, "use 'near'"),
+];
+
+/// MongoDB's limits on the names in `key` and in the output paths, and its errors beyond them.
+const KEY_DEPTH: (usize, i32) = (180, 5_729_100);
+const OUTPUT_DEPTH: (usize, i32) = (199, 5_984_700);
+
+/// The stage as it is parsed. It cannot run before the planner has taken its search.
+#[derive(Debug)]
+struct GeoNear {
+    /// The filter and its `$near`. An error waits until the pipeline runs, because `$lookup` first
+    /// parses its pipeline without the values of its variables.
+    search: Result<(RawDocumentBuf, Arc<Near>), DocumentError>,
+    output: Output,
+}
+
+/// The fields that the stage adds.
+#[derive(Debug, Clone)]
+struct Output {
+    distance: Path,
+    multiplier: f64,
+    location: Option<Path>,
+}
+
+/// The stage behind its search.
+#[derive(Debug, Clone)]
+struct AddDistance {
+    near: Arc<Near>,
+    output: Output,
+}
+
+pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
+    let options = match argument {
+        RawBsonRef::Document(options) => options,
+        RawBsonRef::Array(array) => RawDocument::from_bytes(array.as_bytes())?,
+        _ => {
+            let message = "invalid parameter: expected an object ($geoNear)";
+            return Err(DocumentError::location(10065, message));
+        }
+    };
+    let option = |name| raw::field(options, name);
+    let near = option("near")
+        .ok_or_else(|| DocumentError::location(5_860_400, "$geoNear requires a 'near' argument"))?;
+    check_names(options)?;
+    let near = parse_constant("near", near, 5_860_402, context)?;
+    let mut bounds = Vec::new();
+    for (name, code) in [("minDistance", 7_555_701), ("maxDistance", 7_555_702)] {
+        if let Some(bound) = option(name) {
+            bounds.push((name, parse_constant(name, bound, code, context)?));
+        }
+    }
+    let output = Output::parse(options)?;
+    let query = match option("query") {
+        None => RawDocumentBuf::new(),
+        Some(RawBsonRef::Document(query)) => query.to_owned(),
+        Some(_) => return Err(DocumentError::type_mismatch("query must be an object")),
+    };
+    let key = match option("key") {
+        Some(key) => Ok(parse_key(key)?),
+        None => context.default_near_key(),
+    };
+    let is_spherical = option("spherical").is_some_and(is_true);
+    let search = || {
+        let operators = operators(&near, is_spherical, &bounds)?;
+        let mut filter = DocumentWriter::with_capacity(128);
+        filter.append(key?, RawBsonRef::Document(&operators));
+        let mut filter = filter.finish();
+        if !query.is_empty() {
+            filter = conjunction(&[&filter, &query]);
+        }
+        let near = Filter::parse_in(&filter, context)?.near().cloned();
+        Ok((filter, near.expect("the filter was built around $near")))
+    };
+    let search = search();
+    Ok(Stage::Other(Box::new(GeoNear { search, output })))
+}
+
+/// MongoDB's error for `$geoNear` on anything but the documents of a collection.
+pub(in crate::aggregation) fn not_first() -> DocumentError {
+    DocumentError::location(
+        40603,
+        "$geoNear is only valid as the first stage in a pipeline",
+    )
+}
+
+fn check_names(options: &RawDocument) -> Result<(), DocumentError> {
+    let Some(unknown) = raw::elements(options).find(|it| !OPTIONS.contains(&it.name)) else {
+        return Ok(());
+    };
+    let name = unknown.name;
+    Err(match REMOVED_OPTIONS.iter().find(|(it, ..)| *it == name) {
+        Some((_, code, advice)) => DocumentError::location(
+            *code,
+            format!("$geoNear does not accept '{name}'; {advice}"),
+        ),
+        None => DocumentError::bad_value(format!("Unknown argument to $geoNear: {name}")),
+    })
+}
+
+fn is_true(value: RawBsonRef<'_>) -> bool {
+    match value {
+        RawBsonRef::Boolean(value) => value,
+        RawBsonRef::Null | RawBsonRef::Undefined => false,
+        other => Numeric::of(other).is_none_or(|number| number.as_double() != 0.0),
+    }
+}
+
+fn parse_key(key: RawBsonRef<'_>) -> Result<&str, DocumentError> {
+    match key {
+        RawBsonRef::String("") => Err(DocumentError::bad_value(
+            "$geoNear parameter 'key' cannot be the empty string",
+        )),
+        RawBsonRef::String(key) => check_depth(key, KEY_DEPTH).map(|()| key),
+        other => Err(DocumentError::type_mismatch(format!(
+            "$geoNear parameter 'key' must be of type string but found type: {}",
+            display::type_name(other.element_type())
+        ))),
+    }
+}
+
+fn check_depth(path: &str, (names_max, code): (usize, i32)) -> Result<(), DocumentError> {
+    check_path(path)?;
+    if path.split('.').count() > names_max {
+        let message = format!("a $geoNear path can have at most {names_max} names");
+        return Err(DocumentError::location(code, message));
+    }
+    Ok(())
+}
+
+/// An expression that may use variables, but no document; `code` is the error if it does.
+fn parse_constant(
+    name: &str,
+    value: RawBsonRef<'_>,
+    code: i32,
+    context: &Context,
+) -> Result<Expression, DocumentError> {
+    let expression = Expression::parse(value, context)?;
+    if names_field(value) {
+        let message = format!("$geoNear requires a constant {name} argument");
+        return Err(DocumentError::location(code, message));
+    }
+    Ok(expression)
+}
+
+/// Whether an expression has a field path. Recursion is bounded by the nesting of requests.
+fn names_field(value: RawBsonRef<'_>) -> bool {
+    match value.as_str().map(|text| split_first(text).0) {
+        Some("$$ROOT" | "$$CURRENT") => true,
+        Some(first) => first.starts_with('$') && !first.starts_with("$$"),
+        None => raw::as_container(value)
+            .into_iter()
+            .flat_map(raw::elements)
+            .any(|member| member.name != "$literal" && names_field(member.value())),
+    }
+}
+
+/// `{$near: point, $minDistance: …, $maxDistance: …}`.
+fn operators(
+    near: &Expression,
+    is_spherical: bool,
+    bounds: &[(&str, Expression)],
+) -> Result<RawDocumentBuf, DocumentError> {
+    let no_document = RawDocumentBuf::new();
+    let value_of = |expression: &Expression| -> Result<RawBson, DocumentError> {
+        let value = expression.evaluate(&no_document)?;
+        Ok(value.map_or(RawBson::Null, Value::into_owned))
+    };
+    let point = value_of(near)?;
+    if !matches!(point, RawBson::Document(_) | RawBson::Array(_)) {
+        let message = "$geoNear requires near argument to be a GeoJSON object or a legacy point";
+        return Err(DocumentError::location(5_860_401, message));
+    }
+    let mut operators = DocumentWriter::with_capacity(128);
+    let operator = if is_spherical { "$nearSphere" } else { "$near" };
+    operators.append(operator, point.as_raw_bson_ref());
+    for (name, bound) in bounds {
+        let distance = non_negative(value_of(bound)?.as_raw_bson_ref(), name)?;
+        operators.append(&format!("${name}"), RawBsonRef::Double(distance));
+    }
+    Ok(operators.finish())
+}
+
+fn non_negative(value: RawBsonRef<'_>, name: &str) -> Result<f64, DocumentError> {
+    match Numeric::of(value).map(Numeric::as_double) {
+        Some(number) if number >= 0.0 => Ok(number),
+        Some(_) => Err(DocumentError::bad_value(format!(
+            "{name} must be nonnegative"
+        ))),
+        None => Err(DocumentError::type_mismatch(format!(
+            "{name} must be a number"
+        ))),
+    }
+}
+
+impl Output {
+    fn parse(options: &RawDocument) -> Result<Output, DocumentError> {
+        let path = |name: &str, code| match raw::field(options, name) {
+            None => Ok(None),
+            Some(RawBsonRef::String(path)) => {
+                check_depth(path, OUTPUT_DEPTH).map(|()| Some(Path::parse(path)))
+            }
+            Some(_) => {
+                let message = format!("$geoNear requires that '{name}' is a string");
+                Err(DocumentError::location(code, message))
+            }
+        };
+        let missing = "$geoNear requires a 'distanceField' argument";
+        let distance = path("distanceField", 16606)?;
+        let multiplier = raw::field(options, "distanceMultiplier");
+        Ok(Output {
+            distance: distance.ok_or_else(|| DocumentError::location(25278, missing))?,
+            multiplier: multiplier.map_or(Ok(1.0), |it| non_negative(it, "distanceMultiplier"))?,
+            location: path("includeLocs", 16607)?,
+        })
+    }
+
+    /// Whether the fields leave what stands at `key` as it is.
+    fn preserves(&self, key: &Path) -> bool {
+        let mut paths = std::iter::once(&self.distance).chain(&self.location);
+        // Top-level names decide, because an array on the way to an output field is replaced.
+        paths.all(|path| path.components().next() != key.components().next())
+    }
+}
+
+impl RunStage for GeoNear {
+    fn run(&self, _input: DocumentStream) -> DocumentStream {
+        Box::new(std::iter::once(Err(not_first())))
+    }
+
+    fn near_source(&self) -> Option<NearSource> {
+        Some(match &self.search {
+            Ok((_, near)) if self.output.preserves(near.path()) => NearSource::Of(Arc::clone(near)),
+            Ok(_) => NearSource::Changed,
+            Err(_) => NearSource::Unavailable,
+        })
+    }
+
+    fn without_search(&self) -> Result<Option<(RawDocumentBuf, Stage)>, DocumentError> {
+        let (filter, near) = self.search.clone()?;
+        let output = self.output.clone();
+        let rest = Stage::Other(Box::new(AddDistance { near, output }));
+        Ok(Some((filter, rest)))
+    }
+}
+
+impl RunStage for AddDistance {
+    fn run(&self, input: DocumentStream) -> DocumentStream {
+        let AddDistance { near, output } = self.clone();
+        map(input, move |document| {
+            let Some(nearest) = near.nearest(&document) else {
+                return Ok(document);
+            };
+            let distance = RawBsonRef::Double(nearest.distance * output.multiplier);
+            let added = with_field(&document, &output.distance, Some(distance));
+            Ok(match &output.location {
+                Some(path) => with_field(&added, path, Some(nearest.location)),
+                None => added,
+            })
+        })
+    }
+
+    fn gives_one_for_each(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,79 @@
+//! Where `{$meta: "geoNearDistance"}` and `{$meta: "geoNearPoint"}` get their values.
+//!
+//! Documents carry no metadata: both are computed again from the location in the document.
+
+use std::sync::Arc;
+
+use document::{DocumentError, ErrorKind};
+
+use super::Context;
+use crate::near::Near;
+
+/// The proximity search that found the documents.
+#[derive(Debug, Clone, Default)]
+pub(crate) enum NearSource {
+    /// There is none.
+    #[default]
+    None,
+    /// It will fail when it is planned.
+    Unavailable,
+    /// A stage may have changed the locations since.
+    Changed,
+    Of(Arc<Near>),
+}
+
+impl Context {
+    /// Sets the field that `$geoNear` searches without `key`, or the reason why there is none.
+    pub fn with_default_near_key(mut self, key: Result<String, DocumentError>) -> Context {
+        self.default_near_key = Some(Arc::new(key));
+        self
+    }
+
+    pub(crate) fn default_near_key(&self) -> Result<&str, DocumentError> {
+        match self.default_near_key.as_deref() {
+            Some(key) => key.as_deref().map_err(Clone::clone),
+            None => Err(DocumentError::new(
+                ErrorKind::IndexNotFound,
+                "$geoNear requires a 2d or 2dsphere index, but none were found",
+            )),
+        }
+    }
+
+    pub(crate) fn with_near_source(mut self, source: NearSource) -> Context {
+        self.near_source = source;
+        self
+    }
+
+    /// The context behind a stage; `preserves` tells whether it leaves a path as it is.
+    pub(crate) fn with_near_behind(mut self, preserves: impl Fn(&str) -> bool) -> Context {
+        if matches!(&self.near_source, NearSource::Of(near) if !preserves(near.path().as_str())) {
+            self.near_source = NearSource::Changed;
+        }
+        self
+    }
+
+    /// The search that `{$meta: name}` refers to; `None` if it will never return a document.
+    pub(crate) fn near_for(&self, name: &str) -> Result<Option<Arc<Near>>, DocumentError> {
+        match &self.near_source {
+            NearSource::Of(near) => Ok(Some(Arc::clone(near))),
+            NearSource::Unavailable => Ok(None),
+            NearSource::None => {
+                let what = if name == "geoNearPoint" {
+                    "point"
+                } else {
+                    "distance"
+                };
+                let message =
+                    format!("query requires $geoNear {what} metadata, but it is not available");
+                Err(DocumentError::location(40218, message))
+            }
+            NearSource::Changed => Err(DocumentError::new(
+                ErrorKind::CommandNotSupported,
+                format!(
+                    "$meta: \"{name}\" is not supported after a stage that removes or changes \
+                     the location; use distanceField or includeLocs of $geoNear"
+                ),
+            )),
+        }
+    }
+}

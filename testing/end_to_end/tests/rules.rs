@@ -11,13 +11,17 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("platform", &["splitmix"]),
     ("write_ahead_log", &["platform"]),
     ("document", &[]),
-    ("query_language", &["document", "splitmix"]),
+    ("geometry", &["document"]),
+    ("query_language", &["document", "geometry", "splitmix"]),
     ("storage_engine", &["platform"]),
     (
         "state_machine",
-        &["document", "query_language", "storage_engine"],
+        &["document", "geometry", "query_language", "storage_engine"],
     ),
-    ("query", &["document", "query_language", "state_machine"]),
+    (
+        "query",
+        &["document", "geometry", "query_language", "state_machine"],
+    ),
     ("peer_transport", &["consensus", "platform", "tls"]),
     (
         "node",
@@ -182,6 +186,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "thiserror",
         ],
     ),
+    ("geometry", &["bson", "libm", "robust"]),
     (
         "query_language",
         &[
@@ -216,6 +221,7 @@ const DETERMINISTIC: &[&str] = &[
     "splitmix",
     "consensus",
     "document",
+    "geometry",
     "query_language",
     "state_machine",
     "query",

@@ -94,6 +94,10 @@ pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
             let mut prefix = index.fields[..*position].iter();
             prefix.any(|(path, _)| path.as_str() == bounds.path)
         }
+        IndexKind::Geo(geo) => geo
+            .positions()
+            .iter()
+            .all(|position| index.fields[*position].0.as_str() != bounds.path),
         _ => true,
     }
 }
@@ -132,7 +136,7 @@ pub(crate) fn repeats_documents(index: &IndexEntry) -> bool {
 /// Turns intervals of values into intervals of what the index holds.
 pub(crate) fn adapt(index: &IndexEntry, bounds: &mut [Vec<Interval>]) {
     match &index.kind {
-        IndexKind::Ordered | IndexKind::Wildcard(_) | IndexKind::Text(_) => {}
+        IndexKind::Ordered | IndexKind::Wildcard(_) | IndexKind::Text(_) | IndexKind::Geo(_) => {}
         IndexKind::Hashed { field } => bounds[*field] = hashes(&bounds[*field]),
         IndexKind::WildcardPrefix { .. } => {}
         IndexKind::WildcardPath { path, position } => {
@@ -165,11 +169,21 @@ pub(crate) fn is_hashed(index: &IndexEntry, position: usize) -> bool {
     index.kind == IndexKind::Hashed { field: position }
 }
 
+/// Whether a field holds hashes or cells, which tell neither its values nor their order.
+pub(crate) fn is_derived(index: &IndexEntry, position: usize) -> bool {
+    is_hashed(index, position) || is_cells(index, position)
+}
+
+/// Whether the cells of locations stand in this field.
+pub(crate) fn is_cells(index: &IndexEntry, position: usize) -> bool {
+    matches!(&index.kind, IndexKind::Geo(geo) if geo.positions().contains(&position))
+}
+
 /// The fields whose values the index holds: positions and paths.
 pub(crate) fn value_fields(index: &IndexEntry) -> impl Iterator<Item = (usize, &str)> {
     let fields = index.fields.iter().enumerate();
     let fields = fields.map(|(position, (path, _))| (position, path.as_str()));
-    fields.filter(|(position, _)| !is_hashed(index, *position))
+    fields.filter(|(position, _)| !is_derived(index, *position))
 }
 
 /// Whether the interval stays within one class of values, and not one that a wildcard index leaves

@@ -6,6 +6,7 @@ pub(crate) mod intersection;
 pub(crate) mod key_check;
 mod long_keys;
 pub(crate) mod measurements;
+mod nearest;
 mod range;
 pub(crate) mod row_transform;
 pub(crate) mod sorting;
@@ -29,6 +30,7 @@ use crate::row::Row;
 use entries::Entries;
 use intersection::Intersection;
 use measurements::Measurements;
+use nearest::Nearest;
 use range::RangeScan;
 use step::{ScanCounts, ScanStep};
 use union::Union;
@@ -61,6 +63,7 @@ enum Source {
     Documents(RangeScan),
     Measurements(Box<Measurements>),
     Entries(Box<Entries>),
+    Nearest(Box<Nearest>),
     Union(Union),
     Intersection(Box<Intersection>),
 }
@@ -94,7 +97,10 @@ impl Scan {
                 Source::Documents(documents_of(state, collection_id, direction))
             }
             Access::Series(scan) => Source::Measurements(Box::new(Measurements::new(scan))),
-            Access::Index(scan) => Source::Entries(Box::new(Entries::new(scan, sort_resources))),
+            Access::Index(scan) => match Nearest::new(&scan, resources) {
+                Some(nearest) => Source::Nearest(Box::new(nearest)),
+                None => Source::Entries(Box::new(Entries::new(scan, sort_resources))),
+            },
             Access::Union(scan) => Source::Union(Union::new(scan, sort, resources)),
             Access::Intersection(scan) => Source::Intersection(Box::new(Intersection::new(scan))),
         };
@@ -139,7 +145,10 @@ impl Scan {
         while count < limit {
             self.check()?;
             let more = match &mut self.source {
-                Source::Finished | Source::Union(_) | Source::Intersection(_) => false,
+                Source::Finished
+                | Source::Nearest(_)
+                | Source::Union(_)
+                | Source::Intersection(_) => false,
                 Source::Measurements(_) => unreachable!("a series scan never covers its filter"),
                 Source::Id(collection, id) => {
                     let found = self.state.get_key(&collection.lookup_key(id))?.is_some();
@@ -169,6 +178,7 @@ impl Scan {
     pub fn suspend(&mut self) -> usize {
         match &mut self.source {
             Source::Finished | Source::Id(..) => {}
+            Source::Nearest(nearest) => return nearest.suspend(),
             Source::Documents(documents) => documents.suspend(),
             Source::Intersection(intersection) => intersection.suspend(),
             Source::Entries(entries) => return entries.suspend(),
@@ -314,6 +324,10 @@ impl Scan {
                     ScanStep::Skipped => ScanStep::Skipped,
                     ScanStep::End => ScanStep::End,
                 }
+            }
+            Source::Nearest(nearest) => {
+                let step = nearest.step(state, &mut self.counts)?;
+                return Ok(step.map(RowContent::Document));
             }
             Source::Union(union) => {
                 // It counts documents when it fetches them, which may be long before their turn.

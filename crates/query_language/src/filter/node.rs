@@ -1,10 +1,13 @@
 //! What a filter is made of: a tree of conjunctions, disjunctions and negations over tests; a test
 //! is a path and a [`Predicate`] on one value.
 
-use bson::raw::{RawBsonRef, RawDocument};
+use std::sync::Arc;
+
+use bson::raw::{RawBsonRef, RawDocument, RawDocumentBuf};
 use bson::spec::ElementType;
 use document::path::{LeafArrays, Path};
 use document::{Collation, DocumentError, order, work};
+use geometry::{Region, Relation};
 
 use super::branches::Branches;
 use super::equality_set::EqualitySet;
@@ -12,6 +15,7 @@ use super::text_condition::TextCondition;
 use crate::expression::Expression;
 use crate::interruption;
 use crate::intervals::{self, IndexBounds, Interval};
+use crate::near::Near;
 
 /// What one conjunct of a filter says about one path.
 #[derive(Debug, Clone, PartialEq)]
@@ -25,6 +29,19 @@ pub struct PathBounds<'a> {
     pub exact: bool,
     /// Strings in the intervals are sort keys of the filter's collation.
     pub collated: bool,
+}
+
+/// A `$geoWithin` or `$geoIntersects` on one path. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct GeoCondition {
+    /// The dotted path.
+    pub path: String,
+    /// Which of the operators it is.
+    pub relation: Relation,
+    /// The prepared shape.
+    pub region: Arc<Region>,
+    /// The shape as it was written, such as `{$box: […]}`.
+    pub operand: Arc<RawDocumentBuf>,
 }
 
 /// A condition on one value.
@@ -82,7 +99,20 @@ pub trait Predicate: std::fmt::Debug + Send + Sync {
     fn types(&self) -> Option<&[ElementType]> {
         None
     }
+
+    /// The region, if this is `$geoWithin` or `$geoIntersects`.
+    fn geo_condition(&self) -> Option<&GeoCondition> {
+        None
+    }
+
+    /// What one member must satisfy, if this is `$elemMatch`.
+    fn member_condition(&self) -> Option<MemberCondition<'_>> {
+        None
+    }
 }
+
+/// The condition inside `$elemMatch`.
+pub struct MemberCondition<'a>(pub(super) &'a Node, pub(super) ValueForm);
 
 #[derive(Debug)]
 pub(super) enum Node {
@@ -104,6 +134,11 @@ pub(super) enum Node {
 /// A condition on a whole document that is no combination of the others.
 pub(super) trait Condition: std::fmt::Debug + Send + Sync {
     fn holds(&self, document: &RawDocument) -> bool;
+
+    /// The search, if this is `$near`.
+    fn near(&self) -> Option<&Arc<Near>> {
+        None
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

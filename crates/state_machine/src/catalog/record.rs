@@ -118,8 +118,15 @@ fn version_of(collection: &CollectionEntry) -> u8 {
 
 /// The oldest version whose programs keep `index` rightly.
 fn version_for(index: &IndexEntry) -> u8 {
+    if index
+        .partial
+        .as_ref()
+        .is_some_and(PartialFilter::is_geospatial)
+    {
+        return VERSION_OF_LAYOUTS;
+    }
     let is_unique_text = index.unique && matches!(index.kind, IndexKind::Text(_));
-    if index.shadow.is_some() || kind::is_compound_wildcard(&index.spec) {
+if index.shadow.is_some() || kind::is_compound_wildcard(&index.spec) || matches!(index.kind, IndexKind::Geo(_)) {
         VERSION_OF_LAYOUTS
     } else if has_mongo_stop_words(index) || (index.is_primary_key() && !index.is_id()) {
         VERSION_OF_LONG_KEYS

@@ -1,11 +1,12 @@
 """The families of cases. A family generates cases and observes their results on one server."""
 
-from families import aggregations, capped, changes, conversions, natural_order, reads, time_series, transactions, writes
+from families import aggregations, capped, changes, conversions, geo, natural_order, near, reads, time_series, transactions, writes
 
 FAMILIES = [
     capped.CAPPED,
-    *(reads.FILTERS, reads.PROJECTIONS, reads.SORTS, writes.UPDATES),
+    *(reads.FILTERS, reads.PROJECTIONS, reads.SORTS, writes.UPDATES, geo.GEO),
     *(aggregations.EXPRESSIONS, aggregations.PIPELINES, aggregations.JOINS, aggregations.WINDOWS),
+    near.NEAR,
     *(changes.EVENTS, changes.OPLOG, transactions.TRANSACTIONS),
     conversions.CONVERSIONS,
     natural_order.NATURAL_ORDER,

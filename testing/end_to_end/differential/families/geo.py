@@ -1,7 +1,7 @@
 """`$geoWithin` and `$geoIntersects` on all types of geometry, by scan and by index.
 
-The shapes of a case take their vertices from a few random positions, so they often share vertices and edges, and many are invalid. A
-vertex in the middle of an edge is left out: rounding decides its side.
+The shapes of a case take their vertices from a few random positions, so they often share vertices and edges, and many are
+invalid. A vertex in the middle of an edge is left out: rounding decides its side.
 """
 
 from collections.abc import Iterator
@@ -18,6 +18,9 @@ Position = list[float]
 
 # The poles, the antimeridian, a corner of S2's cube, and ordinary places.
 _CENTERS = [[0.0, 0.0], [180.0, 0.0], [180.0, -40.0], [30.0, 90.0], [-100.0, -90.0], [45.0, 35.26], [13.4, 52.5]]
+_SIMPLE = ["Point", "LineString", "Polygon", "MultiPoint", "MultiLineString", "MultiPolygon"]
+_KINDS = [*_SIMPLE, "LineString", "Polygon", "Polygon", "GeometryCollection"]
+# Never put this inside a GeometryCollection: it crashes MongoDB 8.0.
 _STRICT_WINDING = {"type": "name", "properties": {"name": "urn:x-mongodb:crs:strictwinding:EPSG:4326"}}
 _MALFORMED: list[Any] = [
     *(None, "x", [], [1], [1, "x"], [200, 0], {}, {"type": "Point"}, {"type": "Circle", "coordinates": [0, 0]}),
@@ -58,7 +61,8 @@ class _Scene:
     def geometry(self, kind: str) -> Document:
         if kind == "GeometryCollection":
             return {"type": kind, "geometries": [self.geometry(it) for it in ("Polygon", self.rng.choice(_SIMPLE))]}
-        part: Any = {"Point": self.position, "LineString": lambda: self.positions(2, 4), "Polygon": self.rings}[kind.removeprefix("Multi")]
+        parts: Document = {"Point": self.position, "LineString": lambda: self.positions(2, 4), "Polygon": self.rings}
+        part = parts[kind.removeprefix("Multi")]
         return {"type": kind, "coordinates": [part(), part()] if kind.startswith("Multi") else part()}
 
     def value(self) -> Any:
@@ -73,7 +77,8 @@ class _Scene:
     def condition(self) -> Document:
         rng, choice = self.rng, self.rng.random()
         if choice < 0.15:
-            flat = [{"$box": self.positions(2, 2)}, {"$polygon": self.positions(3, 5)}, {"$center": [self.position(), self.spread / 2]}]
+            disk = [self.position(), self.spread / 2]
+            flat: list[Document] = [{"$box": self.positions(2, 2)}, {"$polygon": self.positions(3, 5)}, {"$center": disk}]
             return {"$geoWithin": rng.choice(flat)}
         if choice < 0.25:
             return {"$geoWithin": {"$centerSphere": [self.position(), self.spread * rng.choice([0, 0.005, 0.02, 0.035])]}}
@@ -86,18 +91,17 @@ class _Scene:
         return {operator: {"$geometry": self.geometry(rng.choice(kinds))}}
 
 
-_SIMPLE = ["Point", "LineString", "Polygon", "MultiPoint", "MultiLineString", "MultiPolygon"]
-_KINDS = [*_SIMPLE, "LineString", "Polygon", "Polygon", "GeometryCollection"]
-
-
 def _generate(rng: Random) -> Iterator[Case]:
     scene = _Scene(rng)
     documents = [{"_id": number, "p": scene.value()} for number in range(40)]
-    for _ in range(12):
+    pairs = [{"_id": number, "p": rng.choice([scene.position(), scene.positions(1, 3)])} for number in range(10)]
+    for _ in range(6):
         condition = scene.condition()
         wrapped = rng.choice([{"$not": condition}, {"$elemMatch": condition}]) if chance(rng, 0.1) else condition
-        for index_set in (indexes.NONE,):
-            yield Case(documents, index_set, {"filter": {"p": wrapped}})
+        yield Case(documents, indexes.NONE, {"filter": {"p": wrapped}})
+        # Each index also rejects the documents whose location it cannot hold.
+        yield Case(documents, "sphere", {"filter": {"p": wrapped}})
+        yield Case(pairs, "plane", {"filter": {"p": wrapped}})
 
 
 def _observe(server: Server, case: Case) -> list[Any]:

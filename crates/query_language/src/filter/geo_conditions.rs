@@ -3,22 +3,6 @@
 use document::path::array_position;
 
 use super::node::{GeoCondition, MemberCondition, Node, ValueForm};
-use super::{Disjunct, Filter};
-
-impl Filter {
-    /// The `$geoWithin` and `$geoIntersects` conjuncts, including those inside `$elemMatch`. Every
-    /// match has a geometry at each one's path that satisfies it.
-    pub fn geo_conditions(&self) -> Vec<GeoCondition> {
-        conditions_of(self.conjuncts())
-    }
-}
-
-impl Disjunct<'_> {
-    /// As [`Filter::geo_conditions`].
-    pub fn geo_conditions(&self) -> Vec<GeoCondition> {
-        conditions_of(self.own.iter().copied().chain(self.geo.iter().copied()))
-    }
-}
 
 pub(super) fn conditions_of<'n>(
     conjuncts: impl IntoIterator<Item = &'n Node>,
@@ -61,6 +45,7 @@ mod tests {
 
     use super::*;
     use crate::Context;
+    use crate::filter::Filter;
 
     fn within(side: i32) -> RawDocumentBuf {
         let ring = bson::rawbson!([[0, 0], [side, 1], [1, side], [0, 0]]);

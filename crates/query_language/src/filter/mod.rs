@@ -79,6 +79,11 @@ impl<'a> Disjunct<'a> {
         nodes.filter_map(|node| node.bounds()).collect()
     }
 
+    /// As [`Filter::geo_conditions`].
+    pub fn geo_conditions(&self) -> Vec<GeoCondition> {
+        geo_conditions::conditions_of(self.own.iter().chain(self.geo.iter()).copied())
+    }
+
     fn nodes(&self) -> impl Iterator<Item = &'a Node> {
         self.own.iter().chain(self.others.iter()).copied()
     }
@@ -143,6 +148,29 @@ impl Filter {
     pub fn conjunct_bounds(&self) -> Vec<PathBounds<'_>> {
         let conjuncts = self.conjuncts();
         conjuncts.into_iter().filter_map(Node::bounds).collect()
+    }
+
+    /// The `$geoWithin` and `$geoIntersects` conjuncts, including those inside `$elemMatch`. Every
+    /// match has a geometry at each one's path that satisfies it.
+    pub fn geo_conditions(&self) -> Vec<GeoCondition> {
+        geo_conditions::conditions_of(self.conjuncts())
+    }
+
+    /// Its `$near` or `$nearSphere`.
+    pub fn near(&self) -> Option<&Arc<Near>> {
+        self.near.as_ref()
+    }
+
+    /// Rejects `$near` where no planner orders the documents.
+    pub fn check_no_near(&self) -> Result<(), DocumentError> {
+        if self.near.is_none() {
+            return Ok(());
+        }
+        Err(DocumentError::location(
+            5_626_500,
+            "$geoNear, $near, and $nearSphere are not allowed in this context, because they sort; \
+             use $geoWithin, or $geoNear as the first stage",
+        ))
     }
 
     /// If one of the conditions is a disjunction: the whole filter as one conjunction for each of

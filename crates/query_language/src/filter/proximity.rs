@@ -8,7 +8,6 @@ use std::sync::Arc;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::{DocumentError, Edition};
 
-use super::Filter;
 use super::node::{Condition, Node};
 use super::place::{Level, Place};
 use crate::near::{self, Near};
@@ -65,24 +64,5 @@ fn collect<'n>(node: &'n Node, is_top_level: bool, found: &mut Vec<(&'n Arc<Near
         }
         Node::Not(node) => collect(node, false, found),
         _ => {}
-    }
-}
-
-impl Filter {
-    /// Its `$near` or `$nearSphere`.
-    pub fn near(&self) -> Option<&Arc<Near>> {
-        self.near.as_ref()
-    }
-
-    /// Rejects `$near` where no planner orders the documents.
-    pub fn check_no_near(&self) -> Result<(), DocumentError> {
-        if self.near.is_none() {
-            return Ok(());
-        }
-        Err(DocumentError::location(
-            5_626_500,
-            "$geoNear, $near, and $nearSphere are not allowed in this context, because they sort; \
-             use $geoWithin, or $geoNear as the first stage",
-        ))
     }
 }

@@ -161,8 +161,8 @@ fn access_stage(
             };
             let mut stage = filtered(doc! { "stage": name });
             stage.insert("direction", direction_name(scan.direction));
-stage
-}
+            stage
+        }
         Access::Index(scan) if scan.near.is_some() => {
             let mut stage = doc! {
                 "stage": near_search::stage(&scan.index),

@@ -126,7 +126,10 @@ fn version_for(index: &IndexEntry) -> u8 {
         return VERSION_OF_LAYOUTS;
     }
     let is_unique_text = index.unique && matches!(index.kind, IndexKind::Text(_));
-if index.shadow.is_some() || kind::is_compound_wildcard(&index.spec) || matches!(index.kind, IndexKind::Geo(_)) {
+    if index.shadow.is_some()
+        || kind::is_compound_wildcard(&index.spec)
+        || matches!(index.kind, IndexKind::Geo(_))
+    {
         VERSION_OF_LAYOUTS
     } else if has_mongo_stop_words(index) || (index.is_primary_key() && !index.is_id()) {
         VERSION_OF_LONG_KEYS

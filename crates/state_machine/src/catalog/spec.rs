@@ -39,7 +39,10 @@ pub(crate) fn format_of(spec: &RawDocument) -> u8 {
         return 6;
     }
     let mut names = spec.iter().flatten().map(|(name, _)| name);
-    if geo::kind_in(spec).is_some() || kind::is_compound_wildcard(spec) || matches!(spec.get(shadow::PREPARE), Ok(Some(_))) {
+    if geo::kind_in(spec).is_some()
+        || kind::is_compound_wildcard(spec)
+        || matches!(spec.get(shadow::PREPARE), Ok(Some(_)))
+    {
         6
     } else if kind::is_of_format_3(spec) {
         3

@@ -3,12 +3,13 @@
 //! The search is a `$near` filter that the planner takes over; the rest of the stage only adds the
 //! output fields.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::number::Numeric;
-use document::path::{Path, split_first};
+use document::path::Path;
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
@@ -168,7 +169,7 @@ fn check_depth(path: &str, (names_max, code): (usize, i32)) -> Result<(), Docume
     Ok(())
 }
 
-/// An expression that may use variables, but no document; `code` is the error if it does.
+/// An expression that may use `let` constants, but no document; `code` is the error if it does.
 fn parse_constant(
     name: &str,
     value: RawBsonRef<'_>,
@@ -176,23 +177,12 @@ fn parse_constant(
     context: &Context,
 ) -> Result<Expression, DocumentError> {
     let expression = Expression::parse(value, context)?;
-    if names_field(value) {
+    let mut fields = BTreeSet::new();
+    if !expression.add_needs(&mut fields) || !fields.is_empty() {
         let message = format!("$geoNear requires a constant {name} argument");
         return Err(DocumentError::location(code, message));
     }
     Ok(expression)
-}
-
-/// Whether an expression has a field path. Recursion is bounded by the nesting of requests.
-fn names_field(value: RawBsonRef<'_>) -> bool {
-    match value.as_str().map(|text| split_first(text).0) {
-        Some("$$ROOT" | "$$CURRENT") => true,
-        Some(first) => first.starts_with('$') && !first.starts_with("$$"),
-        None => raw::as_container(value)
-            .into_iter()
-            .flat_map(raw::elements)
-            .any(|member| member.name != "$literal" && names_field(member.value())),
-    }
 }
 
 /// `{$near: point, $minDistance: …, $maxDistance: …}`.

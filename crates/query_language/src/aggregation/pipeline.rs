@@ -8,7 +8,7 @@ use document::{DocumentError, Edition, raw};
 
 use super::borrowed::BorrowedDocuments;
 use super::pushed::{self, PushedPipeline, Run};
-use super::stage::{Stage, rows_wanted, stoppable};
+use super::stage::{Stage, geo_near_not_first, rows_wanted, stoppable};
 use super::stages;
 use crate::context::{Context, DocumentStream, NearSource, TextScores};
 
@@ -59,7 +59,7 @@ impl Pipeline {
                 ));
             }
             if stage.is_geo_near() && !parsed.iter().all(|it: &Arc<Stage>| it.matches_all()) {
-                return Err(stages::geo_near::not_first());
+                return Err(geo_near_not_first());
             }
             parsed.push(Arc::new(stage));
             if levels > NESTING_UNMEASURED_MAX && context.edition() >= Edition::Second {

@@ -85,6 +85,14 @@ pub(super) fn text_not_first() -> DocumentError {
     )
 }
 
+/// MongoDB's error for `$geoNear` on anything but the documents of a collection.
+pub(super) fn geo_near_not_first() -> DocumentError {
+    DocumentError::location(
+        40603,
+        "$geoNear is only valid as the first stage in a pipeline",
+    )
+}
+
 /// Any other stage.
 pub(super) trait RunStage: Debug + Send + Sync {
     /// The stage's output over `input`.

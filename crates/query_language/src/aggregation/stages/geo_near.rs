@@ -15,7 +15,7 @@ use document::{DocumentError, display};
 
 use crate::aggregation::nested_field::with_field;
 use crate::aggregation::pushdown::conjunction;
-use crate::aggregation::stage::{RunStage, Stage, map};
+use crate::aggregation::stage::{RunStage, Stage, geo_near_not_first, map};
 use crate::context::{Context, DocumentStream, NearSource};
 use crate::expression::{Expression, Value};
 use crate::field_path::check_path;
@@ -115,14 +115,6 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     };
     let search = search();
     Ok(Stage::Other(Box::new(GeoNear { search, output })))
-}
-
-/// MongoDB's error for `$geoNear` on anything but the documents of a collection.
-pub(in crate::aggregation) fn not_first() -> DocumentError {
-    DocumentError::location(
-        40603,
-        "$geoNear is only valid as the first stage in a pipeline",
-    )
 }
 
 fn check_names(options: &RawDocument) -> Result<(), DocumentError> {
@@ -255,7 +247,7 @@ impl Output {
 
 impl RunStage for GeoNear {
     fn run(&self, _input: DocumentStream) -> DocumentStream {
-        Box::new(std::iter::once(Err(not_first())))
+        Box::new(std::iter::once(Err(geo_near_not_first())))
     }
 
     fn near_source(&self) -> Option<NearSource> {

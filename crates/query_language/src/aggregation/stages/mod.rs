@@ -9,7 +9,7 @@ mod documents;
 mod facet;
 mod fill;
 mod foreign;
-pub(super) mod geo_near;
+mod geo_near;
 mod granularity;
 mod graph_lookup;
 mod group;

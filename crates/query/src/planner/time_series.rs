@@ -28,6 +28,9 @@ pub(crate) fn choose(
 ) -> Result<Plan, QueryError> {
     let conjunction = Conjunction::of_filter(wanted.filter, wanted.collation);
     let mut scan = SeriesScan::new(collection.id, series, &conjunction);
+    if wanted.filter.near().is_some() {
+        return plan_near(state, collection, scan, wanted, needs_keys);
+    }
     let mut indexes = collection.indexes.iter();
     if !indexes.any(|index| index.is_series_order() && is_hinted(index, wanted.hint)) {
         let plan = super::choose(state, collection, wanted)?;
@@ -52,13 +55,41 @@ pub(crate) fn choose(
     {
         (scan.spans, scan.direction, must_sort) = (vec![span_of(&only)], direction, false);
     }
-    Ok(Plan {
+    Ok(plan_of(scan, must_sort))
+}
+
+fn plan_of(scan: SeriesScan, must_sort: bool) -> Plan {
+    Plan {
         access: Access::Series(scan),
         must_sort,
         covers_filter: false,
         covering: None,
         rejected: Vec::new(),
-    })
+    }
+}
+
+/// As in MongoDB, a read by distance needs no index here: without one, all matches are sorted.
+fn plan_near(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    scan: SeriesScan,
+    wanted: &Requirements<'_>,
+    needs_keys: bool,
+) -> Result<Plan, QueryError> {
+    let plan = match super::choose(state, collection, wanted) {
+        Err(QueryError::Command(CommandError::Document(error)))
+            if error.kind == ErrorKind::NoQueryExecutionPlans && wanted.hint.is_none() =>
+        {
+            plan_of(scan, true)
+        }
+        plan => plan?,
+    };
+    // The rows of a write hold only keys, which cannot be sorted by distance.
+    if needs_keys && plan.must_sort {
+        let message = "a write to a time series can use $near only through an index that begins with the location";
+        return Err(DocumentError::location(5_626_500, message).into());
+    }
+    Ok(plan)
 }
 
 /// Fails a read of MongoDB's buckets of a time series, which `mongodump` would take for empty.

@@ -326,8 +326,12 @@ impl Scan {
                 }
             }
             Source::Nearest(nearest) => {
-                let step = nearest.step(state, &mut self.counts)?;
-                return Ok(step.map(RowContent::Document));
+                return Ok(nearest.step(state, &mut self.counts)?.map(|fetched| {
+                    if let Some(key) = &mut self.measurement_key {
+                        *key = fetched.id;
+                    }
+                    RowContent::Document(fetched.document)
+                }));
             }
             Source::Union(union) => {
                 // It counts documents when it fetches them, which may be long before their turn.

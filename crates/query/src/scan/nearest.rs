@@ -19,7 +19,7 @@ use state_machine::catalog::IndexEntry;
 use state_machine::catalog::geo::{CELL_KEY_BYTES, decode_cell, encode_cell};
 use state_machine::{ReadableState, Slice, keyspace};
 
-use super::entries::id_set_bytes;
+use super::entries::{FetchedDocument, id_set_bytes};
 use super::step::{ScanCounts, ScanStep};
 use crate::planner::geo_bounds;
 use crate::planner::plan::{IndexScan, NearScan};
@@ -94,7 +94,7 @@ impl Nearest {
         &mut self,
         state: &dyn ReadableState,
         counts: &mut ScanCounts,
-    ) -> Result<ScanStep<Slice>, QueryError> {
+    ) -> Result<ScanStep<FetchedDocument>, QueryError> {
         self.check_memory()?;
         let Some(Reverse((distance, item))) = self.queue.pop() else {
             return Ok(ScanStep::End);
@@ -110,7 +110,9 @@ impl Nearest {
                 None
             }
             Item::Entry(id) => self.measure(state, id, counts)?,
-            Item::Document(id) => self.fetch(state, &id)?,
+            Item::Document(id) => self
+                .fetch(state, &id)?
+                .map(|document| FetchedDocument { id, document }),
         };
         Ok(document.map_or(ScanStep::Skipped, ScanStep::Item))
     }
@@ -227,7 +229,7 @@ impl Nearest {
         state: &dyn ReadableState,
         id: Vec<u8>,
         counts: &mut ScanCounts,
-    ) -> Result<Option<Slice>, QueryError> {
+    ) -> Result<Option<FetchedDocument>, QueryError> {
         if self
             .seen
             .as_mut()
@@ -250,7 +252,10 @@ impl Nearest {
             .peek()
             .map(|Reverse((bits, _))| f64::from_bits(*bits));
         if head.is_none_or(|head| distance < head) {
-            return Ok(Some(stored));
+            return Ok(Some(FetchedDocument {
+                id,
+                document: stored,
+            }));
         }
         // Keeping the document would pin the block that it lies in.
         self.push(distance, Item::Document(id));

@@ -79,6 +79,11 @@ pub(crate) fn checked<T>(
     FAILURE.replace(outer).map_or(outcome, Err)
 }
 
+/// Fails the enclosing [`checked`].
+pub(crate) fn give_up(error: DocumentError) {
+    FAILURE.set(Some(error));
+}
+
 fn invalid(why: String) -> DocumentError {
     DocumentError::location(51091, format!("Regular expression is invalid: {why}"))
 }
@@ -243,7 +248,7 @@ impl Pattern {
                 // Update operators and validators drop the errors of their filters, but cannot
                 // drop that of the meter.
                 work::charge_steps(u32::MAX as usize).ok();
-                FAILURE.set(Some(error));
+                give_up(error);
                 false
             },
             |found| found.is_some(),

@@ -216,6 +216,12 @@ fn change_index(
                 change.name, collection.namespace
             ),
         })?;
+    if collection.time_series().is_some()
+        && (change.unique.is_some() || change.prepare_unique.is_some())
+    {
+        let message = "Unique indexes are not supported on time-series collections".to_owned();
+        return Err(CommandError::InvalidOptions { message }.into());
+    }
     let before = IndexBefore {
         hidden: index.hidden,
         unique: index.unique,

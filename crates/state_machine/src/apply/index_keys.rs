@@ -269,16 +269,17 @@ fn generate(
         .then_some(&budget);
     let generate = || index.keys_within(document, edition, bytes_max, long_keys);
     let keys = if matches!(index.kind, IndexKind::Geo(_)) {
-        // Validation limits its own work. Charging it ends the entry sooner, and fails no document.
-        let unlimited = work::Limits {
-            steps: u64::MAX,
-            bytes: usize::MAX,
-        };
-        let (keys, steps) = work::metered(unlimited, generate);
+        // One limit for all shapes of the document: twice what validating one of them may take.
+        let mut limits = work::Limits::for_input(document.as_bytes().len());
+        limits.steps *= 2;
+        let (keys, steps) = work::metered(limits, generate);
         overlay
             .budget
             .charge_input(usize::try_from(steps).unwrap_or(usize::MAX));
-        keys?
+        keys.map_err(|_| {
+            let message = "Can't extract geo keys: the document's shapes exceed the work limit; simplify them";
+            DocumentError::location(16755, message)
+        })?
     } else {
         generate()
     };

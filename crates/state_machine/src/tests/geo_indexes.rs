@@ -68,3 +68,21 @@ fn an_invalid_location_fails_with_a_short_message() {
         host.check();
     }
 }
+
+#[test]
+fn all_shapes_of_a_document_share_one_work_limit() {
+    // Every edge of this star passes close to its center.
+    let vertex = |n: i32| {
+        let angle = f64::from(n % 2_000) * std::f64::consts::TAU / 2_000.0;
+        let radius = if n % 2 == 0 { 1.0 } else { 1e-4 };
+        bson!([radius * angle.cos(), radius * angle.sin()])
+    };
+    let ring: Vec<Bson> = (0..=2_000).map(vertex).collect();
+    let star = bson!({ "p": { "type": "Polygon", "coordinates": [ring] } });
+    let mut host = Host::new();
+    host.apply(&create_index(doc! { "a.p": "2dsphere" }, "p", doc! {}));
+    let one = host.one(insert(doc! { "_id": 1, "a": [&star] }));
+    assert_eq!(one, StatementResult::Inserted);
+    let many = host.one(insert(doc! { "_id": 2, "a": vec![star; 60] }));
+    assert_eq!(failure(many).map(|(code, _)| code), Some(16755));
+}

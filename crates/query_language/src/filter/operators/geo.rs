@@ -4,11 +4,13 @@
 use std::sync::Arc;
 
 use bson::raw::RawBsonRef;
+use document::work::{self, Limits};
 use document::{DocumentError, Edition, ErrorKind, display, raw};
 use geometry::{Geometry, Region, Relation};
 
 use crate::filter::node::{GeoCondition, Node, Predicate};
 use crate::filter::place::Operand;
+use crate::{interruption, pattern};
 
 #[derive(Debug)]
 struct GeoTest(GeoCondition);
@@ -77,10 +79,36 @@ impl Predicate for GeoTest {
         value
             .filter(|value| raw::as_container(*value).is_some())
             .and_then(|value| Geometry::parse_stored(value).ok())
-            .is_some_and(|geometry| condition.region.matches(condition.relation, &geometry))
+            .is_some_and(|geometry| {
+                interruptibly(|| condition.region.matches(condition.relation, &geometry))
+            })
     }
 
     fn geo_condition(&self) -> Option<&GeoCondition> {
         Some(&self.0)
+    }
+}
+
+/// Comparing two shapes can take the product of their sizes, and only the meter can stop it. So a
+/// read repeats the test with twice the allowance until it finishes or the client has given up.
+fn interruptibly(test: impl Fn() -> bool) -> bool {
+    if work::is_metered() {
+        return test();
+    }
+    let mut limits = Limits {
+        steps: work::BASE_STEPS,
+        bytes: usize::MAX,
+    };
+    loop {
+        let (outcome, steps) = work::metered(limits, &test);
+        if let Err(interrupted) = interruption::count(usize::try_from(steps).unwrap_or(usize::MAX))
+        {
+            pattern::give_up(interrupted);
+            return false;
+        }
+        match outcome {
+            Ok(matches) => return matches,
+            Err(_) => limits.steps *= 2,
+        }
     }
 }

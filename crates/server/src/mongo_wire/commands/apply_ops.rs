@@ -242,6 +242,12 @@ async fn apply(
         // It was another collection's.
         return Ok(Some(false));
     }
+    if collection.time_series().is_some() {
+        let message = format!(
+            "applyOps cannot write to the time series {namespace}, whose _ids are not unique"
+        );
+        return Err(Failure::new(Code::CommandNotSupportedOnView, message));
+    }
     drop(snapshot);
     let applied = match operation.kind {
         "i" => insert(invocation, &operation).await,

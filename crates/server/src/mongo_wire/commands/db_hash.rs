@@ -92,7 +92,10 @@ fn write_hashes(
 
 fn hash_documents(snapshot: &Snapshot, collection: &CollectionEntry) -> Result<String, Failure> {
     let mut find = FindRequest::new(collection.namespace.clone(), rawdoc! {});
-    find.sort = Some(rawdoc! { "_id": 1 });
+    // A time series has no index on `_id`, which is not unique there either.
+    if collection.time_series().is_none() {
+        find.sort = Some(rawdoc! { "_id": 1 });
+    }
     let mut digest = Md5::new();
     for row in query::find(snapshot, find)? {
         digest.update(row?.as_bytes());

@@ -59,7 +59,7 @@ impl TimeSeries {
         collation: Option<&Collation>,
     ) -> Result<(), CommandError> {
         let rejected = |message: &str| Err(invalid(message).into());
-        if index.unique {
+        if index.unique || index.prepare_unique {
             return rejected("Unique indexes are not supported on time-series collections");
         }
         for field in raw::elements(&index.key) {

@@ -94,6 +94,17 @@ async fn dumps_come_back_as_they_were_and_damaged_ones_change_nothing() {
         .cstore_refuses(&["dump", "--db", "shop", "--out", text(&folder)])
         .await;
     assert!(refusal.contains("already exists"), "{refusal}");
+    // A cursor that a dump leaves open would keep old versions forever.
+    let status = client
+        .database("admin")
+        .run_command(doc! { "serverStatus": 1 })
+        .await;
+    let open = ["metrics", "cursor", "open"]
+        .iter()
+        .fold(status.expect("reported"), |parent, name| {
+            parent.get_document(name).expect("reported").clone()
+        });
+    assert_eq!(open.get_i64("total").ok(), Some(0));
 
     let move_it = ["--nsFrom", "shop.*", "--nsTo", "copy.*", "--drop"];
     for from in [&folder, &archive] {

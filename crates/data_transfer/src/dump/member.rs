@@ -13,10 +13,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member that has no batch by then is lost.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A connection to it.
-pub(super) struct Member(Connection);
+/// A connection to it, which closes its open cursors when it is dropped: they have no timeout, and
+/// each keeps the member from reclaiming old versions.
+pub(super) struct Member {
+    connection: Connection,
+    open_cursors: Vec<Cursor>,
+}
 
 /// An open cursor, or one that was read to its end.
+#[derive(Clone)]
 pub(super) struct Cursor {
     id: i64,
     database: String,
@@ -53,6 +58,17 @@ impl Batch {
     }
 }
 
+impl Drop for Member {
+    fn drop(&mut self) {
+        for cursor in std::mem::take(&mut self.open_cursors) {
+            let command = rawdoc! { "killCursors": cursor.collection, "cursors": [cursor.id] };
+            if self.run(&cursor.database, command).is_err() {
+                return;
+            }
+        }
+    }
+}
+
 impl Member {
     /// The address of the member to read from.
     pub fn choose(access: &Access, preference: ReadPreference) -> Result<String, TransferError> {
@@ -73,11 +89,10 @@ impl Member {
     }
 
     pub fn enter(access: &Access, address: &str) -> Result<Member, TransferError> {
-        Ok(Member(access.enter(
-            address,
-            CONNECT_TIMEOUT,
-            REPLY_TIMEOUT,
-        )?))
+        Ok(Member {
+            connection: access.enter(address, CONNECT_TIMEOUT, REPLY_TIMEOUT)?,
+            open_cursors: Vec::new(),
+        })
     }
 
     pub fn run(
@@ -89,7 +104,7 @@ impl Member {
             cstr!("$readPreference"),
             rawdoc! { "mode": "secondaryPreferred" },
         );
-        Ok(self.0.run(database, command)?)
+        Ok(self.connection.run(database, command)?)
     }
 
     /// Runs a command that opens a cursor.
@@ -99,7 +114,7 @@ impl Member {
         command: RawDocumentBuf,
     ) -> Result<(Cursor, Batch), TransferError> {
         let reply = self.run(database, command)?;
-        let missing = |_| TransferError::Reply(self.0.address().to_owned(), "cursor");
+        let missing = |_| TransferError::Reply(self.connection.address().to_owned(), "cursor");
         let cursor = reply.get_document("cursor").map_err(missing)?;
         let namespace = cursor.get_str("ns").map_err(missing)?;
         let collection = namespace
@@ -110,6 +125,9 @@ impl Member {
             database: database.to_owned(),
             collection: collection.to_owned(),
         };
+        if opened.id != 0 {
+            self.open_cursors.push(opened.clone());
+        }
         let field = "firstBatch";
         Ok((opened, Batch { reply, field }))
     }
@@ -122,10 +140,13 @@ impl Member {
         let command = rawdoc! { "getMore": cursor.id, "collection": &*cursor.collection };
         let reply = self.run(&cursor.database, command)?;
         let described = reply.get_document("cursor");
-        cursor.id = described
+        let id = described
             .ok()
-            .and_then(|described| integer(described, "id"))
-            .unwrap_or(0);
+            .and_then(|described| integer(described, "id"));
+        if id.unwrap_or(0) == 0 {
+            self.open_cursors.retain(|open| open.id != cursor.id);
+            cursor.id = 0;
+        }
         let field = "nextBatch";
         Ok(Some(Batch { reply, field }))
     }

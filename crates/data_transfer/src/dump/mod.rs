@@ -19,7 +19,7 @@ use crate::dump_format::{OF_DATABASE, ROLES, USERS, VERSION};
 use crate::progress::TransferProgress;
 use crate::{Connect, TransferError};
 use catalog::{Collection, Source};
-use member::{Cursor, Member};
+use member::Member;
 pub use options::DumpOptions;
 use output::{Origin, Output};
 
@@ -30,8 +30,6 @@ const ATTEMPTS_MAX: usize = 20;
 struct Moment {
     /// None where nothing was ever written.
     time: Option<Timestamp>,
-    /// Keeps it readable.
-    _anchor: Option<Cursor>,
 }
 
 /// The result of a dump.
@@ -113,13 +111,10 @@ fn as_of_one_moment(
     ))
 }
 
-/// Holds the state as of now.
+/// Keeps the current state readable until `member` is dropped.
 fn hold(member: &mut Member, collections: &[Collection]) -> Result<Moment, TransferError> {
     let Some(source) = collections.iter().find_map(|it| it.source.as_ref()) else {
-        return Ok(Moment {
-            time: None,
-            _anchor: None,
-        });
+        return Ok(Moment { time: None });
     };
     let command = rawdoc! {
         "find": &*source.collection,
@@ -127,10 +122,9 @@ fn hold(member: &mut Member, collections: &[Collection]) -> Result<Moment, Trans
         "noCursorTimeout": true,
         "readConcern": { "level": "snapshot" },
     };
-    let (cursor, first) = member.open(&source.database, command)?;
+    let (_, first) = member.open(&source.database, command)?;
     Ok(Moment {
         time: first.at_cluster_time(),
-        _anchor: Some(cursor),
     })
 }
 

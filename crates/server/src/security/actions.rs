@@ -202,6 +202,21 @@ impl Actions {
         Ok(actions)
     }
 
+    /// The set to store in a role of a cluster at `feature_level`. An older member fails every
+    /// command of a user whose role names an action that it does not know.
+    pub(crate) fn for_feature_level(self, feature_level: u32) -> Result<Actions, Failure> {
+        const NEEDED: u32 = 7;
+        let older = self.without(action_set!("querySettings", "setClusterParameter"));
+        if feature_level >= NEEDED {
+            Ok(self)
+        } else if self == older || self == Actions::ALL {
+            Ok(older)
+        } else {
+            let (needed, present) = (NEEDED, feature_level);
+            Err(database::ErrorKind::FeatureLevel { needed, present }.into())
+        }
+    }
+
     pub(crate) const fn and(self, other: Actions) -> Actions {
         let mut words = self.0;
         let mut at = 0;
@@ -251,6 +266,17 @@ impl Actions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn older_members_see_no_action_that_they_do_not_know() {
+        let new = Actions::of(&["find", "setClusterParameter"]);
+        assert_eq!(new.for_feature_level(7).ok(), Some(new));
+        assert!(new.for_feature_level(6).is_err());
+        let any = Actions::ALL
+            .for_feature_level(6)
+            .expect("anyAction is older");
+        assert!(any.hold(action_set!("find")) && !any.hold(action_set!("querySettings")));
+    }
 
     #[test]
     fn sets_hold_what_was_put_in() {

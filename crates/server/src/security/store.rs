@@ -17,6 +17,10 @@ pub(crate) struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
+    pub(crate) fn feature_level(&self) -> u32 {
+        self.context.database.node.status().feature_level
+    }
+
     pub(crate) async fn begin(
         security: &'a Security,
         context: &'a OperationContext<'a>,

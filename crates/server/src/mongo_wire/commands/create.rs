@@ -77,6 +77,10 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     };
     Ok(Prepared::new(need, async move {
         if member_collections::is_profile(&namespace.collection) {
+            if request.field("timeseries")?.is_some() {
+                let message = "system.profile cannot be a time series";
+                return Err(Failure::new(Code::IllegalOperation, message));
+            }
             let size = request.count("size")?.filter(|size| *size > 0);
             invocation
                 .server

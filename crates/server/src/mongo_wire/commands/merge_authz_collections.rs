@@ -69,7 +69,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         for (name, record) in &new_roles {
             if replaces || !old_roles.contains(name) {
                 change
-                    .put(ROLES, &name.id(), roles::document(name, record)?)
+                    .put(ROLES, &name.id(), roles::document(&change, name, record)?)
                     .await?;
             }
         }

@@ -189,18 +189,28 @@ fn check(snapshot: &Snapshot, name: &RoleName, record: &RoleRecord) -> Result<()
 async fn put(change: &Change<'_>, name: &RoleName, record: &RoleRecord) -> Result<Answer, Failure> {
     check(&change.snapshot, name, record)?;
     change
-        .put(ROLES, &name.id(), document(name, record)?)
+        .put(ROLES, &name.id(), document(change, name, record)?)
         .await?;
     Ok(DocumentWriter::new().into())
 }
 
 /// The document that is kept of a role.
-pub(super) fn document(name: &RoleName, record: &RoleRecord) -> Result<RawDocumentBuf, Failure> {
+pub(super) fn document(
+    change: &Change<'_>,
+    name: &RoleName,
+    record: &RoleRecord,
+) -> Result<RawDocumentBuf, Failure> {
+    let mut privileges = record.privileges.clone();
+    for privilege in &mut privileges {
+        privilege.actions = privilege
+            .actions
+            .for_feature_level(change.feature_level())?;
+    }
     let mut fields = DocumentWriter::new();
     fields.string("_id", &name.id());
     fields.string("role", &name.role);
     fields.string("db", &name.database);
-    write_privileges(&mut fields, "privileges", &record.privileges);
+    write_privileges(&mut fields, "privileges", &privileges);
     write_names(&mut fields, "roles", &record.roles);
     Ok(fields.finish())
 }

@@ -80,7 +80,11 @@ async fn null_and_undefined_are_as_if_absent() {
         for field in listed {
             let mut without = request.clone();
             without.remove(field);
-            let expected = code(&mut client, &without).await;
+            let expected = match (command.name, field) {
+                // MongoDB takes a number or "off" here, and nothing else.
+                ("collMod", "expireAfterSeconds") => 14,
+                _ => code(&mut client, &without).await,
+            };
             for nothing in [Bson::Null, Bson::Undefined] {
                 let mut with = without.clone();
                 with.insert(field, nothing.clone());

@@ -367,6 +367,14 @@ impl Core {
             return;
         }
         match self.transactions.end(transaction) {
+            // It has written no document, so only the command shows what changes: for example the
+            // rename that ends a collection lock.
+            Some(ended)
+                if !ended.is_overtaken && ended.documents.is_empty() && ended.places.is_empty() =>
+            {
+                let written = WriteSet::of_encoded(&payload);
+                self.admit_write(payload, written, done);
+            }
             Some(ended) if !ended.is_overtaken => {
                 let id = self.wait_for_round(payload, done);
                 if self.transactions.are_open() {

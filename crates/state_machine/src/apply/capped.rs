@@ -1,8 +1,8 @@
 //! Eviction from capped collections, in the entry that inserts.
 //!
-//! An insert always evicts enough to make room for itself, so a collection within its limits stays
-//! within them. An excess from `collMod` or from updates is evicted as far as the entry's budget
-//! allows, and the next inserts continue.
+//! An insert evicts as far as the entry's budget allows, and beyond that in proportion to its own
+//! size. That leaves an excess only after `collMod`, growing updates, or a large document that
+//! displaces very many small ones. The next inserts continue to evict it.
 
 use std::ops::Bound;
 
@@ -81,7 +81,7 @@ pub(super) fn evict(
             removed => removed?,
         }
         overlay.budget.charge_documents(EVICTION_CHARGE_BYTES);
-        freed_bytes += stored.len();
+        freed_bytes += stored.len() + EVICTION_CHARGE_BYTES;
     }
 }
 

@@ -522,3 +522,27 @@ fn no_transaction_outlives_the_leadership_it_began_under() {
         Some(ProposeOutcome::TransactionOvertaken)
     ));
 }
+
+#[test]
+fn a_strict_commit_sees_the_catalog_change_that_ends_a_collection_lock() {
+    let mut core = leader();
+    begin(&mut core, ONE);
+    let read_index = begin(&mut core, TWO);
+    let rename = state_machine::Command::RenameCollection {
+        from: state_machine::Namespace::new("shop", "copy"),
+        to: state_machine::Namespace::new("shop", "orders"),
+        drop_target: true,
+    };
+    let release = Event::ProposeCommit {
+        id: ONE,
+        payload: Payload::from(rename.encode()),
+        condition: None,
+        done: Box::new(drop),
+    };
+    let (told, commit) = commit_if(TWO, has_read(WriteSet::CATALOG, 9, read_index, read_index));
+    turn(&mut core, vec![release, commit]);
+    assert!(
+        told.take().is_some(),
+        "it must not follow the rename unchecked"
+    );
+}

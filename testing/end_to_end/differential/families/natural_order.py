@@ -97,7 +97,8 @@ def _is_specified(case: Case) -> bool:
 
 
 def _observe(server: Server, case: Case) -> list[Any]:
-    collection = case.load(server)
+    # The other families make their indexes multikey, and only MongoDB sorts by such an index.
+    collection = case.load(server, "order")
     server.mark_modified(collection)
     results: list[Any] = []
     transaction = None

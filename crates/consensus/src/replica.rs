@@ -253,6 +253,7 @@ impl Replica {
             self.tick_transfer();
             self.tick_full_disk();
             self.tick_heartbeat();
+            self.tick_read_rounds();
             self.tick_leadership();
         } else {
             self.tick_election();

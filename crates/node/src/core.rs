@@ -260,18 +260,19 @@ impl Core {
                 time: hold.time.min(tick),
                 ..hold
             },
-            None if self.waiting_proposals.is_empty() && self.waiting_reads.is_empty() => {
-                until(tick)
-            }
-            None => until(Duration::ZERO),
+            None if self.has_held_work() => until(Duration::ZERO),
+            None => until(tick),
         }
+    }
+
+    /// Whether proposals or reads wait for the next round.
+    pub fn has_held_work(&self) -> bool {
+        !self.waiting_proposals.is_empty() || !self.waiting_reads.is_empty()
     }
 
     /// Steps what waits for a round, if it is time for the next.
     fn begin_round(&mut self, now: Duration, out: &mut Outputs) {
-        if (self.waiting_proposals.is_empty() && self.waiting_reads.is_empty())
-            || self.hold(now).is_some()
-        {
+        if !self.has_held_work() || self.hold(now).is_some() {
             return;
         }
         let mut inputs = Vec::new();

@@ -30,6 +30,7 @@ use crate::monitoring::status::{Gauges, Indices, NodeStatus, Observer, StatusBoa
 use crate::workers::applied_waiters::AppliedWaiters;
 use crate::workers::core_worker::{Exit, Inboxes};
 use crate::workers::housekeeping::ClientDrivesBuild;
+use crate::workers::mailbox::Urgency;
 
 /// How long a clean stop waits for another member to take over the lead.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -84,12 +85,8 @@ impl Node {
     /// Proposes an encoded [`state_machine::Command`]; `done` is called exactly once.
     pub fn propose(&self, command: Vec<u8>, done: ProposeDone) {
         let payload = Payload::from(command);
-        if let Err(Event::Propose { done, .. }) = self
-            .parts
-            .inboxes
-            .core
-            .offer_patiently(Event::Propose { payload, done })
-        {
+        let event = Event::Propose { payload, done };
+        if let Err(Event::Propose { done, .. }) = self.submit(event, Urgency::Patient) {
             done(self.refusal(ProposeOutcome::Overloaded, ProposeOutcome::Stopping));
         }
     }
@@ -101,9 +98,7 @@ impl Node {
             written,
             done,
         };
-        if let Err(Event::ProposeNamed { done, .. }) =
-            self.parts.inboxes.core.offer_patiently(event)
-        {
+        if let Err(Event::ProposeNamed { done, .. }) = self.submit(event, Urgency::Patient) {
             done(self.refusal(ProposeOutcome::Overloaded, ProposeOutcome::Stopping));
         }
     }
@@ -144,7 +139,7 @@ impl Node {
             },
         );
         let event = Event::BeginTransaction { id, done };
-        if let Err(Event::BeginTransaction { done, .. }) = self.parts.inboxes.core.offer(event) {
+        if let Err(Event::BeginTransaction { done, .. }) = self.submit(event, Urgency::Urgent) {
             done(Err(self.refusal(ReadError::Overloaded, ReadError::Stopping)));
         }
     }
@@ -166,7 +161,7 @@ impl Node {
             written,
             done,
         };
-        if let Err(Event::HoldDocuments { done, .. }) = self.parts.inboxes.core.offer(event) {
+        if let Err(Event::HoldDocuments { done, .. }) = self.submit(event, Urgency::Urgent) {
             done(HoldOutcome::Ended);
         }
     }
@@ -201,9 +196,7 @@ impl Node {
             condition,
             done,
         };
-        if let Err(Event::ProposeCommit { done, .. }) =
-            self.parts.inboxes.core.offer_patiently(event)
-        {
+        if let Err(Event::ProposeCommit { done, .. }) = self.submit(event, Urgency::Patient) {
             done(self.refusal(ProposeOutcome::Overloaded, ProposeOutcome::Stopping));
         }
     }
@@ -232,12 +225,11 @@ impl Node {
             done(Ok(index));
             return;
         }
-        let (core, read) = (&self.parts.inboxes.core, Event::Read { done });
-        let offered = match self.parts.gauges.gathers_reads.load(Ordering::Relaxed) {
-            true => core.offer_patiently(read),
-            false => core.offer(read),
+        let urgency = match self.parts.gauges.gathers_reads.load(Ordering::Relaxed) {
+            true => Urgency::Patient,
+            false => Urgency::Urgent,
         };
-        if let Err(Event::Read { done }) = offered {
+        if let Err(Event::Read { done }) = self.submit(Event::Read { done }, urgency) {
             done(Err(self.refusal(ReadError::Overloaded, ReadError::Stopping)));
         }
     }
@@ -254,6 +246,11 @@ impl Node {
         // acknowledged.
         let applied = || self.parts.reader.read().applied_index();
         (indices.applied >= indices.commit).then(applied)
+    }
+
+    /// The core may run on this thread, and call the callbacks of this and other requests.
+    fn submit(&self, event: Event, urgency: Urgency) -> Result<(), Event> {
+        self.parts.inboxes.core.submit(event, urgency)
     }
 
     fn refusal<T>(&self, full: T, closed: T) -> T {

@@ -82,6 +82,18 @@ pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Panic> {
     })
 }
 
+/// Runs work that changes shared state on a thread that may be inside [`catch`]: its panic ends the process all the same.
+pub fn uncontained<T>(work: impl FnOnce() -> T) -> T {
+    struct Restore(u32);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            CATCHING.set(self.0);
+        }
+    }
+    let _restore = Restore(CATCHING.replace(0));
+    work()
+}
+
 /// [`catch`] for work that waits in between, on whichever threads.
 pub async fn catch_async<T>(mut work: Pin<&mut impl Future<Output = T>>) -> Result<T, Panic> {
     std::future::poll_fn(|context| match catch(|| work.as_mut().poll(context)) {
@@ -105,6 +117,14 @@ mod tests {
         let panic = catch(|| panic!("a rule is broken")).unwrap_err();
         assert!(panic.to_string().contains("a rule is broken"), "{panic}");
         assert_eq!(catch(|| 7).unwrap(), 7);
+        assert_eq!(CATCHING.get(), 0);
+    }
+
+    #[test]
+    fn containment_is_suspended_only_during_uncontained_work() {
+        let depths = catch(|| (uncontained(|| CATCHING.get()), CATCHING.get()));
+        assert_eq!(depths.unwrap(), (0, 1));
+        assert!(catch(|| uncontained(|| panic!("shared state"))).is_err());
         assert_eq!(CATCHING.get(), 0);
     }
 

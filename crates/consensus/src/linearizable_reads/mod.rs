@@ -157,11 +157,21 @@ impl Replica {
         }
     }
 
+    /// Asks the remaining voters for a round that the fastest ones have not confirmed.
+    pub(crate) fn tick_read_rounds(&mut self) {
+        if let Role::Leader(leader) = &mut self.role
+            && leader.reads.tick()
+        {
+            self.ask_for_confirmation();
+        }
+    }
+
     fn ask_for_confirmation(&mut self) {
-        let own = self.config.id;
-        let voters = self.memberships.latest().all_voters();
-        let others: Vec<NodeId> = voters.into_iter().filter(|id| *id != own).collect();
-        self.send_heartbeats(&others);
+        if let Role::Leader(leader) = &mut self.role {
+            let membership = self.memberships.latest();
+            let followers = leader.reads.choose_followers(self.config.id, membership);
+            self.send_heartbeats(&followers);
+        }
     }
 
     fn answer_reader(&mut self, reader: Reader, index: LogIndex) {

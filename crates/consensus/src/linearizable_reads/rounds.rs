@@ -3,6 +3,9 @@
 //! One round is under way while the next gathers. A round's index is fixed when it starts, so every read in it
 //! arrived before; a quorum that answers a heartbeat sent after that start proves that no
 //! other leader had committed anything by then (Raft thesis §6.4). Round numbers are never reused.
+//!
+//! The first round of each tick asks every voter. Later ones ask only the voters that confirmed it
+//! first, which saves the others' messages; if one of those fails, the next tick asks the rest.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +27,8 @@ struct Round {
     index: LogIndex,
     readers: Vec<Reader>,
     confirmed_by: BTreeSet<NodeId>,
+    /// Some voters have not been asked.
+    is_partial: bool,
 }
 
 /// All reads that wait on a leader.
@@ -32,6 +37,8 @@ pub(crate) struct ReadRounds {
     under_way: Option<Round>,
     gathering: Vec<Reader>,
     newest: u64,
+    /// The followers that completed the quorum of the latest round in this tick.
+    fastest: BTreeSet<NodeId>,
 }
 
 impl ReadRounds {
@@ -71,7 +78,30 @@ impl ReadRounds {
             index,
             readers: std::mem::take(&mut self.gathering),
             confirmed_by: BTreeSet::new(),
+            is_partial: false,
         });
+    }
+
+    /// The followers to ask for the round that was just started.
+    pub(crate) fn choose_followers(&mut self, own: NodeId, membership: &Membership) -> Vec<NodeId> {
+        let fastest = std::mem::take(&mut self.fastest);
+        let is_partial = membership.has_quorum(|id| id == own || fastest.contains(&id));
+        if let Some(round) = &mut self.under_way {
+            round.is_partial = is_partial;
+        }
+        let asked = if is_partial {
+            fastest
+        } else {
+            membership.all_voters()
+        };
+        asked.into_iter().filter(|id| *id != own).collect()
+    }
+
+    /// Returns whether a round is waiting that has not asked every voter.
+    pub(crate) fn tick(&mut self) -> bool {
+        self.fastest.clear();
+        let round = self.under_way.as_mut();
+        round.is_some_and(|round| std::mem::take(&mut round.is_partial))
     }
 
     /// A heartbeat goes out with a number of its own, without a round.
@@ -107,9 +137,9 @@ impl ReadRounds {
         if !membership.has_quorum(|id| id == own || round.confirmed_by.contains(&id)) {
             return None;
         }
-        self.under_way
-            .take()
-            .map(|round| (round.index, round.readers))
+        let round = self.under_way.take()?;
+        self.fastest = round.confirmed_by;
+        Some((round.index, round.readers))
     }
 
     /// All that wait, in order of arrival.

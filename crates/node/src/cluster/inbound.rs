@@ -12,7 +12,7 @@ use crate::cluster::peers::GROUP;
 use crate::cluster::staging::Staging;
 use crate::error::ExitReason;
 use crate::events::Event;
-use crate::workers::mailbox::Mailbox;
+use crate::workers::mailbox::{Mailbox, Urgency};
 
 /// How long a join may take before the asker is told to try again.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +32,9 @@ impl<D: Disk> Handler for Inbound<D> {
     fn received(&self, group: GroupId, envelopes: Vec<Envelope>) {
         if group == GROUP {
             // A full inbox drops them: consensus asks again.
-            self.core.offer(Event::Received(envelopes)).ok();
+            self.core
+                .submit(Event::Received(envelopes), Urgency::Urgent)
+                .ok();
         }
     }
 

@@ -157,7 +157,11 @@ impl<C: Clock> CoreWorker<C> {
 
     /// How long it may sleep if nothing comes in, and how many proposals may come in meanwhile.
     pub fn rest(&self) -> Hold {
-        let now = self.clock.monotonic();
+        self.rest_from(self.clock.monotonic())
+    }
+
+    /// [`CoreWorker::rest`] at the time `now`.
+    pub fn rest_from(&self, now: Duration) -> Hold {
         self.core.rest(now, self.next_tick.saturating_sub(now))
     }
 
@@ -247,7 +251,7 @@ impl<C: Clock> CoreWorker<C> {
 
     /// A staged snapshot is stepped by itself, so that what is applied before and after it stays
     /// apart.
-    fn round(&mut self, events: &mut Vec<Event>, ticks: u32) {
+    pub fn round(&mut self, events: &mut Vec<Event>, ticks: u32) {
         while let Some(at) = events
             .iter()
             .position(|event| matches!(event, Event::SnapshotStaged(_)))

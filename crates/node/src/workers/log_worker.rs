@@ -150,10 +150,13 @@ impl<D: Disk> LogWorker<D> {
             if let Some(index) = done.last_index {
                 Gauges::set(&self.gauges.durable, index);
             }
-            self.core.push(Event::Durable(position));
         }
         if !done.then_send.is_empty() {
             self.peers.send(done.then_send);
+        }
+        // After the acknowledgements, because the core may run on this thread.
+        if let Some(position) = done.synced_up_to {
+            self.core.report(Event::Durable(position));
         }
         for through in done.removals {
             self.log.remove_prefix(self.group.0, start_of(through))?;

@@ -5,16 +5,37 @@
 //! the first item. An item offered with [`Mailbox::offer`] is refused when `capacity` items wait;
 //! one put in with [`Mailbox::push`] is always taken: that is for answers of the node's own
 //! threads, of which there are never more than requests under way.
+//!
+//! An inbox may have a [`Substitute`], which lets a sender do the sleeping reader's work instead of
+//! waking it.
 
+use std::sync::{OnceLock, Weak};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// The inbox of one worker thread.
 pub struct Mailbox<T> {
     state: Mutex<State<T>>,
     filled: Condvar,
     capacity: usize,
+    substitute: OnceLock<Weak<dyn Substitute>>,
+}
+
+/// Does the work of an inbox's sleeping reader on the sender's thread.
+pub trait Substitute: Send + Sync {
+    /// Processes the queued items without blocking. Returns false if the reader must do so.
+    fn try_process(&self) -> bool;
+}
+
+/// When a sender wants its item processed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Urgency {
+    /// At once.
+    Urgent,
+    /// Once as many items are queued as the reader asked for in [`Mailbox::wait_patiently`], or
+    /// with the next urgent one.
+    Patient,
 }
 
 struct State<T> {
@@ -41,31 +62,85 @@ impl<T> Mailbox<T> {
             }),
             filled: Condvar::new(),
             capacity,
+            substitute: OnceLock::new(),
         }
+    }
+
+    /// Enables [`Mailbox::submit`] and [`Mailbox::report`] to use `substitute`.
+    pub fn set_substitute(&self, substitute: Weak<dyn Substitute>) {
+        let is_first = self.substitute.set(substitute).is_ok();
+        assert!(is_first, "an inbox has one reader");
     }
 
     /// Puts `item` in unless the inbox is full or closed; gives it back then.
     pub fn offer(&self, item: T) -> Result<(), T> {
-        self.offer_as(item, true)
-    }
-
-    /// [`Mailbox::offer`] of something that has time: a reader that sleeps in
-    /// [`Mailbox::drain_patiently`] is not woken until enough of them wait.
-    pub fn offer_patiently(&self, item: T) -> Result<(), T> {
-        self.offer_as(item, false)
-    }
-
-    fn offer_as(&self, item: T, urgent: bool) -> Result<(), T> {
         let mut state = self.state.lock();
         if state.closed || state.items.len() >= self.capacity {
             return Err(item);
         }
-        if urgent || state.items.len() + 1 >= state.enough {
-            self.put(&mut state, item);
-        } else {
-            state.items.push(item);
+        self.put(&mut state, item);
+        Ok(())
+    }
+
+    /// [`Mailbox::offer`] that may process the queued items on the calling thread. The caller must
+    /// hold no lock that their processing takes.
+    pub fn submit(&self, item: T, urgency: Urgency) -> Result<(), T> {
+        let mut state = self.state.lock();
+        if state.closed || state.items.len() >= self.capacity {
+            return Err(item);
+        }
+        state.items.push(item);
+        if urgency == Urgency::Urgent || state.items.len() >= state.enough {
+            self.substitute_or_wake(state);
         }
         Ok(())
+    }
+
+    /// [`Mailbox::push`] that may process the queued items, as [`Mailbox::submit`] does.
+    pub fn report(&self, item: T) {
+        let mut state = self.state.lock();
+        if !state.closed {
+            state.items.push(item);
+            self.substitute_or_wake(state);
+        }
+    }
+
+    fn substitute_or_wake(&self, state: MutexGuard<'_, State<T>>) {
+        if !state.reader_sleeps {
+            return;
+        }
+        drop(state);
+        let substitute = self.substitute.get().and_then(Weak::upgrade);
+        if !substitute.is_some_and(|substitute| substitute.try_process()) {
+            self.wake_reader();
+        }
+    }
+
+    /// For a [`Substitute`]: moves the queued items into `into`, unless the reader was woken. Every
+    /// item of [`Mailbox::offer`] and [`Mailbox::push`] wakes it, so none of those is returned.
+    pub fn take_while_reader_sleeps(&self, into: &mut Vec<T>) -> bool {
+        let mut state = self.state.lock();
+        let is_allowed = state.reader_sleeps && !state.closed;
+        if is_allowed {
+            into.append(&mut state.items);
+        }
+        is_allowed
+    }
+
+    /// For a [`Substitute`]: changes how many patient items end the reader's sleep.
+    pub fn set_enough(&self, enough: usize) {
+        let mut state = self.state.lock();
+        if state.reader_sleeps {
+            state.enough = enough;
+            if !state.items.is_empty() && state.items.len() >= enough {
+                self.wake(&mut state);
+            }
+        }
+    }
+
+    /// Ends the reader's sleep.
+    pub fn wake_reader(&self) {
+        self.wake(&mut self.state.lock());
     }
 
     /// Puts `item` in whatever waits already. After [`Mailbox::close`] it is dropped.
@@ -87,6 +162,10 @@ impl<T> Mailbox<T> {
 
     fn put(&self, state: &mut State<T>, item: T) {
         state.items.push(item);
+        self.wake(state);
+    }
+
+    fn wake(&self, state: &mut State<T>) {
         if state.reader_sleeps {
             state.reader_sleeps = false;
             self.filled.notify_one();
@@ -96,32 +175,36 @@ impl<T> Mailbox<T> {
     /// Waits until something is there, the inbox is closed or `timeout` is over, then moves all of
     /// it into `into`. Returns false when the inbox is closed and empty.
     pub fn drain(&self, into: &mut Vec<T>, timeout: Option<Duration>) -> bool {
-        self.drain_patiently(into, timeout, 0)
+        let mut state = self.state.lock();
+        self.sleep(&mut state, timeout, 0);
+        into.append(&mut state.items);
+        !(state.closed && into.is_empty())
     }
 
-    /// [`Mailbox::drain`] that fewer than `enough` items of [`Mailbox::offer_patiently`] do not
-    /// end.
-    pub fn drain_patiently(
+    /// Waits as [`Mailbox::drain`] does, but takes nothing, and sleeps on while fewer than `enough`
+    /// patient items are queued.
+    pub fn wait_patiently(&self, timeout: Duration, enough: usize) {
+        self.sleep(&mut self.state.lock(), Some(timeout), enough);
+    }
+
+    fn sleep(
         &self,
-        into: &mut Vec<T>,
+        state: &mut MutexGuard<'_, State<T>>,
         timeout: Option<Duration>,
         enough: usize,
-    ) -> bool {
-        let mut state = self.state.lock();
+    ) {
         if state.items.is_empty() && !state.closed {
             state.reader_sleeps = true;
             state.enough = enough;
             match timeout {
                 Some(limit) => {
-                    self.filled.wait_for(&mut state, limit);
+                    self.filled.wait_for(state, limit);
                 }
-                None => self.filled.wait(&mut state),
+                None => self.filled.wait(state),
             }
             state.reader_sleeps = false;
             state.enough = 0;
         }
-        into.append(&mut state.items);
-        !(state.closed && into.is_empty())
     }
 
     /// Moves what waits into `into`, without waiting for anything. Returns false when the inbox is
@@ -186,19 +269,21 @@ mod tests {
                 let mailbox = Arc::clone(&mailbox);
                 std::thread::spawn(move || {
                     let mut items = Vec::new();
-                    mailbox.drain_patiently(&mut items, Some(Duration::from_secs(3600)), 3);
+                    mailbox.wait_patiently(Duration::from_secs(3600), 3);
+                    mailbox.take(&mut items);
                     items
                 })
             };
             while !mailbox.state.lock().reader_sleeps {
                 std::thread::yield_now();
             }
-            assert!(mailbox.offer_patiently(1).is_ok() && mailbox.offer_patiently(2).is_ok());
+            let submit = |item| mailbox.submit(item, Urgency::Patient).is_ok();
+            assert!(submit(1) && submit(2));
             assert!(mailbox.state.lock().reader_sleeps);
             if urgent {
                 mailbox.push(3);
             } else {
-                assert!(mailbox.offer_patiently(3).is_ok());
+                assert!(submit(3));
             }
             assert_eq!(reader.join().expect("it does not panic"), [1, 2, 3]);
         }
@@ -218,6 +303,49 @@ mod tests {
             mailbox.push(2);
         });
         assert_eq!(items, [1, 2]);
+    }
+
+    struct Collector {
+        mailbox: Arc<Mailbox<u32>>,
+        /// Locked by the test to make the substitute decline.
+        processed: Mutex<Vec<u32>>,
+    }
+
+    impl Substitute for Collector {
+        fn try_process(&self) -> bool {
+            let processed = self.processed.try_lock();
+            processed.is_some_and(|mut it| self.mailbox.take_while_reader_sleeps(&mut it))
+        }
+    }
+
+    #[test]
+    fn a_substitute_processes_items_in_order_and_the_reader_wakes_if_it_declines() {
+        let mailbox = Arc::new(Mailbox::new(10));
+        let collector = Arc::new(Collector {
+            mailbox: mailbox.clone(),
+            processed: Mutex::default(),
+        });
+        mailbox.set_substitute(Arc::<Collector>::downgrade(&collector));
+        std::thread::scope(|scope| {
+            scope.spawn(|| mailbox.wait_patiently(Duration::from_secs(3600), 3));
+            while !mailbox.state.lock().reader_sleeps {
+                std::thread::yield_now();
+            }
+            assert!(mailbox.submit(1, Urgency::Patient).is_ok());
+            assert!(collector.processed.lock().is_empty());
+            mailbox.report(2);
+            mailbox.set_enough(0);
+            assert!(mailbox.submit(3, Urgency::Patient).is_ok());
+            let processed = collector.processed.lock();
+            assert_eq!(*processed, [1, 2, 3]);
+            assert!(mailbox.state.lock().reader_sleeps);
+            mailbox.report(4);
+        });
+        // The reader is awake, so later items are its own.
+        mailbox.report(5);
+        let mut items = Vec::new();
+        mailbox.take(&mut items);
+        assert_eq!(items, [4, 5]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The node's threads: each sleeps on its worker's inbox and lets the worker work it off.
 //!
-//! The only place that knows threads exist. A storage fault or a panic on any of them ends all of
+//! A storage fault or a panic on any of them ends all of
 //! them.
 
 use std::io;
@@ -16,10 +16,11 @@ use crate::error::{ExitReason, Fault};
 use crate::events::{Event, StoragePart, end_worker};
 use crate::startup::parts::Workers;
 use crate::workers::apply_worker::ApplySide;
-use crate::workers::core_worker::{CoreWorker, Exit, Inboxes};
+use crate::workers::core_worker::{Exit, Inboxes};
 use crate::workers::log_worker::FullDiskReporter;
 use crate::workers::mailbox::Mailbox;
 use crate::workers::prefetch::{LookAhead, Prefetcher};
+use crate::workers::shared_core;
 
 /// How many times as long as it took the rest after a step of the segments' allocator is.
 const SEGMENTS_REST_RATIO: u32 = 4;
@@ -103,7 +104,7 @@ impl Threads {
         if let Some(archiver) = archiver {
             self.spawn("archive", None, move || archiver.run())?;
         }
-        self.spawn("core", None, move || run_core(core))
+        self.spawn("core", None, move || shared_core::run(core))
     }
 
     /// Starts a thread that feeds `work` what its inbox holds until it is closed; a fault is told
@@ -149,20 +150,6 @@ impl Threads {
             }
         })?);
         Ok(())
-    }
-}
-
-/// Runs the core until the node ends.
-fn run_core<C: Clock>(mut worker: CoreWorker<C>) {
-    let inbox = worker.inboxes.core.clone();
-    let mut events = Vec::new();
-    worker.begin();
-    loop {
-        let rest = worker.rest();
-        inbox.drain_patiently(&mut events, Some(rest.time), rest.until_more);
-        if !worker.wake(&mut events) {
-            return;
-        }
     }
 }
 

@@ -1,0 +1,112 @@
+//! Runs the core on its own thread, or on the thread that submits an event while that one sleeps.
+//!
+//! A step of the core takes a few microseconds, less than waking a thread. A linearizable read on
+//! three members would otherwise wake a core thread three times, and a write five times.
+//!
+//! Promises: events are processed in the order of the inbox, by one thread at a time. Only the core
+//! thread processes ticks, and the events that block or end the node, which are never submitted. A
+//! sender never waits for the core, and runs at most one round.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use platform::{Clock, panics};
+
+use crate::error::ExitReason;
+use crate::events::Event;
+use crate::workers::core_worker::CoreWorker;
+use crate::workers::mailbox::{Mailbox, Substitute};
+
+/// The body of the core thread: returns when the node has ended.
+pub(crate) fn run<C: Clock>(mut worker: CoreWorker<C>) {
+    worker.begin();
+    let inbox = worker.inboxes.core.clone();
+    let core = Arc::new(SharedCore {
+        inbox: inbox.clone(),
+        running: Mutex::new(Some(Running {
+            worker,
+            events: Vec::new(),
+            wakes_at: Duration::ZERO,
+        })),
+    });
+    inbox.set_substitute(Arc::<SharedCore<C>>::downgrade(&core));
+    while let Some((timeout, enough)) = core.turn() {
+        inbox.wait_patiently(timeout, enough);
+    }
+}
+
+struct SharedCore<C: Clock> {
+    inbox: Arc<Mailbox<Event>>,
+    /// `None` once the node has ended or a round has panicked.
+    running: Mutex<Option<Running<C>>>,
+}
+
+struct Running<C: Clock> {
+    worker: CoreWorker<C>,
+    events: Vec<Event>,
+    /// When the core thread's sleep times out.
+    wakes_at: Duration,
+}
+
+impl<C: Clock> SharedCore<C> {
+    /// One round on the core thread. Returns how long it may sleep, and how many patient events end
+    /// that sleep.
+    fn turn(&self) -> Option<(Duration, usize)> {
+        let mut slot = self.running.lock();
+        let running = slot.as_mut()?;
+        // Taken under the lock, or a sender could process later events first.
+        self.inbox.take(&mut running.events);
+        if !running.worker.wake(&mut running.events) {
+            *slot = None;
+            return None;
+        }
+        let now = running.worker.clock.monotonic();
+        let rest = running.worker.rest_from(now);
+        running.wakes_at = now + rest.time;
+        Some((rest.time, rest.until_more))
+    }
+
+    /// One round on a sender's thread.
+    fn substitute(&self, running: &mut Running<C>) -> bool {
+        let worker = &mut running.worker;
+        // After a pause, a lease must expire before a read relies on it.
+        let is_tick_due = worker.clock.monotonic() >= worker.next_tick;
+        if is_tick_due || !self.inbox.take_while_reader_sleeps(&mut running.events) {
+            return false;
+        }
+        worker.round(&mut running.events, 0);
+        let now = worker.clock.monotonic();
+        let rest = worker.rest_from(now);
+        if now + rest.time >= running.wakes_at {
+            self.inbox.set_enough(rest.until_more);
+        } else if worker.core.has_held_work() {
+            self.inbox.wake_reader();
+        } else {
+            // No timer is needed until a proposal is held, so the next one must not be queued unseen.
+            self.inbox.set_enough(0);
+        }
+        true
+    }
+}
+
+impl<C: Clock> Substitute for SharedCore<C> {
+    fn try_process(&self) -> bool {
+        let Some(mut slot) = self.running.try_lock() else {
+            return false;
+        };
+        let Some(running) = slot.as_mut() else {
+            return false;
+        };
+        // The sender may be a command whose panics are contained; those of the core must not be.
+        let round = AssertUnwindSafe(|| panics::uncontained(|| self.substitute(running)));
+        catch_unwind(round).unwrap_or_else(|_| {
+            if let Some(Running { worker, .. }) = slot.take() {
+                worker.exit.set(ExitReason::Panicked("core".to_owned()));
+                worker.inboxes.close();
+            }
+            false
+        })
+    }
+}

@@ -140,7 +140,7 @@ impl<D: Disk> LogWorker<D> {
     /// Does what waited for the sync.
     fn synced(&mut self) -> Result<(), Fault> {
         let done = std::mem::take(&mut self.pending);
-        if let Some(position) = done.synced_up_to {
+        if done.synced_up_to.is_some() {
             self.gauges.log.synced(done.entries);
             self.gauges.log.set(self.log.stats());
             // Before anything that builds on the snapshot is acknowledged.

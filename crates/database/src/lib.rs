@@ -22,6 +22,7 @@ mod context;
 pub mod cursors;
 mod error;
 pub mod fsync_lock;
+pub mod hand_off;
 pub mod index_changes;
 mod instance;
 pub mod limits;

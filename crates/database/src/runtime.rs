@@ -41,6 +41,12 @@ pub trait Executor: Send + Sync {
     /// Calls `work` exactly once on this thread, without delaying other tasks.
     fn block_in_place(&self, work: &mut dyn FnMut());
 
+    /// [`Executor::block_in_place`] for work that is usually short and that calls
+    /// [`crate::hand_off::checkpoint`] regularly. Other tasks may wait for the short part.
+    fn block_if_long(&self, work: &mut dyn FnMut()) {
+        self.block_in_place(work);
+    }
+
     /// The reply of the member at the address `peer`; see [`Node::ask_peer`].
     fn ask_peer(
         &self,
@@ -107,6 +113,14 @@ impl Runtime {
         }
         let (mut work, mut result) = (Some(work), None);
         self.block_in_place(&mut || result = work.take().map(|work| work()));
+        result.expect("the executor calls the work once")
+    }
+
+    /// Runs a query that checks its [`query::Interrupt`] on this thread. Other tasks move elsewhere
+    /// once it turns out to be long.
+    pub fn query<T>(&self, work: impl FnOnce() -> T) -> T {
+        let (mut work, mut result) = (Some(work), None);
+        self.block_if_long(&mut || result = work.take().map(|work| work()));
         result.expect("the executor calls the work once")
     }
 }

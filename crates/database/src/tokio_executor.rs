@@ -5,6 +5,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use bson::oid::ObjectId;
 use tokio::runtime::Handle;
 
+use crate::hand_off::{self, HandOff};
 use crate::runtime::{BoxFuture, Executor};
 
 /// Runs timers and background tasks on a tokio runtime.
@@ -12,6 +13,7 @@ pub struct TokioExecutor {
     handle: Handle,
     /// Whether operations run on the runtime's worker threads, which long work must give up.
     is_shared: bool,
+    hand_off: HandOff,
 }
 
 impl TokioExecutor {
@@ -20,6 +22,7 @@ impl TokioExecutor {
         TokioExecutor {
             handle: Handle::current(),
             is_shared: true,
+            hand_off: HandOff::default(),
         }
     }
 
@@ -28,6 +31,7 @@ impl TokioExecutor {
         TokioExecutor {
             handle,
             is_shared: false,
+            hand_off: HandOff::default(),
         }
     }
 }
@@ -60,7 +64,18 @@ impl Executor for TokioExecutor {
 
     fn block_in_place(&self, work: &mut dyn FnMut()) {
         if self.is_shared {
+            // Otherwise the enclosing query would get the worker back afterwards.
+            hand_off::force();
             tokio::task::block_in_place(work);
+        } else {
+            work();
+        }
+    }
+
+    fn block_if_long(&self, work: &mut dyn FnMut()) {
+        if self.is_shared {
+            self.hand_off
+                .run(work, |rest| tokio::task::block_in_place(rest));
         } else {
             work();
         }

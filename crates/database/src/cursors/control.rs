@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use query::{Interrupt, InterruptReason, Owner, PlanSummary, ReadSource, Suspend};
 use tokio::sync::Notify;
 
-use crate::Runtime;
+use crate::{Runtime, hand_off};
 
 /// Shared with the [`Interrupt`] inside the work. One thread works at a time, so counters need no
 /// atomic addition.
@@ -174,6 +174,7 @@ impl Control {
 
 impl Owner for Control {
     fn reason(&self) -> Option<InterruptReason> {
+        hand_off::checkpoint();
         if self.killed.load(Ordering::Relaxed) {
             return Some(InterruptReason::Killed);
         }

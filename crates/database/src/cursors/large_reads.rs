@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use query::large_rows::{self, Gate};
 use query_language::interruption;
 
-use crate::{ClientId, Runtime};
+use crate::{ClientId, Runtime, hand_off};
 
 const LEASES_MAX: usize = 3;
 const CLIENT_LEASES_MAX: usize = 2;
@@ -82,6 +82,7 @@ impl LargeReads {
 
 impl Gate for BatchGate {
     fn enter(&self) -> Result<(), DocumentError> {
+        hand_off::force();
         let lease = match self.lease.take() {
             Some(lease) => lease,
             None => self.reads.acquire(self.client)?,

@@ -76,6 +76,7 @@ impl State {
 
 impl Requester for Operation {
     fn has_given_up(&self) -> bool {
+        database::hand_off::checkpoint();
         let mut state = self.state.lock();
         state.cut_short |= state.must_end();
         state.cut_short

@@ -18,6 +18,8 @@ use crate::security::Ownership;
 
 /// Room for a small document and what stands around it.
 const FIRST_BATCH_BYTES_USUAL: usize = 1_024;
+/// Parsing and planning have no checkpoints, and take time in proportion to the command.
+const QUICKLY_PARSED_BYTES_MAX: usize = 4 << 10;
 
 /// How a read wants its rows.
 #[derive(Debug, Clone, Copy)]
@@ -139,7 +141,8 @@ pub(crate) fn first_of(
         return run();
     }
     let large_reads = &invocation.server.database.large_reads;
-    let (answer, lease) = large_reads.run(invocation.session.client_id(), || long(true, run));
+    let (answer, lease) =
+        large_reads.run(invocation.session.client_id(), || query(invocation, run));
     let mut answer = answer?;
     answer.reservation.get_or_insert_default().copying.read = lease;
     Ok(answer)
@@ -226,13 +229,17 @@ pub(crate) async fn next(
         Some(fail_points) if limit.is_some() && fail_points.time_is_always_out() => {
             Err(Failure::max_time_expired())
         }
-        _ => long(cursor.may_be_long(), || {
+        _ => {
+            let (is_tail, may_be_long) = (cursor.is_tail(), cursor.may_be_long());
             let large_reads = &invocation.server.database.large_reads;
             let fill = || cursor.fill(&mut fields, batch_size, &mut capacity);
-            let (more, lease) = large_reads.run(invocation.session.client_id(), fill);
+            let (more, lease) = large_reads.run(invocation.session.client_id(), || match is_tail {
+                true => long(may_be_long, fill),
+                false => query(invocation, fill),
+            });
             capacity.reservation.copying.read = lease;
-            Ok(more?)
-        }),
+            more.map_err(Failure::from)
+        }
     };
     cursor.time_left = cursor
         .time_left
@@ -322,6 +329,14 @@ pub(crate) fn batch_size(request: &Request<'_>) -> Result<Option<u64>, Failure> 
         }
     }
     Ok(size)
+}
+
+/// Runs a query here; other tasks of this thread move elsewhere once it turns out to be long.
+pub(crate) fn query<T>(invocation: &Invocation<'_>, work: impl FnOnce() -> T) -> T {
+    if invocation.request.body.as_bytes().len() > QUICKLY_PARSED_BYTES_MAX {
+        return long(true, work);
+    }
+    invocation.server.database.runtime.query(work)
 }
 
 /// Runs work here; when it may be long, other tasks of this thread move elsewhere first.

@@ -9,7 +9,7 @@ use state_machine::Namespace;
 use super::{Command, CommandFuture};
 use crate::command_entry::{Access, Class, Threads};
 use crate::failure::{Code, Failure};
-use crate::mongo_wire::batches::long;
+use crate::mongo_wire::batches;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::query_options::{context, hint};
 use crate::mongo_wire::{oplog, read_point};
@@ -43,7 +43,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             oplog::count(invocation, request).await?
         } else {
             let view = read_point::view(invocation).await?;
-            long(true, || query::count(&*view, request))?
+            batches::query(invocation, || query::count(&*view, request))?
         };
         let mut fields = DocumentWriter::new();
         write_count(&mut fields, "n", count);

@@ -8,7 +8,7 @@ use state_machine::Namespace;
 use super::{Command, CommandFuture};
 use crate::command_entry::{Access, Class, InTransaction, Threads};
 use crate::failure::{Code, Failure};
-use crate::mongo_wire::batches::long;
+use crate::mongo_wire::batches;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::query_options::{context, hint};
 use crate::mongo_wire::{oplog, read_point};
@@ -44,7 +44,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let values = if oplog::is_meant(&invocation.request) {
             oplog::distinct(invocation, request).await?
         } else {
-            long(true, || query::distinct(&*view, request))?
+            batches::query(invocation, || query::distinct(&*view, request))?
         };
         let mut fields = DocumentWriter::new();
         fields.value("values", RawBsonRef::Array(&values));

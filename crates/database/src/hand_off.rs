@@ -1,0 +1,188 @@
+//! Gives up a runtime's worker thread only once a query turns out to be long.
+//!
+//! `block_in_place` wakes another thread to take over the worker's tasks, which costs more than a
+//! typical indexed query. It also cannot begin in the middle of a call. So the query runs as a
+//! coroutine on the same thread: the first [`checkpoint`] after [`INLINE_TIME`] suspends it, and it
+//! is resumed at once inside `block_in_place`.
+//!
+//! Work that blocks between checkpoints, such as a read from a slow disk, delays the worker's other
+//! tasks. After each such case, the next queries hand off before they start.
+
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use corosensei::stack::DefaultStack;
+use corosensei::{CoroutineResult, ScopedCoroutine, Yielder};
+use state_machine::limits::STACK_BYTES;
+
+/// About ten times the cost of a hand-off.
+const INLINE_TIME: Duration = Duration::from_micros(500);
+/// Inline work that takes this long has blocked between checkpoints.
+const STALL_TIME: Duration = Duration::from_millis(2);
+/// Few enough that a preempted thread, which looks like a stall, costs little.
+const EAGER_RUNS_PER_STALL: u32 = 16;
+
+scoped_tls::scoped_thread_local!(static YIELDER: Yielder<(), ()>);
+
+thread_local! {
+    /// Set while a coroutine runs on this thread and has not handed off.
+    static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// Only the pages that are touched take memory.
+    static STACK: Cell<Option<DefaultStack>> = const { Cell::new(None) };
+}
+
+/// Hands the worker thread off if the work in progress has run long enough. Does nothing on other
+/// threads, or after the hand-off.
+#[inline]
+pub fn checkpoint() {
+    if DEADLINE.get().is_some_and(|at| Instant::now() >= at) {
+        force();
+    }
+}
+
+/// Hands the worker thread off now, before a wait.
+pub(crate) fn force() {
+    if DEADLINE.take().is_some() {
+        YIELDER.with(|yielder| yielder.suspend(()));
+    }
+}
+
+/// The policy of one runtime.
+#[derive(Default)]
+pub(crate) struct HandOff {
+    eager_runs: AtomicU32,
+}
+
+impl HandOff {
+    /// Calls `work` once on this thread. `block_in_place` is called at most once, with the rest of it.
+    pub(crate) fn run(
+        &self,
+        work: &mut dyn FnMut(),
+        block_in_place: impl FnOnce(&mut dyn FnMut()),
+    ) {
+        if YIELDER.is_set() {
+            return work();
+        }
+        let stack = || STACK.take().or_else(|| DefaultStack::new(STACK_BYTES).ok());
+        let Some(mut stack) = (!self.take_eager_run()).then(stack).flatten() else {
+            return block_in_place(work);
+        };
+        let began = Instant::now();
+        let coroutine = ScopedCoroutine::with_stack(&mut stack, |yielder, ()| {
+            let _deadline = DeadlineGuard::set(began + INLINE_TIME);
+            YIELDER.set(yielder, work);
+        });
+        coroutine.scope(|mut coroutine| {
+            let progress = coroutine.resume(());
+            if began.elapsed() >= STALL_TIME {
+                self.eager_runs
+                    .store(EAGER_RUNS_PER_STALL, Ordering::Relaxed);
+            }
+            if progress == CoroutineResult::Yield(()) {
+                block_in_place(&mut || {
+                    let progress = coroutine.resume(());
+                    assert_eq!(progress, CoroutineResult::Return(()), "work hands off once");
+                });
+            }
+        });
+        STACK.set(Some(stack));
+    }
+
+    fn take_eager_run(&self) -> bool {
+        let fewer = |runs: u32| runs.checked_sub(1);
+        (self
+            .eager_runs
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer))
+        .is_ok()
+    }
+}
+
+/// Clears [`DEADLINE`] when the work returns or panics.
+struct DeadlineGuard;
+
+impl DeadlineGuard {
+    fn set(deadline: Instant) -> Self {
+        DEADLINE.set(Some(deadline));
+        DeadlineGuard
+    }
+}
+
+impl Drop for DeadlineGuard {
+    fn drop(&mut self) {
+        DEADLINE.set(None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    use super::*;
+
+    /// The order of the notes of `work` and of the hand-off.
+    fn trace(policy: &HandOff, work: impl Fn(&dyn Fn(&'static str))) -> Vec<&'static str> {
+        let notes = RefCell::new(Vec::new());
+        let note = |text| notes.borrow_mut().push(text);
+        policy.run(&mut || work(&note), |rest| {
+            note("hand-off");
+            rest();
+            note("return");
+        });
+        notes.into_inner()
+    }
+
+    #[test]
+    fn work_without_a_late_checkpoint_keeps_its_worker() {
+        assert_eq!(trace(&HandOff::default(), |note| note("all")), ["all"]);
+    }
+
+    #[test]
+    fn long_work_continues_inside_one_hand_off() {
+        let policy = HandOff::default();
+        let notes = trace(&policy, |note| {
+            note("start");
+            while DEADLINE.get().is_some() {
+                checkpoint();
+            }
+            force();
+            policy.run(&mut || note("nested"), |_| note("second hand-off"));
+        });
+        assert_eq!(notes, ["start", "hand-off", "nested", "return"]);
+    }
+
+    #[test]
+    fn after_a_stall_a_few_runs_hand_off_first() {
+        let policy = HandOff::default();
+        trace(&policy, |_| {
+            let began = Instant::now();
+            while began.elapsed() < STALL_TIME {}
+        });
+        for _ in 0..EAGER_RUNS_PER_STALL {
+            assert_eq!(
+                trace(&policy, |note| note("all")),
+                ["hand-off", "all", "return"]
+            );
+        }
+        assert_eq!(trace(&policy, |note| note("all")), ["all"]);
+    }
+
+    #[test]
+    fn a_panic_reaches_the_caller_and_leaves_the_thread_usable() {
+        for hands_off in [false, true] {
+            let work = |_: &dyn Fn(&'static str)| {
+                if hands_off {
+                    force();
+                }
+                panic!("a broken query");
+            };
+            assert!(catch_unwind(AssertUnwindSafe(|| trace(&HandOff::default(), work))).is_err());
+            assert!(DEADLINE.get().is_none() && !YIELDER.is_set());
+            assert_eq!(
+                trace(&HandOff::default(), |_| force()),
+                ["hand-off", "return"]
+            );
+        }
+    }
+}

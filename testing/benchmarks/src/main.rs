@@ -12,6 +12,7 @@ mod catch_up;
 mod cluster;
 mod compare;
 mod etcd;
+mod layouts;
 mod load;
 mod mongo;
 mod paced;
@@ -23,6 +24,7 @@ mod settle;
 mod slow_spells;
 mod soak;
 mod statistics;
+mod suite;
 mod workload;
 
 use std::net::SocketAddr;
@@ -33,9 +35,11 @@ use clap::{Args, Parser, Subcommand};
 use backup::BackupArgs;
 use catch_up::CatchUpArgs;
 use compare::CompareArgs;
+use layouts::LayoutsArgs;
 use queries::QueriesArgs;
 use restart::RestartArgs;
 use soak::SoakArgs;
+use suite::SuiteArgs;
 
 #[derive(Debug, Parser)]
 #[command(
@@ -56,6 +60,10 @@ enum Sub {
     Backup(BackupArgs),
     /// Measure write latency during a snapshot transfer
     CatchUp(CatchUpArgs),
+    /// Compare the CPU cost of the clustered and insertion-order layouts on one node
+    Layouts(LayoutsArgs),
+    /// Compare with MongoDB: queries, single operations, YCSB, queues, transactions, failover
+    Mongodb(SuiteArgs),
     /// Measure reads, aggregations and index builds on one node
     Queries(QueriesArgs),
     /// Measure restart time after a crash
@@ -81,6 +89,8 @@ fn main() -> ExitCode {
             .map_err(|error| format!("the stub cannot serve on {}: {error}", stub.listen)),
         Some(Sub::Backup(args)) => supervised(|| backup::run(&args)),
         Some(Sub::CatchUp(args)) => supervised(|| catch_up::run(&args)),
+        Some(Sub::Layouts(args)) => supervised(|| layouts::run(&args)),
+        Some(Sub::Mongodb(args)) => supervised(|| suite::run(&args)),
         Some(Sub::Queries(args)) => supervised(|| queries::run(&args)),
         Some(Sub::Restart(args)) => supervised(|| restart::run(&args)),
         Some(Sub::Soak(args)) => supervised(|| soak::run(&args)),

@@ -20,6 +20,8 @@ pub(crate) enum ScenarioError {
         path: PathBuf,
         source: std::io::Error,
     },
+    #[error("no workload or group matches {0:?}; see --list")]
+    NoWorkload(String),
     #[error("the member has not caught up after {0} s; it lacks {1:?} entries")]
     NotCaughtUp(u64, Option<u64>),
     #[error("the member caught up from the WAL, without a snapshot transfer; raise --writes")]

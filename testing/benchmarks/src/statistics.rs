@@ -57,7 +57,8 @@ impl Sample {
     }
 }
 
-fn share(seconds: f64, window: Duration, cores: usize) -> f64 {
+/// CPU seconds as a share of what all cores provide during the window.
+pub(crate) fn share(seconds: f64, window: Duration, cores: usize) -> f64 {
     (seconds / window.as_secs_f64() / cores.max(1) as f64).max(0.0)
 }
 
@@ -103,6 +104,12 @@ pub(crate) fn median(numbers: &mut [f64]) -> Option<f64> {
         return Some(upper);
     }
     Some((numbers[numbers.len() / 2 - 1] + upper) / 2.0)
+}
+
+/// `None` without numbers.
+pub(crate) fn geometric_mean(numbers: &[f64]) -> Option<f64> {
+    let logarithms: f64 = numbers.iter().map(|number| number.ln()).sum();
+    (!numbers.is_empty()).then(|| (logarithms / numbers.len() as f64).exp())
 }
 
 /// A bound that a number should keep.

@@ -2,6 +2,7 @@
 
 mod cstore;
 mod etcd;
+mod mongod;
 pub(crate) mod process;
 mod stub;
 
@@ -16,6 +17,7 @@ use process::Process;
 
 pub(crate) use cstore::{member_name, run as run_cstore, start as start_cstore, start_members};
 pub(crate) use etcd::start as start_etcd;
+pub(crate) use mongod::start as start_mongod;
 pub(crate) use stub::start as start_stub;
 
 /// How long one question to a member may take.
@@ -25,6 +27,9 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 /// How long one member must have led before it is believed to stay: longer than a pause leaves elections hanging.
 const STEADY_TIME: Duration = Duration::from_millis(600);
+/// A cluster is idle if it uses less than this share of one core for this long.
+const IDLE_CORES_MAX: f64 = 0.25;
+const IDLE_WINDOW: Duration = Duration::from_millis(100);
 
 /// Members of each replicated system.
 pub(crate) const MEMBERS: usize = 3;
@@ -144,6 +149,20 @@ impl Cluster {
     /// Processor seconds all members have used.
     pub(crate) fn processor_seconds(&self) -> f64 {
         self.members.iter().map(Process::processor_seconds).sum()
+    }
+
+    /// Waits until the members are nearly idle, so that the background work of one measurement is
+    /// not charged to the next. Gives up after `patience`.
+    pub(crate) fn wait_idle(&self, patience: Duration) {
+        let deadline = Instant::now() + patience;
+        loop {
+            let before = self.processor_seconds();
+            std::thread::sleep(IDLE_WINDOW);
+            let busy = (self.processor_seconds() - before) / IDLE_WINDOW.as_secs_f64();
+            if busy < IDLE_CORES_MAX || Instant::now() >= deadline {
+                return;
+            }
+        }
     }
 
     /// What each member takes of the machine's memory.

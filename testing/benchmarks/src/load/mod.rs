@@ -32,10 +32,16 @@ pub(crate) enum LoadError {
     Http2(#[from] h2::Error),
     #[error("the server returned an error: {0}")]
     Refused(String),
+    #[error(transparent)]
+    Command(#[from] client::ClientError),
+    #[error("wrong answer: {0}")]
+    Wrong(String),
     #[error("malformed server reply: {0}")]
     Protocol(String),
     #[error("operations still hung {0:?} after the measurement's end")]
     Hung(Duration),
+    #[error("no operation completed within {0:?}")]
+    Stalled(Duration),
     #[error("a thread of the load generator ended early")]
     ThreadLost,
 }

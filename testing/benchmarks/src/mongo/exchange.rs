@@ -28,7 +28,7 @@ impl Exchange {
         Self::with_timeout(address, TIMEOUT)
     }
 
-    pub(super) fn with_timeout(address: SocketAddr, timeout: Duration) -> Result<Self, LoadError> {
+    pub(crate) fn with_timeout(address: SocketAddr, timeout: Duration) -> Result<Self, LoadError> {
         let stream =
             TcpStream::connect_timeout(&address, timeout).map_err(|error| LoadError::Connect {
                 address,
@@ -63,7 +63,7 @@ impl Exchange {
         if reply::number(answer, "n") == Some(documents.len() as f64) {
             Ok(())
         } else {
-            Err(LoadError::Refused(format!("{answer:?}")))
+            Err(LoadError::Refused(reply::readable(answer)))
         }
     }
 

@@ -6,6 +6,7 @@ mod exchange;
 mod message;
 mod mixed;
 mod reply;
+mod session;
 pub(crate) mod stub;
 #[cfg(test)]
 mod tests;
@@ -20,4 +21,5 @@ pub(crate) use command::Control;
 pub(crate) use exchange::Exchange;
 pub(crate) use message::DATABASE;
 pub(crate) use mixed::{Kind, Mixed, MixedClient};
-pub(crate) use reply::number;
+pub(crate) use reply::{batch, number, readable};
+pub(crate) use session::{Script, Session, Sessions};

@@ -9,6 +9,7 @@ use crate::load::{Id, LoadError};
 
 const OK_DOUBLE: &[u8] = b"\x01ok\x00\x00\x00\x00\x00\x00\x00\xf0\x3f";
 const ID_NAME: &[u8] = b"\x07_id\x00";
+const READABLE_CHARS: usize = 300;
 
 /// Bytes that must stand somewhere in each reply.
 #[derive(Debug)]
@@ -111,7 +112,25 @@ pub(super) fn succeeded(reply: &[u8]) -> Result<&RawDocument, LoadError> {
     if number(body, "ok") == Some(1.0) {
         Ok(body)
     } else {
-        Err(LoadError::Refused(format!("{body:?}")))
+        Err(LoadError::Refused(readable(body)))
+    }
+}
+
+/// The documents in the reply to `find`, `aggregate` or `getMore`.
+pub(crate) fn batch(reply: &RawDocument) -> Result<Vec<&RawDocument>, LoadError> {
+    let documents = reply.get_document("cursor").ok().and_then(|cursor| {
+        let batch = cursor.get_array("firstBatch");
+        let batch = batch.or_else(|_| cursor.get_array("nextBatch")).ok()?;
+        batch.into_iter().map(|it| it.ok()?.as_document()).collect()
+    });
+    documents.ok_or_else(|| LoadError::Protocol(format!("no batch in {}", readable(reply))))
+}
+
+/// The beginning of a document as text, for error messages.
+pub(crate) fn readable(document: &RawDocument) -> String {
+    match bson::Document::try_from(document) {
+        Ok(parsed) => parsed.to_string().chars().take(READABLE_CHARS).collect(),
+        Err(error) => error.to_string(),
     }
 }
 

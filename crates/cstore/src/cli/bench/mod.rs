@@ -13,6 +13,7 @@ mod plot;
 mod prepared;
 mod processor;
 mod report;
+mod server;
 mod storage;
 mod timeline;
 mod transfer;
@@ -66,6 +67,10 @@ pub(crate) struct BenchArgs {
     /// Number of documents to preload (all workloads except the inserts and bulkUpsert)
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     documents: u32,
+    /// Read concern of the read and mixed workloads [default: the server's, which is linearizable
+    /// for Collection Store and local for MongoDB]
+    #[arg(long, value_name = "LEVEL", value_parser = ["local", "majority", "linearizable"])]
+    read_concern: Option<String>,
     /// Isolation level of the transaction workload
     #[arg(long, value_enum, default_value_t = Level::Snapshot)]
     level: Level,
@@ -111,7 +116,7 @@ pub(crate) enum Workload {
     /// Insert a batch of documents
     #[value(name = "insertMany", alias = "insert-many")]
     InsertMany,
-    /// Find one document by _id (linearizable read)
+    /// Find one document by _id
     Read,
     /// Increment a counter in one document
     Update,
@@ -185,6 +190,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, CliError> {
     }
     let access = args.cluster.access()?;
     let mut client = Client::new(&access);
+    server::check(&mut client, args)?;
     prepare(&mut client, args)?;
     let primary = client.primary()?.address().to_owned();
     let watchers = match args.watchers {

@@ -60,10 +60,13 @@ fn bulk(args: &BenchArgs, session: &RawDocumentBuf) -> Template {
 
 /// A read of one document by its id.
 fn read(args: &BenchArgs, session: &RawDocumentBuf) -> Template {
-    let body = rawdoc! {
+    let mut body = rawdoc! {
         "find": args.collection.as_str(), "filter": { "_id": ID_MARK }, "limit": 1, "singleBatch": true,
         "lsid": session.clone(), "$db": args.db.as_str(),
     };
+    if let Some(level) = args.read_concern.as_deref() {
+        body.append(cstr!("readConcern"), rawdoc! { "level": level });
+    }
     template(&body, None)
 }
 

@@ -12,6 +12,7 @@ use super::super::CliError;
 use super::super::status;
 use super::load::Outcome;
 use super::processor;
+use super::server::COMMAND_NOT_FOUND;
 
 /// A member's counters and sizes at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -29,11 +30,17 @@ pub(super) struct Counters {
 }
 
 impl Counters {
-    /// The leader's; `None` if it does not say, or not to this user.
+    /// The leader's; `None` if the server is MongoDB, or this user may not see them.
     pub fn of_leader(access: &Access) -> Result<Option<Counters>, CliError> {
         match status::fetch(access) {
             Ok(status) => Ok(Self::read(&status)),
-            Err(CliError::Client(ClientError::Unauthorized { .. })) => Ok(None),
+            Err(CliError::Client(
+                ClientError::Unauthorized { .. }
+                | ClientError::Command {
+                    code: COMMAND_NOT_FOUND,
+                    ..
+                },
+            )) => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -1,0 +1,40 @@
+//! What `bench` requires of the server, which may be MongoDB. The check runs before the collection
+//! is dropped, so a run that is rejected changes nothing.
+
+use bson::rawdoc;
+use client::{Client, ClientError};
+
+use super::super::CliError;
+use super::transfer::Level;
+use super::{BenchArgs, Workload};
+
+/// MongoDB's answer to `cstoreStatus`.
+pub(super) const COMMAND_NOT_FOUND: i32 = 59;
+
+/// Fails if the server cannot run the workload.
+pub(super) fn check(client: &mut Client, args: &BenchArgs) -> Result<(), CliError> {
+    let primary = client.primary()?;
+    let hello = primary.hello()?;
+    let is_router = hello.get_str("msg").is_ok_and(|it| it == "isdbgrid");
+    if hello.get_str("setName").is_err() && !is_router {
+        return Err(CliError::Failed(format!(
+            "{} is a standalone server, which has no retryable writes or transactions; start \
+             mongod with --replSet and run rs.initiate()",
+            primary.address()
+        )));
+    }
+    if args.workload == Workload::Transaction
+        && args.level == Level::Strict
+        && let Err(ClientError::Command {
+            code: COMMAND_NOT_FOUND,
+            address,
+            ..
+        }) = primary.run("admin", rawdoc! { "cstoreStatus": 1 })
+    {
+        return Err(CliError::Failed(format!(
+            "{address} is not Collection Store, and MongoDB has no strictly serializable \
+             transactions; use --level snapshot"
+        )));
+    }
+    Ok(())
+}

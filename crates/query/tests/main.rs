@@ -5,6 +5,7 @@ mod claims;
 mod covered_model;
 mod cursors;
 mod find_model;
+mod first_matches;
 mod foreign;
 mod geo_model;
 mod id_collation;

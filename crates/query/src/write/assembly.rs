@@ -315,8 +315,7 @@ impl WritePlanner {
         } else if change.multi {
             find(snapshot, request).and_then(|rows| collect(rows, FEW_CANDIDATES_MAX))
         } else {
-            request.limit = Some(SINGLE_CANDIDATES_MAX as u64);
-            find(snapshot, request).and_then(|rows| collect(rows, SINGLE_CANDIDATES_MAX))
+            self.first_matches(place, snapshot, request, SINGLE_CANDIDATES_MAX)
         };
         let mut found = match found {
             Err(QueryError::Command(error)) => return Ok(self.refuse(place, draft, error)),
@@ -397,7 +396,7 @@ impl WritePlanner {
             draft.is_closed = true;
         }
         let filter = Filter::parse_in(&change.filter, &context).map_err(CommandError::from)?;
-        let has_choice = !change.multi && found.keys.len() > 1;
+        let has_choice = !change.multi && (found.keys.len() > 1 || found.is_cut);
         let mut indexes = collection.iter().flat_map(|it| it.ready_indexes());
         let is_hinted = change.hint.is_some();
         let is_reordered = has_choice

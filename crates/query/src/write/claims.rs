@@ -14,11 +14,13 @@ use state_machine::{IdKey, JournalPosition, Namespace, ReadableState, claim_sort
 use super::assembly::{SINGLE_CANDIDATES_MAX, SearchResult, collect};
 use super::pending::Id;
 use super::planner::WritePlanner;
-use crate::find::{find, parse_find};
+use crate::find::parse_find;
 use crate::{FindRequest, QueryError, Row};
 
 /// Candidates of a claim with many competitors.
 const CANDIDATES_MAX: usize = 128;
+/// Candidates of a first attempt beyond one for each running claim.
+const CANDIDATES_MARGIN: usize = 3;
 /// A claim gets extra candidates only while documents of average size fit in this.
 const CANDIDATES_BYTES_MAX: u64 = 1 << 20;
 /// A search that examines no more index entries and documents than this is simply repeated.
@@ -33,8 +35,7 @@ impl WritePlanner {
         mut request: FindRequest,
         now_ms: i64,
     ) -> Result<SearchResult, QueryError> {
-        let namespace = &self.options.namespace;
-        let limit = candidate_limit(state, namespace, self.competing_claims);
+        let limit = self.candidate_limit(state);
         request.limit = Some(limit as u64);
         let is_reusable = place == self.first_open && request.hint.is_none();
         let refreshed = match self.previous_search.take_if(|_| is_reusable) {
@@ -49,14 +50,14 @@ impl WritePlanner {
             Some(refreshed) => refreshed,
             None => {
                 let before = self.examined.load(Ordering::Relaxed);
-                let found = collect(find(state, request)?, limit)?;
+                let found = self.first_matches(place, state, request, limit)?;
                 (found, self.examined.load(Ordering::Relaxed) - before)
             }
         };
         found.is_cut |= found.ids.len() == limit;
         if is_reusable && examined > CHEAP_SEARCH_EXAMINED_MAX {
             self.previous_search =
-                journal_position(state, namespace)?.map(|position| PreviousSearch {
+                journal_position(state, self.namespace())?.map(|position| PreviousSearch {
                     position,
                     candidates: found.keys.clone(),
                     is_cut: found.is_cut,
@@ -66,20 +67,26 @@ impl WritePlanner {
         }
         Ok(found)
     }
-}
 
-/// How many candidates a claim names, so that one is left after its competitors have taken theirs.
-fn candidate_limit(state: &dyn ReadableState, namespace: &Namespace, competitors: usize) -> usize {
-    let wanted = 2 * competitors;
-    if wanted <= SINGLE_CANDIDATES_MAX {
-        return SINGLE_CANDIDATES_MAX;
+    /// How many candidates a claim names, so that one is left after its competitors have taken theirs.
+    fn candidate_limit(&self, state: &dyn ReadableState) -> usize {
+        let competitors = self.competing_claims;
+        let wanted = if competitors == 0 || self.stale_attempts > 0 {
+            (2 * competitors).max(SINGLE_CANDIDATES_MAX)
+        } else {
+            // The margin is for later claims that reach the log first, and for other writers.
+            competitors + competitors / 4 + CANDIDATES_MARGIN
+        };
+        if wanted <= SINGLE_CANDIDATES_MAX {
+            return wanted;
+        }
+        let counts = state.counts(self.namespace()).unwrap_or_default();
+        let average_bytes = counts.bytes / counts.documents.max(1);
+        let fitting = (CANDIDATES_BYTES_MAX / average_bytes.max(1)) as usize;
+        wanted
+            .min(fitting)
+            .clamp(SINGLE_CANDIDATES_MAX, CANDIDATES_MAX)
     }
-    let counts = state.counts(namespace).unwrap_or_default();
-    let average_bytes = counts.bytes / counts.documents.max(1);
-    let fitting = (CANDIDATES_BYTES_MAX / average_bytes.max(1)) as usize;
-    wanted
-        .min(fitting)
-        .clamp(SINGLE_CANDIDATES_MAX, CANDIDATES_MAX)
 }
 
 /// The end of the collection's write journal; `None` if it is not recording.

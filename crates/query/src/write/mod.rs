@@ -61,6 +61,7 @@ mod assembly;
 mod chunks;
 mod claims;
 mod field_changes;
+mod first_matches;
 mod moved;
 mod outcome;
 mod pending;

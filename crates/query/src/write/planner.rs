@@ -82,7 +82,8 @@ pub struct WritePlanner {
     /// Inserted documents get neither an `_id` nor timestamps.
     pub(super) inserts_measurements: bool,
     /// Commands in a row that left the first open statement open.
-    stale_attempts: u32,
+    pub(super) stale_attempts: u32,
+    /// Including this one; 0 if unknown.
     pub(super) competing_claims: usize,
     /// Kept while the first open statement is a claim whose search was expensive.
     pub(super) previous_search: Option<PreviousSearch>,
@@ -260,7 +261,7 @@ impl WritePlanner {
             "the reply to the last command comes first"
         );
         loop {
-            if self.stopped || self.first_open == self.work.len() {
+            if self.is_finished() {
                 return Ok(Step::Finished);
             }
             if let Some(search) = self.suspended.remove(&self.first_open) {
@@ -284,6 +285,11 @@ impl WritePlanner {
                 return Ok(Step::Propose(command));
             }
         }
+    }
+
+    /// Whether the next step is [`Step::Finished`].
+    pub fn is_finished(&self) -> bool {
+        self.stopped || self.first_open == self.work.len()
     }
 
     /// Whether any statement has its outcome. One that matches nothing gets it without a command.

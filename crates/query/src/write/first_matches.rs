@@ -1,0 +1,97 @@
+//! The search of a statement that changes one document.
+//!
+//! The first match is required. Later ones are *spares*, which save a second attempt if another
+//! client takes the first. They are worth a few more steps of the scan, but not the rest of the
+//! collection, unless competition is expected.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
+
+use state_machine::ReadableState;
+
+use super::assembly::{SearchResult, collect};
+use super::planner::WritePlanner;
+use super::statement::Work;
+use crate::find::find;
+use crate::interrupt::{Interrupt, InterruptReason, Owner, Suspend};
+use crate::{FindRequest, PlanSummary, QueryError};
+
+/// Interrupt checks that a scan passes after the first match. It makes one every few dozen steps.
+const SPARE_CHECKS_MAX: u32 = 1;
+
+impl WritePlanner {
+    /// The first matches of the statement at `place`, at most `limit`.
+    pub(super) fn first_matches(
+        &self,
+        place: usize,
+        state: &dyn ReadableState,
+        mut request: FindRequest,
+        limit: usize,
+    ) -> Result<SearchResult, QueryError> {
+        request.limit = Some(limit as u64);
+        if self.expects_competition(place) {
+            return collect(find(state, request)?, limit);
+        }
+        let budget = Arc::new(SpareBudget {
+            owner: request.interrupt,
+            has_match: AtomicBool::new(false),
+            checks: AtomicU32::new(0),
+        });
+        request.interrupt = Interrupt::of(budget.clone());
+        let mut is_cut = false;
+        let rows = find(state, request)?.map_while(|row| {
+            is_cut = matches!(row, Err(QueryError::Interrupted(_))) && budget.is_spent();
+            budget.has_match.store(true, Ordering::Relaxed);
+            (!is_cut).then_some(row)
+        });
+        let mut found = collect(rows, limit)?;
+        found.is_cut |= is_cut;
+        Ok(found)
+    }
+
+    fn expects_competition(&self, place: usize) -> bool {
+        let filter = |place: usize| match &self.work[place] {
+            Work::Change(change) => Some(&change.filter),
+            Work::Insert(_) | Work::Refused(_) => None,
+        };
+        let repeats_filter = place > self.first_open && filter(place) == filter(place - 1);
+        repeats_filter || self.stale_attempts > 0 || self.competing_claims > 1
+    }
+}
+
+/// Interrupts a scan soon after its first match.
+struct SpareBudget {
+    owner: Interrupt,
+    has_match: AtomicBool,
+    /// Checks since the first match at which the owner had no reason to stop.
+    checks: AtomicU32,
+}
+
+impl SpareBudget {
+    fn is_spent(&self) -> bool {
+        self.checks.load(Ordering::Relaxed) > SPARE_CHECKS_MAX
+    }
+}
+
+impl Owner for SpareBudget {
+    fn reason(&self) -> Option<InterruptReason> {
+        self.owner.reason().or_else(|| {
+            if self.has_match.load(Ordering::Relaxed) {
+                self.checks.fetch_add(1, Ordering::Relaxed);
+            }
+            self.is_spent().then_some(InterruptReason::Killed)
+        })
+    }
+
+    fn planned(&self, plan: &dyn Fn() -> PlanSummary) {
+        self.owner.planned(plan);
+    }
+
+    fn examined(&self, keys: u64, documents: u64) {
+        self.owner.examined(keys, documents);
+    }
+
+    fn opened(&self, scan: Weak<dyn Suspend>) {
+        self.owner.opened(scan);
+    }
+}

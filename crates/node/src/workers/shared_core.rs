@@ -71,9 +71,11 @@ impl<C: Clock> SharedCore<C> {
     /// One round on a sender's thread.
     fn substitute(&self, running: &mut Running<C>) -> bool {
         let worker = &mut running.worker;
-        // After a pause, a lease must expire before a read relies on it.
-        let is_tick_due = worker.clock.monotonic() >= worker.next_tick;
-        if is_tick_due || !self.inbox.take_while_reader_sleeps(&mut running.events) {
+        // After a pause, a lease must expire before a read relies on it. So the clock is read after
+        // the events are taken; if a tick is due, they stay here for the core thread.
+        if !self.inbox.take_while_reader_sleeps(&mut running.events)
+            || worker.clock.monotonic() >= worker.next_tick
+        {
             return false;
         }
         worker.round(&mut running.events, 0);

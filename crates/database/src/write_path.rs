@@ -11,27 +11,27 @@
 
 mod claim_queue;
 mod parts;
+mod steps;
+mod unconfirmed;
 
 pub(crate) use claim_queue::ClaimQueues;
+pub use steps::{run, run_after};
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bson::{RawBson, RawDocumentBuf, Timestamp, rawdoc};
-use document::DocumentError;
-use node::{BlockedWrite, ProposeOutcome};
-use query::write::{Environment, Step, WriteOutcome, WritePlanner};
+use node::{BlockedWrite, ProposeOutcome, Term};
 use state_machine::{
     Command, Image, Namespace, NoOp, Operation, Reply, Statement, StatementResult, Upsert,
     WriteCommand, WriteSet, WriteTerms,
 };
 
 use self::claim_queue::{Admission, ClaimTurn};
-use self::parts::Parts;
 use crate::runtime::ask;
 use crate::{
     Acknowledgement, Database, Error, ErrorKind, OperationContext, Resource, Runtime, WriteConcern,
-    capped, cluster_time, read_point, transactions,
+    cluster_time, transactions,
 };
 
 /// How long the outcome of a write is waited for after its time. A member that loses its majority
@@ -48,9 +48,6 @@ const ANNOUNCEMENT_PERIOD: Duration = Duration::from_millis(5);
 pub(super) const HOLDER_PATIENCE: Duration = Duration::from_millis(100);
 /// How long a member that says it leads may refuse proposals.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// MongoDB's number for the error of a statement that the deadline prevented.
-const MAX_TIME_EXPIRED: i32 = 50;
 
 /// Gives timestamps to documents that ask for the current time.
 #[derive(Debug, Default)]
@@ -148,16 +145,18 @@ pub async fn propose_for(
     context: &OperationContext<'_>,
     command: &Command,
 ) -> Result<Reply, Error> {
-    match try_propose_for(context, command).await? {
+    match try_propose_for(context, command, None).await? {
         Some(reply) => Ok(reply),
         None => propose_blocked(context.database, command, Some(context)).await,
     }
 }
 
-/// [`propose_for`] without waiting for locks: `None` if a transaction blocks the command.
+/// [`propose_for`] without waiting for locks: `None` if a transaction blocks the command. With a
+/// `term`, the command takes effect only as an entry of that term.
 async fn try_propose_for(
     context: &OperationContext<'_>,
     command: &Command,
+    term: Option<Term>,
 ) -> Result<Option<Reply>, Error> {
     if command.is_about_access() {
         return Err(ErrorKind::AccessCollection.into());
@@ -170,12 +169,13 @@ async fn try_propose_for(
             false => outcome.map(Some),
         };
     }
-    propose_noting(context.database, command, Some(context), OnLock::Return).await
+    let on_lock = OnLock::Return { term };
+    propose_noting(context.database, command, Some(context), on_lock).await
 }
 
 /// Proposes a command and returns the state machine's reply.
 pub async fn propose(database: &Database, command: &Command) -> Result<Reply, Error> {
-    match propose_noting(database, command, None, OnLock::Return).await? {
+    match propose_noting(database, command, None, OnLock::Return { term: None }).await? {
         Some(reply) => Ok(reply),
         None => propose_blocked(database, command, None).await,
     }
@@ -202,7 +202,8 @@ async fn propose_blocked(
 /// What a proposal does when it names a locked document.
 #[derive(Clone, Copy)]
 enum OnLock {
-    Return,
+    /// Returns at once. Only such a proposal can be restricted to a term.
+    Return { term: Option<Term> },
     /// Waits up to [`HOLDER_PATIENCE`], unless it changes nothing.
     Wait,
 }
@@ -259,6 +260,10 @@ async fn propose_noting(
     await_announcements(database).await;
     let feature_level = database.node.status().feature_level;
     let start = database.runtime.now();
+    let term = match on_lock {
+        OnLock::Return { term } => term,
+        OnLock::Wait => None,
+    };
     loop {
         let encoded = command.encode_for(feature_level)?;
         if let Some(failure) = context.and_then(ended_before) {
@@ -273,7 +278,7 @@ async fn propose_noting(
             cluster_time::mark(database).await;
         }
         let blocked = match on_lock {
-            OnLock::Return => None,
+            OnLock::Return { .. } => None,
             OnLock::Wait => {
                 let (snapshot, edition) = (
                     database.node.reader().snapshot(),
@@ -292,7 +297,7 @@ async fn propose_noting(
             }
         };
         let asked_in = database.topology.view();
-        let proposing = propose_once(database, command, encoded, blocked);
+        let proposing = propose_once(database, command, encoded, blocked, term);
         let outcome = match context {
             Some(context) => propose_in_time(context, proposing).await,
             None => proposing.await,
@@ -304,6 +309,9 @@ async fn propose_noting(
             ProposeOutcome::Unknown => {
                 database.topology.settle(&asked_in).await;
                 return Err(ErrorKind::OutcomeUnknown.into());
+            }
+            ProposeOutcome::NotLeader { .. } if term.is_some_and(|it| it.0 != asked_in.term) => {
+                return Err(ErrorKind::NotLeader.into());
             }
             ProposeOutcome::NotLeader { .. } => {
                 database.topology.settle(&asked_in).await;
@@ -340,13 +348,15 @@ async fn await_claims(
     let turn = context.map(|it| &it.write.claim_turn);
     match (on_lock, command) {
         (OnLock::Wait, _) => turn.into_iter().for_each(ClaimTurn::release),
-        (OnLock::Return, Command::Write(write)) if !turn.is_some_and(ClaimTurn::holds_pause) => {
+        (OnLock::Return { .. }, Command::Write(write))
+            if !turn.is_some_and(ClaimTurn::holds_pause) =>
+        {
             return database
                 .claims
                 .admit(std::slice::from_ref(&write.namespace))
                 .await;
         }
-        (OnLock::Return, _) => {}
+        (OnLock::Return { .. }, _) => {}
     }
     Admission::new()
 }
@@ -444,14 +454,19 @@ async fn propose_once(
     command: &Command,
     encoded: Vec<u8>,
     blocked: Option<BlockedWrite>,
+    term: Option<Term>,
 ) -> ProposeOutcome {
-    let outcome = ask(|done| match blocked {
-        Some(write) => database.node.propose_blocked(encoded, write, done),
-        None if database.node.has_open_transactions() => {
-            let written = WriteSet::of(command);
-            database.node.propose_named(encoded, written, done);
+    let node = &database.node;
+    let outcome = ask(|done| {
+        if let Some(write) = blocked {
+            return node.propose_blocked(encoded, write, done);
         }
-        None => database.node.propose(encoded, done),
+        let written = node.has_open_transactions().then(|| WriteSet::of(command));
+        match (term, written) {
+            (Some(term), written) => node.propose_in_term(term, encoded, written, done),
+            (None, Some(written)) => node.propose_named(encoded, written, done),
+            (None, None) => node.propose(encoded, done),
+        }
     });
     outcome.await.unwrap_or(ProposeOutcome::Unknown)
 }
@@ -459,133 +474,6 @@ async fn propose_once(
 /// Only the end of a transaction is answered so.
 fn unexpected_outcome() -> Error {
     Error::internal("a non-transactional write was rejected as a transaction commit")
-}
-
-/// Runs a plan to its end.
-pub async fn run(
-    context: &OperationContext<'_>,
-    planner: WritePlanner,
-) -> Result<WriteOutcome, Error> {
-    run_after(context, planner, false).await
-}
-
-/// Runs a plan to its end, after others of the same request that may have changed something.
-pub async fn run_after(
-    context: &OperationContext<'_>,
-    mut planner: WritePlanner,
-    anything_applied: bool,
-) -> Result<WriteOutcome, Error> {
-    if context
-        .database
-        .node
-        .reader()
-        .is_time_series(planner.namespace())
-    {
-        planner.expect_time_series();
-    }
-    let outcome = run_steps(context, planner, anything_applied).await;
-    context.write.claim_turn.release();
-    outcome
-}
-
-async fn run_steps(
-    context: &OperationContext<'_>,
-    mut planner: WritePlanner,
-    mut anything_applied: bool,
-) -> Result<WriteOutcome, Error> {
-    let database = context.database;
-    capped::reject_in_transaction(context, &mut planner).await?;
-    let mut searching = false;
-    let at_most_once = context.is_retryable;
-    // Nothing of a transaction lasts before its end.
-    let lasts = context.transaction.is_none();
-    anything_applied &= lasts;
-    if anything_applied {
-        context.write.owes_answer.store(true, Ordering::Relaxed);
-    }
-    loop {
-        // Looking for candidates may take long; naming documents does not.
-        let step = database
-            .runtime
-            .blocking(searching, || next_step(database, &mut planner));
-        if let Some(transaction) = &context.transaction
-            && planner.has_results()
-        {
-            transaction.fix_snapshot();
-        }
-        // A search that could not go on has not found all that it should.
-        if searching && context.caller.is_cut_short() {
-            return Err(match anything_applied {
-                true => after_a_part(ErrorKind::Interrupted.into(), at_most_once),
-                false => ErrorKind::Interrupted.into(),
-            });
-        }
-        let claim_turn = &context.write.claim_turn;
-        claim_turn.release_unless_claiming(&planner);
-        let done = match step {
-            Ok(Step::Finished) => {
-                let outcome = planner.outcome();
-                if outcome.errors().next().is_some() {
-                    context.write.note_refused();
-                }
-                return Ok(outcome);
-            }
-            Ok(_) if anything_applied && context.is_out_of_time() => {
-                Err(ErrorKind::TimeLimit.into())
-            }
-            Ok(Step::NeedSnapshot) => {
-                searching = true;
-                if lasts {
-                    claim_turn.wait(&database.claims, &mut planner).await;
-                }
-                let view = read_point::planning_view(context).await;
-                view.map(|view| planner.snapshot(&*view))
-            }
-            Ok(Step::Propose(command)) => {
-                let mut parts = Parts::default();
-                let proposed = parts.propose(context, &mut planner, command).await;
-                let reply = parts.into_reply();
-                anything_applied |= lasts && reply.is_some();
-                planner.applied(Reply::Write(reply.unwrap_or_default()))?;
-                proposed
-            }
-            Err(failure) => Err(failure),
-        };
-        match done {
-            Ok(()) => {}
-            // What was done is told, and which statements were not reached.
-            Err(failure) if anything_applied && matches!(failure.kind(), ErrorKind::TimeLimit) => {
-                let error = DocumentError::location(MAX_TIME_EXPIRED, failure.to_string());
-                planner.give_up(&error.into());
-                return Ok(planner.outcome());
-            }
-            Err(failure) if anything_applied => return Err(after_a_part(failure, at_most_once)),
-            Err(failure) => return Err(failure),
-        }
-    }
-}
-
-/// A failure that came after a part of the command was applied. To run the command again is safe
-/// only where the session remembers that part: otherwise nothing may invite the driver to it.
-fn after_a_part(mut failure: Error, at_most_once: bool) -> Error {
-    failure.nothing_written = false;
-    if !at_most_once {
-        failure.retry = None;
-    }
-    failure
-}
-
-fn next_step(database: &Database, planner: &mut WritePlanner) -> Result<Step, Error> {
-    planner.set_edition(Command::edition_for(database.node.status().feature_level));
-    let now_ms = database.runtime.wall_ms();
-    let mut environment = Environment {
-        now_ms,
-        generate_id: &mut || database.runtime.object_id(),
-        next_timestamp: &mut || database.timestamps.next(now_ms),
-    };
-    planner
-        .next(&mut environment)
-        .map_err(|error| Error::from(error).before_any_write())
 }
 
 /// A reply of another command's kind: a defect, reported as such.

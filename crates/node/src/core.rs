@@ -67,6 +67,8 @@ pub(crate) struct Core {
     waiting_proposals: Vec<Proposal>,
     /// Reads that wait for it, too: see [`Core::gathers_reads`].
     waiting_reads: Vec<ReadDone>,
+    /// How many of those reads start a transaction.
+    waiting_starts: usize,
     transactions: Transactions,
     blocked_writes: BlockedWrites,
     durable: consensus::PersistPosition,
@@ -132,6 +134,7 @@ impl Core {
             rounds: Rounds::default(),
             waiting_proposals: Vec::new(),
             waiting_reads: Vec::new(),
+            waiting_starts: 0,
             transactions: Transactions::default(),
             blocked_writes: BlockedWrites::default(),
             durable: consensus::PersistPosition(0),
@@ -242,10 +245,14 @@ impl Core {
     }
 
     fn hold(&self, now: Duration) -> Option<Hold> {
-        let leads = self.replica.role() == RoleName::Leader;
-        let under_way = leads && self.replica.last().index > self.replica.commit();
-        self.rounds
-            .hold(self.waiting_proposals.len(), under_way, now)
+        // A proposal must not wait beyond the term for which it was admitted.
+        if self.replica.role() != RoleName::Leader {
+            return None;
+        }
+        let under_way = self.replica.last().index > self.replica.commit();
+        // A writer that waits for the start of its transaction cannot propose before this round.
+        let writers = self.waiting_proposals.len() + self.waiting_starts;
+        self.rounds.hold(writers, under_way, now)
     }
 
     /// How long to sleep until `tick`, and how many proposals may come in meanwhile: none, where
@@ -275,6 +282,7 @@ impl Core {
         if !self.has_held_work() || self.hold(now).is_some() {
             return;
         }
+        self.waiting_starts = 0;
         let mut inputs = Vec::new();
         for done in std::mem::take(&mut self.waiting_reads) {
             self.read(done, &mut inputs, out);

@@ -187,6 +187,13 @@ pub(crate) enum Event {
         written: WriteSet,
         done: ProposeDone,
     },
+    /// See [`crate::Node::propose_in_term`].
+    ProposeInTerm {
+        term: consensus::Term,
+        payload: Payload,
+        written: Option<WriteSet>,
+        done: ProposeDone,
+    },
     ProposeBlocked {
         payload: Payload,
         write: Box<BlockedWrite>,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use consensus::{LogIndex, MembershipChange, NodeId, Payload, RoleName};
+use consensus::{LogIndex, MembershipChange, NodeId, Payload, RoleName, Term};
 use parking_lot::{Mutex, RwLock};
 use peer_transport::{PeerAddress, PeerHealth, Security};
 use state_machine::{Reader, WriteSet};
@@ -99,6 +99,37 @@ impl Node {
             done,
         };
         if let Err(Event::ProposeNamed { done, .. }) = self.submit(event, Urgency::Patient) {
+            done(self.refusal(ProposeOutcome::Overloaded, ProposeOutcome::Stopping));
+        }
+    }
+
+    /// The term and commit index of a member that takes itself for the leader. Nothing confirms
+    /// that, so it may have been deposed. But if a later [`Node::propose_in_term`] is applied, or a
+    /// later [`Node::read_index`] succeeds within the term, the index covered every entry that any
+    /// member had applied before this call.
+    pub fn leader_position(&self) -> Option<(Term, u64)> {
+        let status = self.status();
+        // Read second: the gauge is set before the status is published.
+        let commit = self.parts.gauges.commit.load(Ordering::Acquire);
+        status.writable.then_some((status.term, commit))
+    }
+
+    /// [`Node::propose`], or [`Node::propose_named`], of an entry that must belong to `term`. In any
+    /// other term the answer is [`ProposeOutcome::NotLeader`].
+    pub fn propose_in_term(
+        &self,
+        term: Term,
+        command: Vec<u8>,
+        written: Option<WriteSet>,
+        done: ProposeDone,
+    ) {
+        let event = Event::ProposeInTerm {
+            term,
+            payload: Payload::from(command),
+            written,
+            done,
+        };
+        if let Err(Event::ProposeInTerm { done, .. }) = self.submit(event, Urgency::Patient) {
             done(self.refusal(ProposeOutcome::Overloaded, ProposeOutcome::Stopping));
         }
     }

@@ -136,7 +136,10 @@ fn is_short(command: &Command) -> bool {
         return false;
     };
     let named = write.statements.iter().map(|it| match &it.operation {
-        Operation::Insert { .. } => 1,
+        // A transaction's view does not change, so the first candidate still matches.
+        Operation::Insert { .. }
+        | Operation::Update { multi: false, .. }
+        | Operation::Delete { multi: false, .. } => 1,
         Operation::Update { candidates, .. } | Operation::Delete { candidates, .. } => {
             1 + candidates.len()
         }

@@ -10,19 +10,29 @@ use bson::RawBson;
 use query::write::WritePlanner;
 use state_machine::{Command, Operation, Reply, Split, StatementResult, WriteCommand, WriteReply};
 
+use super::unconfirmed::Unconfirmed;
 use super::{propose_blocked, try_propose_for, unexpected};
 use crate::{Error, OperationContext};
 
 /// The progress of one command.
-#[derive(Default)]
 pub(super) struct Parts {
     /// The remainders that have not been proposed, the next one last.
     remaining: Vec<Split>,
     /// The results of complete statements; `None` until a part is applied.
     reply: Option<WriteReply>,
+    /// Of the snapshot on which the command was planned.
+    unconfirmed: Unconfirmed,
 }
 
 impl Parts {
+    pub(super) fn new(unconfirmed: Unconfirmed) -> Self {
+        Parts {
+            remaining: Vec::new(),
+            reply: None,
+            unconfirmed,
+        }
+    }
+
     /// After a failure, earlier parts may have been applied: see [`Parts::into_reply`].
     pub(super) async fn propose(
         &mut self,
@@ -105,9 +115,11 @@ impl Parts {
         let mut statements = part.statements.len();
         let mut command = Command::Write(part);
         let reply = loop {
-            if let Some(reply) = try_propose_for(context, &command).await? {
+            let mut unconfirmed = std::mem::take(&mut self.unconfirmed);
+            if let Some(reply) = try_propose_for(context, &command, unconfirmed.term()).await? {
                 break reply;
             }
+            unconfirmed.confirm(context.database).await?;
             let Command::Write(part) = &mut command else {
                 unreachable!("it was built as a write");
             };

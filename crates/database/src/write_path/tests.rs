@@ -5,6 +5,7 @@ use std::task::{Context, Poll, Waker};
 
 use node::RoleName;
 
+use super::steps::after_a_part;
 use super::*;
 use crate::testing::{runtime, status};
 use crate::topology::{Topology, View};

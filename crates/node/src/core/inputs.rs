@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use consensus::{
-    Envelope, Input, LogIndex, Message, PersistPosition, ProposalId, ReadTicket, RoleName,
+    Envelope, Input, LogIndex, Message, PersistPosition, ProposalId, ReadTicket, RoleName, Term,
 };
 
 use super::{Answer, Core, Outputs};
@@ -24,6 +24,16 @@ impl Core {
                 written,
                 done,
             } => return self.propose_write(payload, Some(written), done, out),
+            Event::ProposeInTerm { term, done, .. } if !self.leads_in(term) => {
+                let leader = self.replica.leader();
+                return out.answer(done, ProposeOutcome::NotLeader { leader });
+            }
+            Event::ProposeInTerm {
+                payload,
+                written,
+                done,
+                ..
+            } => return self.propose_write(payload, written, done, out),
             Event::ProposeBlocked {
                 payload,
                 write,
@@ -161,6 +171,10 @@ impl Core {
         self.remove_log_prefix(out);
     }
 
+    fn leads_in(&self, term: Term) -> bool {
+        self.replica.role() == RoleName::Leader && self.replica.term() == term
+    }
+
     /// Why nothing may be proposed here now.
     pub(super) fn refusal(&self) -> Option<ProposeOutcome> {
         if self.stopping {
@@ -201,6 +215,7 @@ pub(super) fn turn_away(event: Event) -> Option<Answer> {
     Some(match event {
         Event::Propose { done, .. }
         | Event::ProposeNamed { done, .. }
+        | Event::ProposeInTerm { done, .. }
         | Event::ProposeBlocked { done, .. }
         | Event::ProposeCommit { done, .. } => Box::new(move || done(ProposeOutcome::Stopping)),
         Event::BeginTransaction { done, .. } => Box::new(move || done(Err(ReadError::Stopping))),

@@ -1,5 +1,7 @@
 //! The core by itself, its workers played by the test.
 
+mod batching;
+
 use std::sync::{Arc, Mutex};
 
 use consensus::{

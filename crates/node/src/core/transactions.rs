@@ -293,9 +293,11 @@ impl Core {
                 term: term.0,
             }));
         });
-        match self.gathers_reads() {
-            true => self.waiting_reads.push(read),
-            false => self.read(read, inputs, out),
+        if self.gathers_reads() {
+            self.waiting_reads.push(read);
+            self.waiting_starts += 1;
+        } else {
+            self.read(read, inputs, out);
         }
     }
 

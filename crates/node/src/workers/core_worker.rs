@@ -296,16 +296,13 @@ impl<C: Clock> CoreWorker<C> {
         {
             return;
         }
-        for work in out.log {
-            self.inboxes.log.push(work);
-        }
+        // Before a follower learns the commit index: see `Node::leader_position`.
+        self.measure();
+        self.inboxes.log.push_all(out.log);
         if !out.send_now.is_empty() {
             self.peers.send(out.send_now);
         }
-        for work in out.apply {
-            self.inboxes.apply.push(work);
-        }
-        self.measure();
+        self.inboxes.apply.push_all(out.apply);
         if let Some(term) = out.transfer_term {
             self.chronicle.note_transfer(term);
         }

@@ -151,6 +151,18 @@ impl<T> Mailbox<T> {
         }
     }
 
+    /// [`Mailbox::push`] of several items, which the reader gets together.
+    pub fn push_all(&self, mut items: Vec<T>) {
+        if items.is_empty() {
+            return;
+        }
+        let mut state = self.state.lock();
+        if !state.closed {
+            state.items.append(&mut items);
+            self.wake(&mut state);
+        }
+    }
+
     /// [`Mailbox::push`] of something that has time: a sleeping reader is not woken, and finds it
     /// once its timeout is over or something else has come.
     pub fn push_patiently(&self, item: T) {

@@ -1,0 +1,156 @@
+//! Drives a [`WritePlanner`]: gives it snapshots, proposes its commands and hands back the replies.
+
+use std::sync::atomic::Ordering;
+
+use document::DocumentError;
+use query::write::{Environment, Step, WriteOutcome, WritePlanner};
+use state_machine::{Command, Reply};
+
+use super::parts::Parts;
+use super::unconfirmed::Unconfirmed;
+use crate::{Database, Error, ErrorKind, OperationContext, capped, read_point};
+
+/// MongoDB's number for the error of a statement that the deadline prevented.
+const MAX_TIME_EXPIRED: i32 = 50;
+
+/// Runs a plan to its end.
+pub async fn run(
+    context: &OperationContext<'_>,
+    planner: WritePlanner,
+) -> Result<WriteOutcome, Error> {
+    run_after(context, planner, false).await
+}
+
+/// Runs a plan to its end, after others of the same request that may have changed something.
+pub async fn run_after(
+    context: &OperationContext<'_>,
+    mut planner: WritePlanner,
+    anything_applied: bool,
+) -> Result<WriteOutcome, Error> {
+    if context
+        .database
+        .node
+        .reader()
+        .is_time_series(planner.namespace())
+    {
+        planner.expect_time_series();
+    }
+    let outcome = run_steps(context, planner, anything_applied).await;
+    context.write.claim_turn.release();
+    outcome
+}
+
+async fn run_steps(
+    context: &OperationContext<'_>,
+    mut planner: WritePlanner,
+    mut anything_applied: bool,
+) -> Result<WriteOutcome, Error> {
+    let database = context.database;
+    capped::reject_in_transaction(context, &mut planner).await?;
+    let mut searching = false;
+    let at_most_once = context.is_retryable;
+    // Nothing of a transaction lasts before its end.
+    let lasts = context.transaction.is_none();
+    anything_applied &= lasts;
+    if anything_applied {
+        context.write.owes_answer.store(true, Ordering::Relaxed);
+    }
+    let mut unconfirmed = Unconfirmed::default();
+    loop {
+        let step = next_step(database, &mut planner, searching);
+        if let Some(transaction) = &context.transaction
+            && planner.has_results()
+        {
+            transaction.fix_snapshot();
+        }
+        // A search that could not go on has not found all that it should.
+        if searching && context.caller.is_cut_short() {
+            return Err(match anything_applied {
+                true => after_a_part(ErrorKind::Interrupted.into(), at_most_once),
+                false => ErrorKind::Interrupted.into(),
+            });
+        }
+        let claim_turn = &context.write.claim_turn;
+        claim_turn.release_unless_claiming(&planner);
+        if matches!(step, Ok(Step::Finished) | Err(_)) {
+            unconfirmed.confirm(database).await?;
+        }
+        let done = match step {
+            Ok(Step::Finished) => {
+                let outcome = planner.outcome();
+                if outcome.errors().next().is_some() {
+                    context.write.note_refused();
+                }
+                return Ok(outcome);
+            }
+            Ok(_) if anything_applied && context.is_out_of_time() => {
+                Err(ErrorKind::TimeLimit.into())
+            }
+            Ok(Step::NeedSnapshot) => {
+                searching = true;
+                if lasts {
+                    claim_turn.wait(&database.claims, &mut planner).await;
+                }
+                // After a part is applied, a timeout reports the results so far, with no time left
+                // to confirm them.
+                if lasts && !anything_applied {
+                    let snapshot = unconfirmed.snapshot(database).await;
+                    snapshot.map(|snapshot| planner.snapshot(&snapshot))
+                } else {
+                    let view = read_point::planning_view(context).await;
+                    view.map(|view| planner.snapshot(&*view))
+                }
+            }
+            Ok(Step::Propose(command)) => {
+                let mut parts = Parts::new(std::mem::take(&mut unconfirmed));
+                let proposed = parts.propose(context, &mut planner, command).await;
+                let reply = parts.into_reply();
+                anything_applied |= lasts && reply.is_some();
+                planner.applied(Reply::Write(reply.unwrap_or_default()))?;
+                proposed
+            }
+            Err(failure) => Err(failure),
+        };
+        match done {
+            Ok(()) => {}
+            // What was done is told, and which statements were not reached.
+            Err(failure) if anything_applied && matches!(failure.kind(), ErrorKind::TimeLimit) => {
+                let error = DocumentError::location(MAX_TIME_EXPIRED, failure.to_string());
+                planner.give_up(&error.into());
+                return Ok(planner.outcome());
+            }
+            Err(failure) if anything_applied => return Err(after_a_part(failure, at_most_once)),
+            Err(failure) => return Err(failure),
+        }
+    }
+}
+
+/// A failure that came after a part of the command was applied. To run the command again is safe
+/// only where the session remembers that part: otherwise nothing may invite the driver to it.
+pub(super) fn after_a_part(mut failure: Error, at_most_once: bool) -> Error {
+    failure.nothing_written = false;
+    if !at_most_once {
+        failure.retry = None;
+    }
+    failure
+}
+
+/// Looking for candidates may take long; naming documents does not.
+fn next_step(
+    database: &Database,
+    planner: &mut WritePlanner,
+    searching: bool,
+) -> Result<Step, Error> {
+    planner.set_edition(Command::edition_for(database.node.status().feature_level));
+    let now_ms = database.runtime.wall_ms();
+    let mut environment = Environment {
+        now_ms,
+        generate_id: &mut || database.runtime.object_id(),
+        next_timestamp: &mut || database.timestamps.next(now_ms),
+    };
+    let may_be_long = searching && !planner.is_finished();
+    let step = database
+        .runtime
+        .blocking(may_be_long, || planner.next(&mut environment));
+    step.map_err(|error| Error::from(error).before_any_write())
+}

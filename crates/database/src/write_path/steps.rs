@@ -148,9 +148,10 @@ fn next_step(
         generate_id: &mut || database.runtime.object_id(),
         next_timestamp: &mut || database.timestamps.next(now_ms),
     };
-    let may_be_long = searching && !planner.is_finished();
-    let step = database
-        .runtime
-        .blocking(may_be_long, || planner.next(&mut environment));
+    let step = if searching && !planner.is_finished() {
+        database.runtime.query(|| planner.next(&mut environment))
+    } else {
+        planner.next(&mut environment)
+    };
     step.map_err(|error| Error::from(error).before_any_write())
 }

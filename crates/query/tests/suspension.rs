@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{AggregateRequest, Interrupt, InterruptReason, Owner, ReadableState, Suspend};
 use state_machine::{
-    Catalog, CollectionCounts, EntryScan, Namespace, Slice, Snapshot, StorageFault,
+    Catalog, CollectionCounts, EntryScan, Lookup, Namespace, Slice, Snapshot, StorageFault,
 };
 
 use crate::support::{Database, delete, namespace, raw, rows};
@@ -27,11 +27,13 @@ impl Owner for Scans {
     }
 }
 
-/// Each open iterator holds a weak reference to `iterators`.
+/// Each open iterator or lookup holds a weak reference to `iterators`.
 #[derive(Clone)]
 struct CountingState {
     snapshot: Snapshot,
     iterators: Arc<()>,
+    /// Keys that were read through lookups.
+    looked_up: Arc<Mutex<usize>>,
 }
 
 impl ReadableState for CountingState {
@@ -45,6 +47,16 @@ impl ReadableState for CountingState {
 
     fn get_key(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault> {
         self.snapshot.get_key(key)
+    }
+
+    fn lookup(&self) -> Option<Lookup> {
+        let counted = Arc::downgrade(&self.iterators);
+        let (snapshot, looked_up) = (self.snapshot.clone(), self.looked_up.clone());
+        Some(Box::new(move |key| {
+            let _counted = &counted;
+            *looked_up.lock() += 1;
+            snapshot.get_key(key)
+        }))
     }
 
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {
@@ -85,6 +97,7 @@ fn every_kind_of_scan_resumes_after_each_row() {
     let state = CountingState {
         snapshot: database.reader().snapshot(),
         iterators: Arc::default(),
+        looked_up: Arc::default(),
     };
     database
         .write(WritePlanner::delete(
@@ -94,14 +107,14 @@ fn every_kind_of_scan_resumes_after_each_row() {
         .unwrap();
     let few = doc! {"$match": {"_id": {"$lt": 3}}};
     let limit = doc! {"$limit": 50};
-    // Each pipeline, and the iterators that its plan has open at once.
+    // Each pipeline, and the iterators and lookups that its plan has open at once.
     for (stages, iterators) in [
         (vec![limit.clone()], 1),
         (vec![few.clone(), doc! {"$sort": {"_id": -1}}], 1),
-        (vec![doc! {"$match": {"list": {"$lt": 20}}}], 1),
+        (vec![doc! {"$match": {"list": {"$lt": 20}}}], 2),
         (
             vec![doc! {"$match": {"$or": [{"list": {"$lt": 9}}, {"_id": {"$lt": 15}}]}}],
-            1,
+            2,
         ),
         (vec![doc! {"$match": {"a": 1, "b": 1}}], 2),
         (
@@ -133,5 +146,43 @@ fn every_kind_of_scan_resumes_after_each_row() {
             expected.iter().map(raw).collect::<Vec<_>>(),
             "{stages:?}"
         );
+    }
+}
+
+#[test]
+fn an_index_scan_fetches_through_a_lookup_and_no_further_than_its_limit() {
+    let mut database = Database::new();
+    let documents = (0..500).map(|id| raw(&doc! {"_id": id, "a": id}));
+    let insert = InsertRequest {
+        documents: documents.collect(),
+    };
+    let options = WriteOptions::new(namespace());
+    database
+        .write(WritePlanner::insert(options, insert))
+        .unwrap();
+    database
+        .create_index(raw(&doc! {"key": {"a": 1}, "name": "a"}))
+        .unwrap();
+    // The first two documents are read one by one.
+    for (limit, looked_up) in [(1, 0), (40, 38)] {
+        let state = CountingState {
+            snapshot: database.reader().snapshot(),
+            iterators: Arc::default(),
+            looked_up: Arc::default(),
+        };
+        let stages = [doc! {"$sort": {"a": -1}}, doc! {"$limit": limit}];
+        let request = AggregateRequest {
+            namespace: namespace(),
+            pipeline: stages.iter().map(raw).collect(),
+            hint: None,
+            context: query_language::Context::at(0, 1),
+            interrupt: Interrupt::never(),
+        };
+        let expected = (0..500).rev().map(|id| doc! {"_id": id, "a": id});
+        assert_eq!(
+            rows(query::aggregate(&state, request)).unwrap(),
+            expected.take(limit as usize).collect::<Vec<_>>()
+        );
+        assert_eq!(*state.looked_up.lock(), looked_up);
     }
 }

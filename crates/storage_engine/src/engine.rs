@@ -14,11 +14,21 @@ pub type Batch = [(Vec<u8>, Option<Vec<u8>>)];
 pub type RangeIterator =
     Box<dyn DoubleEndedIterator<Item = Result<(Slice, Slice), StorageFault>> + Send>;
 
+/// Returns the values of keys as of one version; see [`Engine::lookup`].
+pub type Lookup = Box<dyn FnMut(&[u8]) -> Result<Option<Slice>, StorageFault> + Send>;
+
 /// An ordered map from keys to versioned values.
 pub trait Engine: Send + Sync + 'static {
     /// The value of `key` as of a version, its own included. Any key may be asked for: of those
     /// that are longer than a stored one can be there is none.
     fn get(&self, key: &[u8], as_of: Version) -> Result<Option<Slice>, StorageFault>;
+
+    /// A faster [`Engine::get`] for a series of keys, if the engine has one. It keeps its position
+    /// in each table, so that nearby keys share block loads, and it uses the cache as a scan does.
+    /// Like a range, it holds memtables and files until it is dropped.
+    fn lookup(&self, _as_of: Version) -> Option<Lookup> {
+        None
+    }
 
     /// Reads what [`Engine::get_ahead`] of this key will want, on another thread than the writer's.
     fn look_ahead(&self, key: &[u8]) -> Result<(), StorageFault> {
@@ -105,6 +115,12 @@ pub struct EngineStats {
     pub cache_bytes: u64,
     /// Bytes of tables' indexes and filters that are always in memory.
     pub table_memory_bytes: u64,
+    /// Blocks that reads did not find in the cache, since the start.
+    pub blocks_read: u64,
+    /// The file reads that loaded them; fewer where scans read ahead.
+    pub file_reads: u64,
+    /// Tombstones and versions that finished scans stepped over, since the start.
+    pub entries_skipped: u64,
     /// Entries in tables, deletions included.
     pub entries: u64,
     /// About how many of them nobody can see any more.

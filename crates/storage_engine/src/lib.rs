@@ -21,7 +21,7 @@ mod lsm;
 mod memory;
 
 pub use bulk_loader::BulkLoader;
-pub use engine::{Batch, Engine, EngineStats, RangeIterator, Version};
+pub use engine::{Batch, Engine, EngineStats, Lookup, RangeIterator, Version};
 pub use engines::{
     BulkLoad, Callbacks, Engines, LsmEngines, OnFault, OnFlushed, OnFlushing, OnFull,
 };

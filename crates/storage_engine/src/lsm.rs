@@ -1,6 +1,6 @@
 //! The engine on disk: memtables of our own over `lsm-tree`'s tables.
 //!
-//! `lsm-tree` writes and reads tables, and opens a directory. It holds its one lock while it syncs
+//! `lsm-tree` writes tables, decodes blocks, and opens a directory. It holds its one lock while it syncs
 //! its list of tables ("version"), so its own memtables and read path would stall writer and
 //! readers at every flush; and it chooses merges by the first and last key of whole levels, so that
 //! where keys of several kinds stand in one tree a merge takes gigabytes. Therefore memtables, the
@@ -21,31 +21,39 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
-use lsm_tree::config::CompressionPolicy;
+use lsm_tree::config::{CompressionPolicy, PinningPolicy};
 use lsm_tree::{
     AbstractTree, AnyTree, Cache, CompressionType, Config, DescriptorTable, InternalValue,
-    SequenceNumberCounter, TableId, Tree, TreeId, ValueType,
+    SequenceNumberCounter, TableId, Tree, ValueType,
 };
 use parking_lot::Mutex;
 use platform::{Disk, OsDisk};
 use tempfile::TempDir;
 
-use crate::engine::{Batch, Engine, EngineStats, RangeIterator, Version};
+use crate::engine::{Batch, Engine, EngineStats, Lookup, RangeIterator, Version};
 use crate::fault::FaultContext;
 use crate::integrity;
+use crate::lsm::block_cache::BlockCache;
 use crate::lsm::compaction::CompactionControl;
+use crate::lsm::dead_ranges::DeadRanges;
 use crate::lsm::deletion::Deletions;
 use crate::lsm::full_disk::TableFiles;
 use crate::lsm::garbage::Garbage;
 use crate::lsm::list::Lists;
 use crate::lsm::maintenance::{FlushObstacle, Maintenance};
+use crate::lsm::order::{KeyRange, Versioned, successor};
 use crate::lsm::prefetch_cache::{PrefetchCache, PrefetchedEntry};
-use crate::lsm::scan::{MergeScan, is_void};
-use crate::lsm::view::{Memtables, Tables, View, Views};
+use crate::lsm::scan::MergeScan;
+use crate::lsm::tables::{TableLookups, Tables};
+use crate::lsm::view::{Memtables, View, Views};
 use crate::{OnFull, Slice, StorageFault};
 
+pub(crate) mod arena;
+pub(crate) mod block;
+pub(crate) mod block_cache;
 pub(crate) mod compaction;
 pub(crate) mod compaction_picker;
+pub(crate) mod dead_ranges;
 pub(crate) mod deletion;
 pub(crate) mod extent;
 pub(crate) mod full_disk;
@@ -55,12 +63,14 @@ pub(crate) mod links;
 pub(crate) mod list;
 pub(crate) mod maintenance;
 pub(crate) mod memtable;
+pub(crate) mod order;
 pub(crate) mod pace;
 pub(crate) mod prefetch_cache;
 pub(crate) mod scan;
-pub(crate) mod segments;
-pub(crate) mod table_scan;
+pub(crate) mod source;
+pub(crate) mod table_reader;
 pub(crate) mod table_writer;
+pub(crate) mod tables;
 pub(crate) mod version_filter;
 pub(crate) mod view;
 
@@ -128,11 +138,10 @@ pub struct LsmEngine {
 pub(crate) struct Shared {
     pub dir: PathBuf,
     pub lists: Lists,
-    /// Part of the name of blocks in the cache.
-    pub tree_id: TreeId,
-    pub cache: Arc<Cache>,
-    /// Open table files.
-    pub descriptors: Arc<DescriptorTable>,
+    pub blocks: Arc<BlockCache>,
+    pub dead_ranges: DeadRanges,
+    /// See [`EngineStats::entries_skipped`].
+    pub entries_skipped: AtomicU64,
     next_table_id: AtomicU64,
     pub views: Views,
     pub prefetched: PrefetchCache,
@@ -184,6 +193,8 @@ pub(crate) fn open_tree(
     let config = Config::new(dir, numbers(), numbers())
         .use_cache(Arc::clone(cache))
         .use_descriptor_table(Some(Arc::clone(descriptors)))
+        // A table's reader pins its index.
+        .index_block_pinning_policy(PinningPolicy::all(false))
         // What a bulk load writes is never rewritten.
         .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4));
     match config.open()? {
@@ -217,22 +228,23 @@ impl LsmEngine {
         // It holds tables that compaction will replace.
         drop(tree);
         let mut memtables = Memtables::new(options.memtable_bytes);
-        let view = View::open(&lists.current(), memtables.fresh());
+        let blocks = Arc::new(BlockCache::new(tree_id, cache, descriptors));
+        let view = View::open(&lists.current(), &blocks, memtables.fresh());
         let durable = view
             .tables
             .get(&MARKER_KEY, Version::MAX)
             .map_err(|error| opening(dir, &context, error))?
-            .map(|marker| decode_marker(&marker.value, &context))
+            .map(|marker| decode_marker(&marker.value.unwrap_or_default(), &context))
             .transpose()?;
         let view = View { durable, ..view };
         let shared = Arc::new(Shared {
             dir: dir.to_path_buf(),
             lists,
-            tree_id,
-            cache,
-            descriptors,
+            blocks: Arc::clone(&blocks),
+            dead_ranges: DeadRanges::default(),
+            entries_skipped: AtomicU64::new(0),
             next_table_id: AtomicU64::new(next_table_id),
-            views: Views::new(view),
+            views: Views::new(view, blocks),
             prefetched: PrefetchCache::default(),
             maintenance: Maintenance::default(),
             compacting: CompactionControl::default(),
@@ -268,9 +280,9 @@ impl LsmEngine {
         &self,
         key: &[u8],
         as_of: Version,
-        known: impl FnOnce(u64, &Tables) -> Option<Option<InternalValue>>,
+        known: impl FnOnce(u64, &Tables) -> Option<Option<Versioned>>,
     ) -> Result<Option<Slice>, StorageFault> {
-        if key == MARKER_KEY || key.is_empty() || !key_limit::can_be_stored(key) {
+        if !is_callers_key(key) {
             return Ok(None);
         }
         let view = self.shared.views.current();
@@ -285,9 +297,7 @@ impl LsmEngine {
                     .map_err(|error| maintenance::report(&self.shared, "get", error))?,
             },
         };
-        Ok(found
-            .filter(|entry| !entry.is_tombstone())
-            .map(|entry| entry.value))
+        Ok(found.and_then(|entry| entry.value))
     }
 
     /// Merges all tables into one sorted run, dropping what no reader needs. Blocks; for tools and
@@ -310,6 +320,11 @@ fn opening(dir: &Path, context: &FaultContext, error: lsm_tree::Error) -> Storag
     fault
 }
 
+/// Whether a caller can have written this key.
+fn is_callers_key(key: &[u8]) -> bool {
+    key != MARKER_KEY && !key.is_empty() && key_limit::can_be_stored(key)
+}
+
 fn decode_marker(bytes: &[u8], context: &FaultContext) -> Result<Version, StorageFault> {
     <[u8; 8]>::try_from(bytes)
         .map(Version::from_be_bytes)
@@ -329,6 +344,24 @@ pub(crate) fn marker(version: Version, written_at: Version) -> InternalValue {
 impl Engine for LsmEngine {
     fn get(&self, key: &[u8], as_of: Version) -> Result<Option<Slice>, StorageFault> {
         self.read(key, as_of, |_, _| None)
+    }
+
+    fn lookup(&self, as_of: Version) -> Option<Lookup> {
+        let (shared, view) = (Arc::clone(&self.shared), self.shared.views.current());
+        let mut tables = TableLookups::new(shared.blocks.allowance());
+        Some(Box::new(move |key| {
+            if !is_callers_key(key) {
+                return Ok(None);
+            }
+            let hash = memtable::hash(key);
+            let found = match view.find_in_memory(key, hash, as_of) {
+                Some(found) => Some(found),
+                None => tables
+                    .get(&view.tables, key, hash, as_of)
+                    .map_err(|error| maintenance::report(&shared, "get", error))?,
+            };
+            Ok(found.and_then(|entry| entry.value))
+        }))
     }
 
     fn look_ahead(&self, key: &[u8]) -> Result<(), StorageFault> {
@@ -356,27 +389,24 @@ impl Engine for LsmEngine {
         self.read(key, as_of, |hash, tables| {
             let found = self.shared.prefetched.take(hash, key, tables.number);
             // Tables hold nothing newer than what the writer has written.
-            found.filter(|entry| entry.as_ref().is_none_or(|it| it.key.seqno <= as_of))
+            found.filter(|entry| entry.as_ref().is_none_or(|it| it.version <= as_of))
         })
     }
 
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator {
         let (from, to) = key_limit::cut(from, to);
-        let from = match from {
-            Bound::Included(key) if key > &MARKER_KEY[..] => Bound::Included(Slice::from(key)),
-            Bound::Excluded(key) if key > &MARKER_KEY[..] => Bound::Excluded(Slice::from(key)),
-            _ => Bound::Excluded(Slice::from(MARKER_KEY)),
+        let low = match from {
+            Bound::Included(key) if key > &MARKER_KEY[..] => Slice::from(key),
+            Bound::Excluded(key) if key > &MARKER_KEY[..] => successor(key),
+            _ => successor(&MARKER_KEY),
         };
-        let to = to.map(Slice::from);
-        if is_void(&from, &to) {
-            return Box::new(std::iter::empty());
-        }
-        let view = self.shared.views.current();
-        let scan = MergeScan::new(&view, from, to, as_of);
+        let high = match to {
+            Bound::Included(key) => Some(successor(key)),
+            Bound::Excluded(key) => Some(Slice::from(key)),
+            Bound::Unbounded => None,
+        };
         let shared = Arc::clone(&self.shared);
-        Box::new(
-            scan.map(move |item| item.map_err(|error| maintenance::report(&shared, "scan", error))),
-        )
+        Box::new(MergeScan::new(shared, KeyRange { low, high }, as_of))
     }
 
     fn write(&self, version: Version, batch: &Batch) {
@@ -390,7 +420,7 @@ impl Engine for LsmEngine {
         writer.last_version = Some(version);
         // Only `rotate` replaces the active memtable, and it takes the same lock.
         let view = self.shared.views.current();
-        for (key, value) in batch {
+        for (key, _) in batch {
             assert!(
                 key[..] > MARKER_KEY[..],
                 "a key is not empty and not the engine's own"
@@ -400,17 +430,13 @@ impl Engine for LsmEngine {
                 "a key of {} bytes is longer than any may be",
                 key.len()
             );
-            let entry = match value {
-                Some(value) => InternalValue::from_components(
-                    key.as_slice(),
-                    value.as_slice(),
-                    version,
-                    ValueType::Value,
-                ),
-                None => InternalValue::new_tombstone(key.as_slice(), version),
-            };
-            view.active.insert(entry);
         }
+        // First, so that no scan finds a put in the memtable and its key in a dead range.
+        let puts = batch.iter().filter(|(_, value)| value.is_some());
+        self.shared.dead_ranges.cut(puts.map(|(key, _)| &key[..]));
+        let entries = batch.iter();
+        let entries = entries.map(|(key, value)| (&key[..], value.as_deref()));
+        view.active.insert(version, entries);
     }
 
     fn durable_version(&self) -> Option<Version> {
@@ -431,7 +457,8 @@ impl Engine for LsmEngine {
         let Some(version) = writer.last_version.filter(|_| !view.active.is_empty()) else {
             return;
         };
-        view.active.insert(marker(version, version));
+        let marker = (&MARKER_KEY[..], Some(&version.to_be_bytes()[..]));
+        view.active.insert(version, [marker]);
         self.shared.views.seal(writer.memtables.fresh(), version);
         drop(writer);
         self.shared.maintenance.sealed();
@@ -502,8 +529,11 @@ impl Engine for LsmEngine {
             tables: view.tables.tables as u64,
             level_0_runs: view.tables.level_0_runs as u64,
             disk_bytes: view.tables.disk_bytes,
-            cache_bytes: self.shared.cache.size(),
-            table_memory_bytes: view.tables.memory_bytes,
+            cache_bytes: self.shared.blocks.cache.size(),
+            table_memory_bytes: view.tables.memory_bytes + self.shared.blocks.pinned_bytes(),
+            blocks_read: self.shared.blocks.blocks_read(),
+            file_reads: self.shared.blocks.file_reads(),
+            entries_skipped: self.shared.entries_skipped.load(Ordering::Relaxed),
             entries: view.tables.entries,
             garbage_entries: garbage,
             flushes: done.flushes,

@@ -6,6 +6,7 @@ use query_language::resources::QueryResources;
 use state_machine::keyspace::{self, IndexEntryParts};
 use state_machine::{ReadableState, Slice};
 
+use super::fetch::Fetcher;
 use super::key_check::KeyCheck;
 use super::long_keys::{self, RunSorter, Span};
 use super::range::RangeScan;
@@ -43,6 +44,7 @@ pub(crate) struct Entries {
     /// Documents whose long key was checked already, where all their entries would fare alike.
     /// Each check generates all keys of the document.
     checked_long: Option<BTreeSet<Vec<u8>>>,
+    fetcher: Fetcher,
 }
 
 /// A document and the id part of its key.
@@ -76,6 +78,7 @@ impl Entries {
             index_id: scan.index.id,
             is_id: scan.index.is_id(),
             unique: scan.index.unique,
+            fetcher: Fetcher::default(),
         }
     }
 
@@ -134,6 +137,7 @@ impl Entries {
         if let Some(current) = &mut self.current {
             current.suspend();
         }
+        self.fetcher.suspend();
         let sets = self.seen.iter().chain(&self.checked_long);
         self.ranges.capacity() * size_of::<KeyRange>() + sets.map(id_set_bytes).sum::<usize>()
     }
@@ -225,8 +229,7 @@ impl Entries {
         {
             return Ok(None);
         }
-        let document_key = keyspace::document_key_from_id_part(collection_id, &id);
-        let document = state.get_key(&document_key)?;
+        let document = self.fetcher.fetch(state, collection_id, &id)?;
         Ok(document.map(|document| FetchedDocument { id, document }))
     }
 }

@@ -2,6 +2,7 @@
 //! a time.
 
 pub(crate) mod entries;
+mod fetch;
 pub(crate) mod intersection;
 pub(crate) mod key_check;
 mod long_keys;

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bson::{RawBsonRef, Timestamp};
-use storage_engine::{Engine, Slice, StorageFault};
+use storage_engine::{Engine, Lookup, Slice, StorageFault};
 
 use super::{CollectionCounts, EntryScan, ReadableState, Shared};
 use crate::apply::latest_transaction;
@@ -282,6 +282,10 @@ impl ReadableState for Snapshot {
 
     fn get_key(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault> {
         self.get_key(key)
+    }
+
+    fn lookup(&self) -> Option<Lookup> {
+        self.engine().lookup(self.as_of())
     }
 
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {

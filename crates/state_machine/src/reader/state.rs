@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use storage_engine::{Slice, StorageFault};
+use storage_engine::{Lookup, Slice, StorageFault};
 
 use super::CollectionCounts;
 use crate::catalog::{Catalog, Namespace};
@@ -30,6 +30,12 @@ pub trait ReadableState: Send + Sync {
 
     /// The value at a key.
     fn get_key(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault>;
+
+    /// A faster [`ReadableState::get_key`] for a series of keys, if this state has one. It holds
+    /// engine resources as a range does, and is valid while this state lives.
+    fn lookup(&self) -> Option<Lookup> {
+        None
+    }
 
     /// Keys and values between two keys.
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan;

@@ -5,9 +5,10 @@
 //! supersedes a value. Tombstones are counted in the tables. What compaction drops is known
 //! exactly.
 
-use lsm_tree::{InternalValue, Slice};
+use lsm_tree::Slice;
 
-use crate::lsm::view::Tables;
+use crate::lsm::order::Versioned;
+use crate::lsm::tables::Tables;
 
 /// One key of so many is looked up.
 const SAMPLED_ONE_IN: u64 = 64;
@@ -29,7 +30,7 @@ impl Sampler {
     pub fn flushed(
         &mut self,
         key: &Slice,
-        look_up: impl FnOnce(&[u8]) -> lsm_tree::Result<Option<InternalValue>>,
+        look_up: impl FnOnce(&[u8]) -> lsm_tree::Result<Option<Versioned>>,
     ) {
         if self.failed.is_some() || self.last.as_ref() == Some(key) {
             return;
@@ -40,7 +41,7 @@ impl Sampler {
             return;
         }
         match look_up(key) {
-            Ok(found) => self.hits += u64::from(found.is_some_and(|entry| !entry.is_tombstone())),
+            Ok(found) => self.hits += u64::from(found.is_some_and(|entry| entry.value.is_some())),
             Err(error) => self.failed = Some(error),
         }
     }
@@ -104,8 +105,10 @@ mod tests {
             for _version in 0..2 {
                 sampler.flushed(&Slice::from(number.to_be_bytes()), |key| {
                     looked_up += 1;
-                    let value = lsm_tree::ValueType::Value;
-                    let entry = InternalValue::from_components(key, b"", 1, value);
+                    let entry = Versioned {
+                        version: 1,
+                        value: Some(key.into()),
+                    };
                     Ok((looked_up > 5).then_some(entry))
                 });
             }

@@ -109,6 +109,10 @@ impl Maintenance {
         }
     }
 
+    pub fn oldest_reader(&self) -> Version {
+        self.state.lock().oldest_reader
+    }
+
     pub fn counters(&self) -> WorkCounters {
         self.state.lock().counters
     }

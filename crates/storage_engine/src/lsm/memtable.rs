@@ -1,115 +1,458 @@
-//! A memtable of `lsm-tree`, with a filter of its keys.
+//! The memtable: a skip list of keys with a hash index, for one writer and readers that never wait.
 //!
-//! Most keys that are looked up are in no memtable: a new document's `_id`, a unique value that is
-//! free, documents of long ago. To find that out, the skip list compares some twenty keys that lie
-//! all over memory; the filter looks at one word.
+//! Each key has one node, and its later versions form a chain, so that a scan passes a key in one
+//! step however often it was written. Point reads and overwrites use the hash index. A new key is
+//! searched from the last insert of its [`kind`], which takes two comparisons if keys ascend.
 //!
-//! One writer inserts while others read: a reader names only versions that were written before it
-//! learned of them, so what it may see is in the filter.
+//! Nothing is ever removed. The writer completes a node before it links it with release ordering,
+//! and a reader names only versions whose write had returned, so it finds all that it may see.
 
-use std::ops::Deref;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::ops::Range;
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use lsm_tree::table::filter::standard_bloom::Builder as BloomHash;
-use lsm_tree::{InternalValue, Memtable as SkipList};
+use lsm_tree::{InternalValue, Slice, ValueType};
+use parking_lot::Mutex;
 
-/// Bytes of a memtable for each word of its filter: entries take a hundred and more, and each sets
-/// four bits.
-const BYTES_PER_WORD: u64 = 512;
+use crate::engine::Version;
+use crate::lsm::arena::Arena;
+use crate::lsm::extent::kind;
+use crate::lsm::order::{Direction, Versioned, compare};
 
-/// The hash of a key, for the filters of memtables and tables alike.
+/// What an entry counts as beside its key and value.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
+/// Levels of the skip list; each has a quarter of the nodes of the one below.
+const LEVELS: usize = 10;
+/// Bytes of a memtable for each bucket of its hash index; entries take a hundred and more.
+const BYTES_PER_BUCKET: u64 = 256;
+/// In a memtable that grows far beyond its size, further keys are only in the skip list.
+const KEYS_PER_BUCKET_MAX: usize = 4;
+/// Kinds of keys whose last insert is remembered.
+const FINGERS: usize = 16;
+/// The node before all keys. As a link, it means that there is no node.
+const HEAD: u32 = 0;
+/// As the number of an overwrite, it means the version in the node itself.
+const ORIGINAL: u32 = 0;
+
+/// The hash of a key, for memtables and the filters of tables alike.
 pub(crate) fn hash(key: &[u8]) -> u64 {
     BloomHash::get_hash(key)
 }
 
 /// Entries in memory, by key and version.
 pub(crate) struct Memtable {
-    entries: SkipList,
-    filter: KeyFilter,
+    id: u64,
+    nodes: Arena<OnceLock<Node>>,
+    overwrites: Arena<OnceLock<Overwrite>>,
+    /// The links of nodes above level 0.
+    towers: Arena<AtomicU32>,
+    /// The low half is the newest node of a bucket. The high half is a Bloom filter of its keys,
+    /// because most keys that are looked up are in no memtable.
+    buckets: Box<[AtomicU64]>,
+    /// The numbers of the last node and the last overwrite that are completely linked.
+    last_node: AtomicU32,
+    last_overwrite: AtomicU32,
+    bytes: AtomicU64,
+    writer: Mutex<WriterState>,
+}
+
+/// A key of a memtable.
+#[derive(Clone, Copy)]
+pub(crate) struct Position(u32);
+
+/// The extent of a memtable at one moment.
+#[derive(Clone, Copy)]
+pub(crate) struct Mark {
+    node: u32,
+    overwrite: u32,
+}
+
+struct Node {
+    key: Slice,
+    original: Versioned,
+    newest: AtomicU32,
+    next: AtomicU32,
+    previous: AtomicU32,
+    /// Where its link of level 1 is in `towers`.
+    tower: u32,
+    next_in_bucket: u32,
+}
+
+/// A later version of a key.
+struct Overwrite {
+    entry: Versioned,
+    node: u32,
+    older: u32,
+    /// A shortcut that makes the search for an old version logarithmic (Myers, "An applicative
+    /// random-access stack", 1983).
+    jump: u32,
+    depth: u32,
+}
+
+#[derive(Default)]
+struct WriterState {
+    tower_links: u32,
+    /// The kind, and on each level a node at or before its last insert.
+    fingers: Vec<(Slice, [u32; LEVELS])>,
 }
 
 impl Memtable {
     /// An empty one that is to grow to about `bytes`.
     pub fn new(id: u64, bytes: u64) -> Self {
-        Self {
-            entries: SkipList::new(id),
-            filter: KeyFilter::for_bytes(bytes),
+        let buckets = (bytes / BYTES_PER_BUCKET).max(1);
+        let memtable = Self {
+            id,
+            nodes: Arena::new(),
+            overwrites: Arena::new(),
+            towers: Arena::new(),
+            buckets: (0..buckets).map(|_| AtomicU64::new(0)).collect(),
+            last_node: AtomicU32::new(HEAD),
+            last_overwrite: AtomicU32::new(ORIGINAL),
+            bytes: AtomicU64::new(0),
+            writer: Mutex::default(),
+        };
+        let nothing = Versioned {
+            version: 0,
+            value: None,
+        };
+        let head = Node::new(&[], nothing, 0, HEAD);
+        memtable.nodes.get(HEAD).get_or_init(|| head);
+        memtable.writer.lock().tower_links = LEVELS as u32;
+        memtable
+    }
+
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Bytes written, with a fixed overhead per entry.
+    pub fn size(&self) -> u64 {
+        self.bytes.load(Relaxed)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.last_node.load(Acquire) == HEAD
+    }
+
+    /// Adds values and tombstones at a version not below any earlier one.
+    pub fn insert<'a>(
+        &self,
+        version: Version,
+        entries: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    ) {
+        let mut writer = self.writer.lock();
+        let mut bytes = 0;
+        for (key, value) in entries {
+            bytes += key.len() + value.map_or(0, <[u8]>::len) + ENTRY_OVERHEAD_BYTES;
+            let value = value.map(Slice::from);
+            let (entry, hash) = (Versioned { version, value }, hash(key));
+            match self.find(key, hash) {
+                Some(node) => self.overwrite(node, entry),
+                None => self.link(&mut writer, key, hash, entry),
+            }
+        }
+        self.bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
+    /// The newest entry of a key at or below `as_of`; `hash` is that of the key.
+    pub fn get(&self, key: &[u8], hash: u64, as_of: Version) -> Option<&Versioned> {
+        self.visible(Position(self.find(key, hash)?), as_of).0
+    }
+
+    /// The first key at or above `key`.
+    pub fn seek(&self, key: &[u8]) -> Option<Position> {
+        position(self.descend(Some(key)).1)
+    }
+
+    /// The last key below `key`, or the last of all.
+    pub fn seek_before(&self, key: Option<&[u8]>) -> Option<Position> {
+        position(self.descend(key).0)
+    }
+
+    #[inline]
+    pub fn step(&self, from: Position, direction: Direction) -> Option<Position> {
+        let node = self.node(from.0);
+        position(match direction {
+            Direction::Forward => node.next.load(Acquire),
+            Direction::Backward => node.previous.load(Acquire),
+        })
+    }
+
+    #[inline]
+    pub fn key(&self, at: Position) -> &[u8] {
+        &self.node(at.0).key
+    }
+
+    /// The newest entry at or below `as_of`, and whether the key has a newer one.
+    #[inline]
+    pub fn visible(&self, at: Position, as_of: Version) -> (Option<&Versioned>, bool) {
+        let node = self.node(at.0);
+        let newest = node.newest.load(Acquire);
+        let mut number = newest;
+        while let Some(overwrite) = self.overwrite_at(number) {
+            if overwrite.entry.version <= as_of {
+                return (Some(&overwrite.entry), number != newest);
+            }
+            number = match self.overwrite_at(overwrite.jump) {
+                Some(far) if far.entry.version > as_of => overwrite.jump,
+                _ => overwrite.older,
+            };
+        }
+        let original = Some(&node.original).filter(|entry| entry.version <= as_of);
+        (original, newest != ORIGINAL || original.is_none())
+    }
+
+    /// All entries in the order of a table. Of two writes at one version, the later one counts.
+    pub fn iter(&self) -> impl Iterator<Item = InternalValue> {
+        let next = |at: &Position| self.step(*at, Direction::Forward);
+        std::iter::successors(next(&Position(HEAD)), next).flat_map(|at| {
+            let node = self.node(at.0);
+            let newest = self.overwrite_at(node.newest.load(Acquire));
+            let overwrites = std::iter::successors(newest, |it| self.overwrite_at(it.older));
+            let entries = overwrites.map(|it| &it.entry).chain([&node.original]);
+            let mut previous = None;
+            entries
+                .filter(move |entry| previous.replace(entry.version) != Some(entry.version))
+                .map(|entry| table_entry(&node.key, entry))
+        })
+    }
+
+    /// A reader finds all entries up to the mark.
+    pub fn mark(&self) -> Mark {
+        Mark {
+            node: self.last_node.load(Acquire),
+            overwrite: self.last_overwrite.load(Acquire),
         }
     }
 
-    pub fn insert(&self, entry: InternalValue) {
-        self.filter.add(hash(&entry.key.user_key));
-        self.entries.insert(entry);
+    /// The number of entries written after a mark.
+    pub fn entries_since(&self, mark: Mark) -> usize {
+        let (nodes, overwrites) = self.since(mark);
+        nodes.len() + overwrites.len()
     }
 
-    /// The newest entry of a key strictly below a version; `hash` is that of the key.
-    pub fn get(&self, key: &[u8], hash: u64, below: u64) -> Option<InternalValue> {
-        if !self.filter.may_contain(hash) {
-            return None;
-        }
-        self.entries.get(key, below)
-    }
-}
-
-impl Deref for Memtable {
-    type Target = SkipList;
-
-    fn deref(&self) -> &SkipList {
-        &self.entries
-    }
-}
-
-/// A Bloom filter whose bits for one key all stand in one word, so that a question costs one look
-/// into memory.
-struct KeyFilter {
-    words: Box<[AtomicU64]>,
-}
-
-impl KeyFilter {
-    fn for_bytes(bytes: u64) -> Self {
-        let words = (bytes / BYTES_PER_WORD).max(1);
-        Self {
-            words: (0..words).map(|_| AtomicU64::new(0)).collect(),
-        }
+    /// The keys that were given a value after a mark.
+    pub fn puts_since(&self, mark: Mark) -> impl Iterator<Item = &[u8]> {
+        let (nodes, overwrites) = self.since(mark);
+        let nodes = nodes.map(|number| (number, &self.node(number).original));
+        let overwrites = overwrites.filter_map(|number| self.overwrite_at(number));
+        nodes
+            .chain(overwrites.map(|it| (it.node, &it.entry)))
+            .filter(|(_, entry)| entry.value.is_some())
+            .map(|(node, _)| self.key(Position(node)))
     }
 
-    fn add(&self, hash: u64) {
-        let (word, bits) = self.place(hash);
-        word.fetch_or(bits, Ordering::Relaxed);
-    }
-
-    /// False only if the key was not added.
-    fn may_contain(&self, hash: u64) -> bool {
-        let (word, bits) = self.place(hash);
-        word.load(Ordering::Relaxed) & bits == bits
-    }
-
-    fn place(&self, hash: u64) -> (&AtomicU64, u64) {
-        let word = ((hash >> 32) * self.words.len() as u64) >> 32;
-        let bit = |number: u32| 1 << ((hash >> (number * 6)) & 63);
+    fn since(&self, mark: Mark) -> (Range<u32>, Range<u32>) {
+        let now = self.mark();
         (
-            &self.words[word as usize],
-            bit(0) | bit(1) | bit(2) | bit(3),
+            mark.node + 1..now.node + 1,
+            mark.overwrite + 1..now.overwrite + 1,
         )
     }
+
+    #[inline]
+    fn node(&self, number: u32) -> &Node {
+        let node = self.nodes.get(number).get();
+        node.expect("a node is complete before it is linked")
+    }
+
+    #[inline]
+    fn overwrite_at(&self, number: u32) -> Option<&Overwrite> {
+        if number == ORIGINAL {
+            return None;
+        }
+        self.overwrites.get(number).get()
+    }
+
+    #[inline]
+    fn link_of<'a>(&'a self, node: &'a Node, level: usize) -> &'a AtomicU32 {
+        match level {
+            0 => &node.next,
+            _ => self.towers.get(node.tower + level as u32 - 1),
+        }
+    }
+
+    /// A key's bucket and its bits in the bucket's filter.
+    fn bucket(&self, hash: u64) -> (&AtomicU64, u64) {
+        let bucket = ((hash >> 32) * self.buckets.len() as u64) >> 32;
+        let bit = |number: u32| 1 << (32 + ((hash >> (number * 5)) & 31));
+        (&self.buckets[bucket as usize], bit(0) | bit(1) | bit(2))
+    }
+
+    fn is_hashed(&self, node: u32) -> bool {
+        node as usize <= self.buckets.len() * KEYS_PER_BUCKET_MAX
+    }
+
+    fn find(&self, key: &[u8], hash: u64) -> Option<u32> {
+        let (bucket, bits) = self.bucket(hash);
+        let bucket = bucket.load(Acquire);
+        if bucket & bits != bits {
+            return None;
+        }
+        let mut number = bucket as u32;
+        while number != HEAD {
+            let node = self.node(number);
+            if *node.key == *key {
+                return Some(number);
+            }
+            number = node.next_in_bucket;
+        }
+        if self.is_hashed(self.last_node.load(Acquire)) {
+            return None;
+        }
+        let found = self.seek(key).filter(|at| self.key(*at) == key);
+        found.map(|at| at.0)
+    }
+
+    /// The last node below `key` (`None` is above all keys) and its successor.
+    fn descend(&self, key: Option<&[u8]>) -> (u32, u32) {
+        let levels = (0..LEVELS).rev();
+        levels.fold((HEAD, HEAD), |around, level| self.walk(around, level, key))
+    }
+
+    /// Moves along one level from `before` to the last node below `key`, and returns it with its
+    /// successor. `limit` is known not to be below the key.
+    #[inline]
+    fn walk(
+        &self,
+        (mut before, limit): (u32, u32),
+        level: usize,
+        key: Option<&[u8]>,
+    ) -> (u32, u32) {
+        let mut node = self.node(before);
+        loop {
+            let next = self.link_of(node, level).load(Acquire);
+            if next == HEAD || next == limit {
+                return (before, next);
+            }
+            node = self.node(next);
+            if key.is_some_and(|key| compare(&node.key, key).is_ge()) {
+                return (before, next);
+            }
+            before = next;
+        }
+    }
+
+    /// Makes `path` the predecessors of `key` on the lowest `height` levels, starting from the
+    /// predecessors of an earlier insert.
+    fn search_from(&self, path: &mut [u32; LEVELS], key: &[u8], height: usize) {
+        let is_below = |node: u32| compare(&self.node(node).key, key).is_lt();
+        let encloses = |level: &usize| {
+            let next = self.link_of(self.node(path[*level]), *level).load(Acquire);
+            next == HEAD || !is_below(next)
+        };
+        let top = if is_below(path[0]) {
+            (height - 1..LEVELS).find(encloses)
+        } else {
+            *path = [HEAD; LEVELS];
+            None
+        };
+        let top = top.unwrap_or(LEVELS - 1);
+        let mut around = (path[top], HEAD);
+        for level in (0..=top).rev() {
+            around = self.walk(around, level, Some(key));
+            path[level] = around.0;
+        }
+    }
+
+    fn link(&self, writer: &mut WriterState, key: &[u8], hash: u64, entry: Versioned) {
+        let number = self.last_node.load(Relaxed) + 1;
+        // Fibonacci hashing of the number, so that clients' keys do not decide the heights.
+        let draw = number.wrapping_mul(0x9e37_79b9);
+        let height = (1 + draw.leading_zeros() as usize / 2).min(LEVELS);
+        let tower = writer.tower_links;
+        writer.tower_links += height as u32 - 1;
+        let path = writer.finger(key);
+        self.search_from(path, key, height);
+
+        let (bucket, bits) = self.bucket(hash);
+        let old_bucket = bucket.load(Relaxed);
+        let node = Node::new(key, entry, tower, old_bucket as u32);
+        let node = self.nodes.get(number).get_or_init(|| node);
+        node.previous.store(path[0], Relaxed);
+        // From the bottom up: a reader that reaches the node finds its lower links set.
+        for (level, before) in path[..height].iter_mut().enumerate() {
+            let link = self.link_of(self.node(*before), level);
+            self.link_of(node, level).store(link.load(Relaxed), Relaxed);
+            link.store(number, Release);
+            *before = number;
+        }
+        let next = self.node(node.next.load(Relaxed));
+        next.previous.store(number, Release);
+        let new_bucket = if self.is_hashed(number) {
+            old_bucket & !u64::from(u32::MAX) | u64::from(number)
+        } else {
+            old_bucket
+        };
+        bucket.store(new_bucket | bits, Release);
+        self.last_node.store(number, Release);
+    }
+
+    fn overwrite(&self, node: u32, entry: Versioned) {
+        let newest = &self.node(node).newest;
+        let older = newest.load(Relaxed);
+        let shape = |number| {
+            let overwrite = self.overwrite_at(number);
+            overwrite.map_or((0, ORIGINAL), |it| (it.depth, it.jump))
+        };
+        let (depth, near) = shape(older);
+        let (near_depth, far) = shape(near);
+        let are_equally_long = depth - near_depth == near_depth - shape(far).0;
+        let overwrite = Overwrite {
+            entry,
+            node,
+            older,
+            jump: if are_equally_long { far } else { older },
+            depth: depth + 1,
+        };
+        let number = self.last_overwrite.load(Relaxed) + 1;
+        self.overwrites.get(number).get_or_init(|| overwrite);
+        newest.store(number, Release);
+        self.last_overwrite.store(number, Release);
+    }
+}
+
+impl Node {
+    fn new(key: &[u8], original: Versioned, tower: u32, next_in_bucket: u32) -> Self {
+        Self {
+            key: key.into(),
+            original,
+            newest: AtomicU32::new(ORIGINAL),
+            next: AtomicU32::new(HEAD),
+            previous: AtomicU32::new(HEAD),
+            tower,
+            next_in_bucket,
+        }
+    }
+}
+
+impl WriterState {
+    /// The path of the last insert of this kind. When all fingers are taken, kinds share the last.
+    fn finger(&mut self, key: &[u8]) -> &mut [u32; LEVELS] {
+        let kind = kind(key);
+        let is_same = |(other, _): &(Slice, _)| compare(other, kind).is_eq();
+        let found = self.fingers.iter().position(is_same);
+        if found.is_none() && self.fingers.len() < FINGERS {
+            self.fingers.push((kind.into(), [HEAD; LEVELS]));
+        }
+        let number = found.unwrap_or(self.fingers.len() - 1);
+        &mut self.fingers[number].1
+    }
+}
+
+fn position(node: u32) -> Option<Position> {
+    (node != HEAD).then_some(Position(node))
+}
+
+fn table_entry(key: &Slice, entry: &Versioned) -> InternalValue {
+    let (value, value_type) = match &entry.value {
+        Some(value) => (value.clone(), ValueType::Value),
+        None => (Slice::empty(), ValueType::Tombstone),
+    };
+    InternalValue::from_components(key.clone(), value, entry.version, value_type)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_that_were_added_are_found_and_few_others() {
-        const ENTRIES: u64 = 20_000;
-        let filter = KeyFilter::for_bytes(ENTRIES * 100);
-        let key = |number: u64| hash(&number.to_be_bytes());
-        for number in 0..ENTRIES {
-            filter.add(key(number));
-        }
-        assert!((0..ENTRIES).all(|number| filter.may_contain(key(number))));
-        let wrong = (ENTRIES..2 * ENTRIES)
-            .filter(|number| filter.may_contain(key(*number)))
-            .count();
-        assert!(wrong < ENTRIES as usize / 20, "{wrong}");
-    }
-}
+mod tests;

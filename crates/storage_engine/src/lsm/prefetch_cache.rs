@@ -4,8 +4,9 @@
 //! the tables it came from. Bounded: there is place for some keys with small values, and a newer
 //! one takes the place of an older one. Each is handed out once.
 
-use lsm_tree::InternalValue;
 use parking_lot::Mutex;
+
+use crate::lsm::order::Versioned;
 
 /// Keys there is place for: several rounds of writes.
 const PLACES: usize = 1024;
@@ -15,11 +16,11 @@ const VALUE_BYTES_MAX: usize = 8 << 10;
 
 /// What the tables of one moment hold of a key.
 pub(crate) struct PrefetchedEntry {
-    /// [`crate::lsm::view::Tables::number`].
+    /// [`crate::lsm::tables::Tables::number`].
     pub tables: u64,
     pub key: Box<[u8]>,
     /// The newest entry; `None` if they have none.
-    pub entry: Option<InternalValue>,
+    pub entry: Option<Versioned>,
 }
 
 /// Looked-up entries, by the hash of their keys.
@@ -41,14 +42,14 @@ impl PrefetchCache {
     }
 
     pub fn keep(&self, hash: u64, found: PrefetchedEntry) {
-        let bytes = found.entry.as_ref().map_or(0, |entry| entry.value.len());
-        if bytes <= VALUE_BYTES_MAX {
+        let value = found.entry.as_ref().and_then(|entry| entry.value.as_ref());
+        if value.map_or(0, |value| value.len()) <= VALUE_BYTES_MAX {
             *self.place(hash).lock() = Some(found);
         }
     }
 
     /// What was found of a key in the tables with this number.
-    pub fn take(&self, hash: u64, key: &[u8], tables: u64) -> Option<Option<InternalValue>> {
+    pub fn take(&self, hash: u64, key: &[u8], tables: u64) -> Option<Option<Versioned>> {
         let mut place = self.place(hash).lock();
         let found = place.take_if(|found| *found.key == *key)?;
         (found.tables == tables).then_some(found.entry)
@@ -58,13 +59,15 @@ impl PrefetchCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lsm::marker;
 
     fn found(tables: u64, key: &[u8], version: u64) -> PrefetchedEntry {
         PrefetchedEntry {
             tables,
             key: key.into(),
-            entry: Some(marker(version, version)),
+            entry: Some(Versioned {
+                version,
+                value: Some(key.into()),
+            }),
         }
     }
 
@@ -75,7 +78,7 @@ mod tests {
         assert!(cache.take(7, b"b", 1).is_none());
         assert!(cache.take(8, b"a", 1).is_none());
         let entry = cache.take(7, b"a", 1).expect("it was kept");
-        assert_eq!(entry.expect("it has an entry").key.seqno, 5);
+        assert_eq!(entry.expect("it has an entry").version, 5);
         assert!(cache.take(7, b"a", 1).is_none());
 
         cache.keep(7, found(1, b"a", 5));
@@ -87,12 +90,10 @@ mod tests {
         let cache = PrefetchCache::default();
         let mut long = found(1, b"a", 5);
         let value = vec![0; VALUE_BYTES_MAX + 1];
-        long.entry = Some(InternalValue::from_components(
-            *b"a",
-            value,
-            5,
-            lsm_tree::ValueType::Value,
-        ));
+        long.entry = Some(Versioned {
+            version: 5,
+            value: Some(value.into()),
+        });
         cache.keep(7, long);
         assert!(cache.take(7, b"a", 1).is_none());
     }

@@ -1,374 +1,312 @@
-//! Range reads: memtables and tables merged by key, newest source first, from either end.
+//! Range reads: memtables and runs merged by key, from either end.
+//!
+//! Each end is a merge of its own, created at first use. While one source has the next keys, a row
+//! costs one comparison with the other sources. Runs of tombstones are recorded in
+//! [`crate::lsm::dead_ranges`], and later scans jump over them. A scan holds its view, and so
+//! memtables and files, until it is dropped.
 
-use std::cmp::Ordering;
-use std::collections::VecDeque;
-use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-use lsm_tree::{InternalValue, KvPair, Slice, ValueType};
+use lsm_tree::{KvPair, Slice};
 
+use crate::StorageFault;
 use crate::engine::Version;
-use crate::lsm::memtable::Memtable;
-use crate::lsm::view::{TableIterator, View};
+use crate::lsm::dead_ranges::Trail;
+use crate::lsm::memtable::Mark;
+use crate::lsm::order::{Direction, KeyRange, Versioned, successor};
+use crate::lsm::source::{ScanContext, Source};
+use crate::lsm::view::View;
+use crate::lsm::{Shared, maintenance};
 
-/// Entries fetched from a memtable at once: few at first, for scans that want few.
-const CHUNK_MIN: usize = 8;
-const CHUNK_MAX: usize = 128;
-/// So many older versions of a key are passed over one by one; then the next key is looked for. Of
-/// what is written again and again a memtable has thousands.
-pub(crate) const VERSIONS_PASSED_MAX: usize = 16;
+/// Recording a run holds up the writer while the entries written since the scan began are checked.
+/// It is given up if they are more than this, plus one for each tombstone of the run.
+const CHECKED_ENTRIES_MAX: usize = 1024;
 
-/// A key and its value, or `None` where it was deleted.
-type Entry = (Slice, Option<Slice>);
-
-/// Whether no key can lie between the bounds.
-pub(crate) fn is_void(from: &Bound<Slice>, to: &Bound<Slice>) -> bool {
-    match (from, to) {
-        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
-        (Bound::Included(from), Bound::Included(to)) => from > to,
-        (
-            Bound::Included(from) | Bound::Excluded(from),
-            Bound::Included(to) | Bound::Excluded(to),
-        ) => from >= to,
-    }
-}
-
-/// The visible entries of one memtable. Reads chunks by position instead of holding a borrow, so it
-/// owns what it reads.
-struct MemtableScan {
-    memtable: Arc<Memtable>,
+/// The live keys of a range as of a version.
+pub(crate) struct MergeScan {
+    origin: Origin,
+    range: KeyRange,
     as_of: Version,
-    /// What neither end has fetched yet.
-    from: Bound<Slice>,
-    to: Bound<Slice>,
-    exhausted: bool,
-    chunk: usize,
-    front: VecDeque<Entry>,
-    back: VecDeque<Entry>,
+    front: Option<Merge>,
+    back: Option<Merge>,
+    has_ended: bool,
 }
 
-impl MemtableScan {
-    fn new(memtable: Arc<Memtable>, from: Bound<Slice>, to: Bound<Slice>, as_of: Version) -> Self {
+/// The state of the engine when a scan began.
+struct Origin {
+    shared: Arc<Shared>,
+    view: Arc<View>,
+    /// Of the view's active memtable.
+    mark: Mark,
+}
+
+impl MergeScan {
+    pub fn new(shared: Arc<Shared>, range: KeyRange, as_of: Version) -> Self {
+        let view = shared.views.current();
+        let mark = view.active.mark();
         Self {
-            memtable,
+            origin: Origin { shared, view, mark },
+            has_ended: !range.ends_after(&range.low),
+            range,
             as_of,
-            from,
-            to,
-            exhausted: false,
-            chunk: CHUNK_MIN,
-            front: VecDeque::new(),
-            back: VecDeque::new(),
-        }
-    }
-
-    fn next(&mut self) -> Option<Entry> {
-        while self.front.is_empty() && !self.exhausted {
-            self.fetch_front();
-        }
-        self.front.pop_front().or_else(|| self.back.pop_back())
-    }
-
-    fn next_back(&mut self) -> Option<Entry> {
-        while self.back.is_empty() && !self.exhausted {
-            self.fetch_back();
-        }
-        self.back.pop_front().or_else(|| self.front.pop_back())
-    }
-
-    fn grow_chunk(&mut self) -> usize {
-        let chunk = self.chunk;
-        self.chunk = (chunk * 2).min(CHUNK_MAX);
-        chunk
-    }
-
-    /// Ascending: of a key's entries, newest first, the first one old enough counts.
-    fn fetch_front(&mut self) {
-        let chunk = self.grow_chunk();
-        let mut fetched: Vec<Entry> = Vec::with_capacity(chunk);
-        let ended = self.visit(false, |key, value| {
-            let full = fetched.len() == chunk;
-            match fetched.last() {
-                Some((same, _)) if same == key => {}
-                _ if full => return ControlFlow::Break(()),
-                _ => fetched.push((key.clone(), value.cloned())),
-            }
-            ControlFlow::Continue(())
-        });
-        self.exhausted = ended;
-        if let Some((last, _)) = fetched.last() {
-            self.from = Bound::Excluded(last.clone());
-        }
-        self.front.extend(fetched);
-    }
-
-    /// Descending: of a key's entries, oldest first, the last one old enough counts.
-    fn fetch_back(&mut self) {
-        let chunk = self.grow_chunk();
-        let mut fetched: Vec<Entry> = Vec::with_capacity(chunk);
-        let ended = self.visit(true, |key, value| {
-            let full = fetched.len() == chunk;
-            match fetched.last_mut() {
-                Some((same, newest)) if same == key => *newest = value.cloned(),
-                _ if full => return ControlFlow::Break(()),
-                _ => fetched.push((key.clone(), value.cloned())),
-            }
-            ControlFlow::Continue(())
-        });
-        self.exhausted = ended;
-        if let Some((last, _)) = fetched.last() {
-            self.to = Bound::Excluded(last.clone());
-        }
-        self.back.extend(fetched);
-    }
-
-    /// Visits what is old enough to see and not yet fetched; `None` is a deletion. Within a key,
-    /// ascending order goes from the highest version to the lowest. Returns whether the end was
-    /// reached.
-    fn visit(
-        &self,
-        backwards: bool,
-        mut visitor: impl FnMut(&Slice, Option<&Slice>) -> ControlFlow<()>,
-    ) -> bool {
-        let at = |user_key: &Slice, version: Version| {
-            InternalValue::from_components(
-                user_key.clone(),
-                Slice::empty(),
-                version,
-                ValueType::Value,
-            )
-            .key
-        };
-        if is_void(&self.from, &self.to) {
-            return true;
-        }
-        let from = match &self.from {
-            Bound::Included(from) => Bound::Included(at(from, Version::MAX)),
-            Bound::Excluded(from) => Bound::Excluded(at(from, 0)),
-            Bound::Unbounded => Bound::Unbounded,
-        };
-        let to = match &self.to {
-            Bound::Included(to) => Bound::Included(at(to, 0)),
-            Bound::Excluded(to) => Bound::Excluded(at(to, Version::MAX)),
-            Bound::Unbounded => Bound::Unbounded,
-        };
-        let mut range = self.memtable.items.range((from, to.clone()));
-        let mut versions = VersionCounter::default();
-        loop {
-            let next = if backwards {
-                range.next_back()
-            } else {
-                range.next()
-            };
-            let Some(entry) = next else { return true };
-            let key = entry.key();
-            if key.seqno > self.as_of {
-                continue;
-            }
-            if !backwards && versions.is_too_many(&key.user_key) {
-                let behind = Bound::Excluded(at(&key.user_key, 0));
-                range = self.memtable.items.range((behind, to.clone()));
-                continue;
-            }
-            let value = (!key.is_tombstone()).then(|| entry.value());
-            if visitor(&key.user_key, value).is_break() {
-                return false;
-            }
-        }
-    }
-}
-
-/// Counts the versions of one key that come one after the other.
-#[derive(Default)]
-pub(crate) struct VersionCounter {
-    key: Option<Slice>,
-    versions: usize,
-}
-
-impl VersionCounter {
-    /// Whether so many versions of this key have come that the next key had better be looked for.
-    pub fn is_too_many(&mut self, key: &Slice) -> bool {
-        if self.key.as_ref() != Some(key) {
-            self.key = Some(key.clone());
-            self.versions = 0;
-        }
-        self.versions += 1;
-        self.versions > VERSIONS_PASSED_MAX
-    }
-}
-
-/// One source of entries, with a looked-at entry at either end.
-struct Source {
-    entries: Entries,
-    front: Option<Entry>,
-    back: Option<Entry>,
-}
-
-enum Entries {
-    Memtable(MemtableScan),
-    Tables(TableIterator),
-}
-
-impl Source {
-    fn new(entries: Entries) -> Self {
-        Self {
-            entries,
             front: None,
             back: None,
         }
     }
 
-    fn peek_front(&mut self) -> lsm_tree::Result<Option<&Entry>> {
-        if self.front.is_none() {
-            let next = match &mut self.entries {
-                Entries::Memtable(scan) => scan.next(),
-                Entries::Tables(entries) => entries.next().transpose()?.map(present),
-            };
-            self.front = next.or_else(|| self.back.take());
-        }
-        Ok(self.front.as_ref())
-    }
-
-    fn peek_back(&mut self) -> lsm_tree::Result<Option<&Entry>> {
-        if self.back.is_none() {
-            let next = match &mut self.entries {
-                Entries::Memtable(scan) => scan.next_back(),
-                Entries::Tables(entries) => entries.next_back().transpose()?.map(present),
-            };
-            self.back = next.or_else(|| self.front.take());
-        }
-        Ok(self.back.as_ref())
-    }
-
-    /// Takes the entry at one end.
-    fn take(&mut self, backwards: bool) -> lsm_tree::Result<Option<Entry>> {
-        if backwards {
-            self.peek_back()?;
-            return Ok(self.back.take());
-        }
-        match (self.front.take(), &mut self.entries) {
-            (Some(entry), _) => Ok(Some(entry)),
-            // The common case, without a stop on the way.
-            (None, Entries::Tables(entries)) => match entries.next() {
-                Some(next) => next.map(|next| Some(present(next))),
-                None => Ok(self.back.take()),
-            },
-            (None, Entries::Memtable(scan)) => Ok(scan.next().or_else(|| self.back.take())),
-        }
-    }
-}
-
-fn present((key, value): KvPair) -> Entry {
-    (key, Some(value))
-}
-
-/// All sources merged.
-pub(crate) struct MergeScan {
-    /// Newest first: the first source that has a key decides it.
-    sources: Vec<Source>,
-    failed: bool,
-}
-
-impl MergeScan {
-    /// Memtables are taken before tables from the same view, so nothing is missed and a newer
-    /// source wins.
-    pub fn new(view: &View, from: Bound<Slice>, to: Bound<Slice>, as_of: Version) -> Self {
-        let mut sources: Vec<_> = view
-            .memtables()
-            .filter(|memtable| !memtable.is_empty())
-            .map(|memtable| {
-                let scan = MemtableScan::new(Arc::clone(memtable), from.clone(), to.clone(), as_of);
-                Source::new(Entries::Memtable(scan))
-            })
-            .collect();
-        if view.tables.tables > 0 {
-            let tables = view.tables.scan(from, to, as_of);
-            sources.push(Source::new(Entries::Tables(tables)));
-        }
-        Self {
-            sources,
-            failed: false,
-        }
-    }
-
-    /// Takes the entry that is first in `order`, and drops older ones of its key.
-    fn step(&mut self, backwards: bool) -> lsm_tree::Result<Option<Entry>> {
-        if let [only] = &mut self.sources[..] {
-            return only.take(backwards);
-        }
-        let closer = if backwards {
-            Ordering::Greater
-        } else {
-            Ordering::Less
-        };
-        let mut best: Option<(usize, Slice)> = None;
-        let mut ended = None;
-        for (at, source) in self.sources.iter_mut().enumerate() {
-            let entry = if backwards {
-                source.peek_back()?
-            } else {
-                source.peek_front()?
-            };
-            let Some((key, _)) = entry else {
-                ended = Some(at);
-                continue;
-            };
-            if best
-                .as_ref()
-                .is_none_or(|(_, other)| key.cmp(other) == closer)
-            {
-                best = Some((at, key.clone()));
-            }
-        }
-        let Some((at, key)) = best else {
-            return Ok(None);
-        };
-        let mut taken = None;
-        for (index, source) in self.sources.iter_mut().enumerate().skip(at) {
-            let slot = if backwards {
-                &mut source.back
-            } else {
-                &mut source.front
-            };
-            let entry = slot.take_if(|(other, _)| *other == key);
-            if index == at {
-                taken = entry;
-            }
-        }
-        // One at a time: the last one left is read without comparing.
-        if let Some(at) = ended {
-            self.sources.remove(at);
-        }
-        Ok(taken)
-    }
-
-    fn visible(&mut self, backwards: bool) -> Option<lsm_tree::Result<KvPair>> {
-        if self.failed {
+    #[inline]
+    fn take(&mut self, direction: Direction) -> Option<Result<KvPair, StorageFault>> {
+        if self.has_ended {
             return None;
         }
-        loop {
-            match self.step(backwards) {
-                Ok(Some((key, Some(value)))) => return Some(Ok((key, value))),
-                Ok(Some((_, None))) => {}
-                Ok(None) => return None,
-                Err(error) => {
-                    self.failed = true;
-                    return Some(Err(error));
-                }
+        let (own, other) = match direction {
+            Direction::Forward => (&mut self.front, &self.back),
+            Direction::Backward => (&mut self.back, &self.front),
+        };
+        let origin = &self.origin;
+        let own = own.get_or_insert_with(|| Merge::new(origin, &self.range, direction, self.as_of));
+        let is_before =
+            |own: &Merge, other: &Merge| direction.compare(own.key(), other.key()).is_lt();
+        let fault = match own.next_live(origin) {
+            Ok(Some(value)) if other.as_ref().is_none_or(|other| is_before(own, other)) => {
+                return Some(Ok((Slice::from(own.key()), value)));
             }
-        }
+            Ok(_) => None,
+            Err(error) => Some(maintenance::report(&origin.shared, "scan", error)),
+        };
+        self.has_ended = true;
+        fault.map(Err)
     }
 }
 
 impl Iterator for MergeScan {
-    type Item = lsm_tree::Result<KvPair>;
+    type Item = Result<KvPair, StorageFault>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.visible(false)
+        self.take(Direction::Forward)
     }
 }
 
 impl DoubleEndedIterator for MergeScan {
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.visible(true)
+        self.take(Direction::Backward)
+    }
+}
+
+impl Drop for MergeScan {
+    fn drop(&mut self) {
+        let ends = self.front.iter().chain(&self.back);
+        let skipped: u64 = ends.map(|merge| merge.context.skipped).sum();
+        if skipped > 0 {
+            let total = &self.origin.shared.entries_skipped;
+            total.fetch_add(skipped, Relaxed);
+        }
+    }
+}
+
+/// One end of a scan. It stays on the key that it returned last.
+struct Merge {
+    context: ScanContext,
+    /// Those that have not ended, with their numbers in the view; by key, then newest first.
+    sources: Vec<(usize, Source)>,
+    /// How many of the first sources are on the current key.
+    on_key: usize,
+}
+
+impl Merge {
+    fn new(origin: &Origin, range: &KeyRange, direction: Direction, as_of: Version) -> Self {
+        let context = ScanContext {
+            range: range.clone(),
+            direction,
+            as_of,
+            allowance: origin.shared.blocks.allowance(),
+            skipped: 0,
+        };
+        let view = &origin.view;
+        let sources = (0..view.memtable_count() + view.tables.runs.len())
+            .filter_map(|number| Some((number, Source::new(view, number, &context)?)));
+        let mut merge = Self {
+            sources: sources.collect(),
+            context,
+            on_key: 0,
+        };
+        merge.sort();
+        merge
+    }
+
+    #[inline]
+    fn key(&self) -> &[u8] {
+        &self.sources[0].1.key
+    }
+
+    /// Moves to the next key that has a value, and returns the value.
+    #[inline]
+    fn next_live(&mut self, origin: &Origin) -> lsm_tree::Result<Option<Slice>> {
+        if !self.next_key(&origin.view)? {
+            return Ok(None);
+        }
+        match self.resolve() {
+            Resolved::Live(value) => Ok(Some(value)),
+            other => self.pass_dead_keys(origin, other),
+        }
+    }
+
+    /// Continues [`Merge::next_live`] from a key without a value.
+    fn pass_dead_keys(
+        &mut self,
+        origin: &Origin,
+        mut current: Resolved,
+    ) -> lsm_tree::Result<Option<Slice>> {
+        let (direction, as_of) = (self.context.direction, self.context.as_of);
+        let mut trail = Trail::default();
+        loop {
+            match current {
+                Resolved::Live(value) => {
+                    origin.record(trail, direction);
+                    return Ok(Some(value));
+                }
+                Resolved::Hidden => origin.record(std::mem::take(&mut trail), direction),
+                Resolved::Deleted(version) => {
+                    self.context.skipped += 1;
+                    let known = &origin.shared.dead_ranges;
+                    if trail.pass(self.key(), version)
+                        && let Some(jump) = known.jump(self.key(), direction, as_of)
+                    {
+                        self.jump_past(&origin.view, &jump.to);
+                        origin.record(trail.jump(jump), direction);
+                    }
+                }
+            }
+            if !self.next_key(&origin.view)? {
+                origin.record(trail, direction);
+                return Ok(None);
+            }
+            current = self.resolve();
+        }
+    }
+
+    /// The newest source with a visible version decides the current key.
+    #[inline]
+    fn resolve(&mut self) -> Resolved {
+        let mut has_newer = false;
+        for (_, source) in &mut self.sources[..self.on_key] {
+            has_newer |= source.has_newer;
+            if let Some(Versioned { version, value }) = source.visible.take() {
+                return match value {
+                    Some(value) => Resolved::Live(value),
+                    None if has_newer => Resolved::Hidden,
+                    None => Resolved::Deleted(version),
+                };
+            }
+        }
+        Resolved::Hidden
+    }
+
+    /// Moves to the next key of any source; false at the end of the range.
+    #[inline]
+    fn next_key(&mut self, view: &View) -> lsm_tree::Result<bool> {
+        let mut is_alone = false;
+        for at in (0..self.on_key).rev() {
+            is_alone = self.advance(view, at)?;
+        }
+        loop {
+            let Some((_, first)) = self.sources.first() else {
+                return Ok(false);
+            };
+            if !self.context.reaches(&first.key) {
+                return Ok(false);
+            }
+            self.on_key = 1;
+            if !is_alone {
+                let others = self.sources[1..].iter();
+                self.on_key += others.take_while(|(_, it)| it.key == first.key).count();
+            }
+            let on_key = &self.sources[..self.on_key];
+            let Some(closed) = on_key.iter().position(|(_, source)| !source.is_open()) else {
+                return Ok(true);
+            };
+            is_alone = self.advance(view, closed)? && closed == 0;
+        }
+    }
+
+    /// Advances a source and restores the order of those from `at` on. True if it stays in its
+    /// place and its key precedes that of the next source.
+    #[inline]
+    fn advance(&mut self, view: &View, at: usize) -> lsm_tree::Result<bool> {
+        if !self.sources[at].1.advance(view, &mut self.context)? {
+            self.sources.remove(at);
+            return Ok(false);
+        }
+        let mut place = at;
+        while let [(number, own), (other_number, other), ..] = &self.sources[place..] {
+            let order = self.context.direction.compare(&own.key, &other.key);
+            if order.then(number.cmp(other_number)).is_lt() {
+                return Ok(place == at && order.is_lt());
+            }
+            self.sources.swap(place, place + 1);
+            place += 1;
+        }
+        Ok(place == at)
+    }
+
+    /// Moves every source beyond `key`.
+    fn jump_past(&mut self, view: &View, key: &Slice) {
+        let context = &mut self.context;
+        match context.direction {
+            Direction::Forward => context.range.low = successor(key),
+            Direction::Backward => context.range.high = Some(key.clone()),
+        }
+        self.sources.retain_mut(|(number, source)| {
+            if context.direction.compare(&source.key, key).is_gt() {
+                return true;
+            }
+            let moved = Source::new(view, *number, context);
+            moved.map(|moved| *source = moved).is_some()
+        });
+        self.on_key = 0;
+        self.sort();
+    }
+
+    fn sort(&mut self) {
+        let direction = self.context.direction;
+        self.sources
+            .sort_unstable_by(|(number, own), (other_number, other)| {
+                let order = direction.compare(&own.key, &other.key);
+                order.then(number.cmp(other_number))
+            });
+    }
+}
+
+/// The state of a key for a scan.
+enum Resolved {
+    Live(Slice),
+    /// Its newest version is this tombstone.
+    Deleted(Version),
+    /// It has no value for this scan, but may have one for a later version.
+    Hidden,
+}
+
+impl Origin {
+    /// Remembers a run of tombstones, unless that would mean waiting for the writer.
+    #[inline]
+    fn record(&self, trail: Trail, direction: Direction) {
+        if !trail.is_worth_recording() {
+            return;
+        }
+        // With the writer excluded, each put is either in the memtable now or will cut the range.
+        let Some(_writer) = self.shared.writer.try_lock() else {
+            return;
+        };
+        let active = &self.view.active;
+        if !Arc::ptr_eq(active, &self.shared.views.current().active)
+            || active.entries_since(self.mark) > CHECKED_ENTRIES_MAX + trail.tombstones()
+        {
+            return;
+        }
+        // Compaction may have dropped keys that were live before the oldest reader.
+        let floor = self.shared.maintenance.oldest_reader();
+        let puts = active.puts_since(self.mark);
+        self.shared.dead_ranges.add(trail, direction, floor, puts);
     }
 }

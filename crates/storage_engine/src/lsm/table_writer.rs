@@ -18,8 +18,6 @@ use crate::lsm::list::{TableList, first};
 const BITS_PER_KEY: f32 = 10.0;
 /// From this depth on, filters and indexes of tables are read in parts when they are needed.
 const PARTED_DEPTH: usize = 3;
-/// Up to this depth the index of a table is kept in memory whole.
-const INDEX_KEPT_DEPTH: usize = 1;
 /// A table is up to this many times as large as the most that stands together with another kind.
 const TOGETHER_PART: u64 = 16;
 /// A table ends at the latest when its entries take this many times what it may.
@@ -72,11 +70,12 @@ impl OpenTable {
             self.path,
             checksum,
             0,
-            shared.tree_id,
-            shared.cache.clone(),
-            Some(shared.descriptors.clone()),
+            shared.blocks.tree_id,
+            shared.blocks.cache.clone(),
+            Some(shared.blocks.descriptors.clone()),
             place.depth == 0,
-            place.depth <= INDEX_KEPT_DEPTH,
+            // The table's reader pins its index.
+            false,
         )
         .map(Some)
     }

@@ -11,6 +11,8 @@ use crate::MemoryEngine;
 
 mod files;
 mod merging;
+mod tombstones;
+mod work;
 
 fn small_options() -> Options {
     Options {
@@ -162,6 +164,10 @@ fn check_reads(engine: &dyn Engine, model: &dyn Engine, as_of: Version, step: &S
         found.as_deref(),
         model.get(&wanted, as_of).unwrap().as_deref()
     );
+    let mut lookup = engine.lookup(as_of).unwrap();
+    for wanted in [*number, *from, *from + 1, *to, *number].map(key) {
+        assert_eq!(lookup(&wanted).unwrap(), model.get(&wanted, as_of).unwrap());
+    }
     let (from, to) = bounds(*from, *to, *pattern);
     let (from, to) = (
         from.as_ref().map(Vec::as_slice),

@@ -2,124 +2,18 @@
 //! active memtable, which carry versions that no reader names yet.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::Arc;
 
-use lsm_tree::{InternalValue, KvPair, Slice, Table, TableId};
+use lsm_tree::{Slice, Table, TableId};
 use parking_lot::{Mutex, RwLock};
 
 use crate::engine::Version;
+use crate::lsm::block_cache::BlockCache;
 use crate::lsm::extent::Extent;
-use crate::lsm::list::{Run, TableList};
-use crate::lsm::memtable::{self, Memtable};
-use crate::lsm::segments::Segment;
-use crate::lsm::table_scan::TableScan;
-
-/// Keys and values from either end.
-pub(crate) type TableIterator =
-    Box<dyn DoubleEndedIterator<Item = lsm_tree::Result<KvPair>> + Send>;
-/// Of a key, with its hash, strictly below a version.
-type Get = dyn Fn(&[u8], u64, u64) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
-type Scan = dyn Fn((Bound<Slice>, Bound<Slice>), u64) -> TableIterator + Send + Sync;
-
-/// The tables of one moment.
-#[derive(Clone)]
-pub(crate) struct Tables {
-    get: Arc<Get>,
-    scan: Arc<Scan>,
-    /// How many there were before, since the start.
-    pub number: u64,
-    pub tables: usize,
-    pub level_0_runs: usize,
-    pub disk_bytes: u64,
-    pub entries: u64,
-    pub tombstones: u64,
-    /// Of what tables keep in memory outside the cache.
-    pub memory_bytes: u64,
-}
-
-impl Tables {
-    /// With what is known of the tables of level 0 that were flushed since the start.
-    fn of(list: &TableList, extents: &Extents, number: u64) -> Self {
-        let pinned = |table: &Table| table.pinned_filter_size() + table.pinned_block_index_size();
-        let sum = |of: &dyn Fn(&Table) -> u64| list.tables().map(of).sum();
-        // Of its runs, the newest comes first, and the tables of one have no key in common.
-        let level_0: Vec<(Table, Option<Arc<Extent>>)> = list.levels[0]
-            .iter()
-            .flat_map(|run| run.iter())
-            .map(|table| (table.clone(), extents.of(table)))
-            .collect();
-        let below: Vec<Run> = list.levels[1..].iter().flatten().cloned().collect();
-        let get = move |key: &[u8], hash: u64, below_version: u64| {
-            for (table, extent) in &level_0 {
-                let may_contain = match extent {
-                    Some(extent) => extent.may_contain(key),
-                    None => table.metadata.key_range.contains_key(key),
-                };
-                if may_contain && let Some(found) = table.get(key, below_version, hash)? {
-                    return Ok(Some(found));
-                }
-            }
-            for run in &below {
-                if let Some(table) = TableList::table_for(run, key)
-                    && let Some(found) = table.get(key, below_version, hash)?
-                {
-                    return Ok(Some(found));
-                }
-            }
-            Ok(None)
-        };
-        let runs: Vec<(Run, Option<Arc<Extent>>)> = list
-            .runs()
-            .map(|(level, run)| {
-                let known = (level == 0 && run.len() == 1).then(|| extents.of(&run[0]));
-                (Arc::clone(run), known.flatten())
-            })
-            .collect();
-        let scan = move |bounds: (Bound<Slice>, Bound<Slice>), below: u64| {
-            let segments = runs
-                .iter()
-                .filter_map(|(run, extent)| Segment::of(run, extent.as_deref(), &bounds));
-            Box::new(TableScan::new(segments.collect(), &bounds, below)) as TableIterator
-        };
-        Self {
-            get: Arc::new(get),
-            scan: Arc::new(scan),
-            number,
-            tables: list.tables().count(),
-            level_0_runs: list.levels[0].len(),
-            disk_bytes: sum(&|table| table.metadata.file_size),
-            entries: sum(&|table| table.metadata.item_count),
-            tombstones: sum(&|table| table.metadata.tombstone_count),
-            memory_bytes: sum(&|table| pinned(table) as u64),
-        }
-    }
-
-    /// The newest entry, tombstones included, at or below `as_of`.
-    pub fn get(&self, key: &[u8], as_of: Version) -> lsm_tree::Result<Option<InternalValue>> {
-        self.get_hashed(key, memtable::hash(key), as_of)
-    }
-
-    /// [`Tables::get`] of a key whose hash is known.
-    pub fn get_hashed(
-        &self,
-        key: &[u8],
-        hash: u64,
-        as_of: Version,
-    ) -> lsm_tree::Result<Option<InternalValue>> {
-        (self.get)(key, hash, below(as_of))
-    }
-
-    /// Visible entries within the bounds.
-    pub fn scan(&self, from: Bound<Slice>, to: Bound<Slice>, as_of: Version) -> TableIterator {
-        (self.scan)((from, to), below(as_of))
-    }
-}
-
-/// `lsm-tree` shows what is strictly below the number given.
-fn below(as_of: Version) -> u64 {
-    as_of.saturating_add(1)
-}
+use crate::lsm::list::TableList;
+use crate::lsm::memtable::Memtable;
+use crate::lsm::order::Versioned;
+use crate::lsm::tables::Tables;
 
 /// A memtable that takes no more writes.
 #[derive(Clone)]
@@ -149,25 +43,34 @@ pub(crate) struct View {
 }
 
 impl View {
-    pub fn open(list: &TableList, active: Arc<Memtable>) -> Self {
+    pub fn open(list: &TableList, blocks: &Arc<BlockCache>, active: Arc<Memtable>) -> Self {
         Self {
             active,
             sealed: Vec::new(),
-            tables: Tables::of(list, &Extents::default(), 0),
+            tables: Tables::default().next(list, blocks, |_| None),
             durable: None,
         }
     }
 
-    /// Memtables, newest first.
-    pub fn memtables(&self) -> impl Iterator<Item = &Arc<Memtable>> {
-        std::iter::once(&self.active).chain(self.sealed.iter().map(|sealed| &sealed.memtable))
+    pub fn memtable_count(&self) -> usize {
+        1 + self.sealed.len()
+    }
+
+    /// Memtables are numbered newest first.
+    #[inline]
+    pub fn memtable(&self, number: usize) -> &Memtable {
+        match number.checked_sub(1) {
+            None => &self.active,
+            Some(sealed) => &self.sealed[sealed].memtable,
+        }
     }
 
     /// The newest entry that a memtable holds, tombstones included, at or below `as_of`; `hash` is
     /// that of the key.
-    pub fn find_in_memory(&self, key: &[u8], hash: u64, as_of: Version) -> Option<InternalValue> {
-        let mut memtables = self.memtables();
-        memtables.find_map(|memtable| memtable.get(key, hash, below(as_of)))
+    pub fn find_in_memory(&self, key: &[u8], hash: u64, as_of: Version) -> Option<Versioned> {
+        (0..self.memtable_count())
+            .find_map(|number| self.memtable(number).get(key, hash, as_of))
+            .cloned()
     }
 }
 
@@ -176,6 +79,7 @@ pub(crate) struct Views {
     current: RwLock<Arc<View>>,
     /// Of the tables of level 0 that were flushed since the start.
     extents: Mutex<Extents>,
+    blocks: Arc<BlockCache>,
 }
 
 /// What is known of tables, by their numbers.
@@ -196,10 +100,11 @@ impl Extents {
 }
 
 impl Views {
-    pub fn new(view: View) -> Self {
+    pub fn new(view: View, blocks: Arc<BlockCache>) -> Self {
         Self {
             current: RwLock::new(Arc::new(view)),
             extents: Mutex::default(),
+            blocks,
         }
     }
 
@@ -240,8 +145,8 @@ impl Views {
             extents.0.extend(known);
         }
         // Only lists change it, and they wait for each other.
-        let number = self.current.read().tables.number + 1;
-        let tables = Tables::of(list, &extents, number);
+        let previous = self.current.read().tables.clone();
+        let tables = previous.next(list, &self.blocks, |table| extents.of(table));
         extents.keep_level_0(list);
         let mut current = self.current.write();
         let mut next = View {

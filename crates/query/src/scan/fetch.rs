@@ -1,0 +1,49 @@
+//! Fetches the documents that the entries of an index scan point to.
+//!
+//! Consecutive entries often point to nearby documents: equal keys are ordered by record id, and
+//! many fields grow with insertion order. A [`Lookup`] finds those in the block that it already
+//! holds. No document is read before its row is needed, so a limit costs only what it returns.
+
+use state_machine::{Lookup, ReadableState, Slice, keyspace};
+
+use crate::request::QueryError;
+
+/// A scan that fetches no more documents than this does not pay for opening a lookup.
+const SINGLE_FETCHES: u32 = 2;
+
+/// The fetches of one scan.
+#[derive(Default)]
+pub(super) struct Fetcher {
+    single_fetches: u32,
+    /// `None` at first, while suspended, and for a state without lookups.
+    lookup: Option<Lookup>,
+    key: Vec<u8>,
+}
+
+impl Fetcher {
+    /// The document with this id part. `state` must be the same in every call.
+    pub fn fetch(
+        &mut self,
+        state: &dyn ReadableState,
+        collection_id: u32,
+        id: &[u8],
+    ) -> Result<Option<Slice>, QueryError> {
+        self.key.clear();
+        self.key.extend(keyspace::documents_prefix(collection_id));
+        self.key.extend_from_slice(id);
+        if self.single_fetches < SINGLE_FETCHES {
+            self.single_fetches += 1;
+        } else if self.lookup.is_none() {
+            self.lookup = state.lookup();
+        }
+        Ok(match &mut self.lookup {
+            Some(lookup) => lookup(&self.key)?,
+            None => state.get_key(&self.key)?,
+        })
+    }
+
+    /// Releases the engine's resources.
+    pub fn suspend(&mut self) {
+        self.lookup = None;
+    }
+}

@@ -1,0 +1,394 @@
+//! Searches the index and data blocks of `lsm-tree`'s format 3 in place, without allocating.
+//!
+//! ```text
+//! block         entries, 0xff, restart offsets (u16 or u32), optional hash index, trailer
+//! index entry   0, offset, size, version, key length, key       (the last entry of that block)
+//! data entry    type, version, [shared length,] key length, key, [value length, value]
+//! ```
+//!
+//! Numbers in entries are LEB128. A data entry at a restart offset has its whole key; the others
+//! share a prefix with that key. Every index entry is a restart. Assumes that the block's checksum
+//! was verified.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+use std::sync::Arc;
+
+use lsm_tree::table::{BlockHandle, BlockOffset};
+use lsm_tree::{Builder, Slice};
+
+use crate::engine::Version;
+use crate::lsm::order::{Direction, Target, Versioned, compare};
+
+const TRAILER_BYTES: usize = 31;
+/// The types of entries without a value.
+const TOMBSTONE_TYPES: [u8; 2] = [1, 2];
+
+/// A block's bytes and where its restart offsets are.
+#[derive(Clone, Default)]
+struct Block {
+    bytes: Slice,
+    restarts_at: usize,
+    restarts: usize,
+    has_wide_offsets: bool,
+}
+
+impl Block {
+    fn new(bytes: Slice) -> Self {
+        let trailer = &bytes[bytes.len() - TRAILER_BYTES..];
+        Self {
+            has_wide_offsets: trailer[1] == 4,
+            restarts: read_u32(trailer, 2),
+            restarts_at: read_u32(trailer, 6),
+            bytes,
+        }
+    }
+
+    /// The offset of a restart; after the last one, the end of the entries.
+    #[inline]
+    fn restart(&self, number: usize) -> usize {
+        let bytes: &[u8] = &self.bytes;
+        if number == self.restarts {
+            self.restarts_at - 1
+        } else if self.has_wide_offsets {
+            read_u32(bytes, self.restarts_at + number * 4)
+        } else {
+            let at = self.restarts_at + number * 2;
+            usize::from(u16::from_le_bytes([bytes[at], bytes[at + 1]]))
+        }
+    }
+
+    /// A part that shares the block's allocation. `Slice` keeps this operation private, but
+    /// converts to and from the type that its builder returns, which offers it.
+    fn share(&mut self, range: Range<usize>) -> Slice {
+        fn convert<View: From<Slice>>(bytes: Slice, _: fn(Builder) -> View) -> View {
+            bytes.into()
+        }
+        let view = convert(std::mem::take(&mut self.bytes), Builder::freeze);
+        let part = view.slice(range).into();
+        self.bytes = view.into();
+        part
+    }
+}
+
+/// The last entries and the locations of consecutive blocks.
+#[derive(Clone, Default)]
+pub(crate) struct IndexBlock {
+    block: Block,
+    abbreviations: Option<Arc<Abbreviations>>,
+}
+
+/// Eight bytes of each key, after the prefix that all have in common. A binary search over them
+/// touches a few cache lines instead of one for each step.
+struct Abbreviations {
+    prefix: Box<[u8]>,
+    words: Box<[u64]>,
+}
+
+impl IndexBlock {
+    pub fn new(bytes: Slice) -> Self {
+        Self {
+            block: Block::new(bytes),
+            abbreviations: None,
+        }
+    }
+
+    /// The same, prepared for many searches.
+    pub fn abbreviated(mut self) -> Self {
+        let (first, last) = (self.entry(0).0, self.entry(self.len() - 1).0);
+        let shared = first.iter().zip(last).take_while(|(a, b)| a == b).count();
+        let words = (0..self.len()).map(|number| abbreviate(&self.entry(number).0[shared..]));
+        self.abbreviations = Some(Arc::new(Abbreviations {
+            prefix: first[..shared].into(),
+            words: words.collect(),
+        }));
+        self
+    }
+
+    pub fn len(&self) -> usize {
+        self.block.restarts
+    }
+
+    /// The number of the block that contains the target; `None` if all entries precede it.
+    pub fn find(&self, target: Target<'_>) -> Option<usize> {
+        let found = partition_point(self.candidates(target.key), |number| {
+            let (key, version) = self.entry(number);
+            target.follows(compare(key, target.key), version)
+        });
+        (found < self.len()).then_some(found)
+    }
+
+    pub fn handle(&self, number: usize) -> BlockHandle {
+        let (bytes, mut at) = (&self.block.bytes[..], self.block.restart(number) + 1);
+        let offset = BlockOffset(read_varint(bytes, &mut at));
+        BlockHandle::new(offset, read_varint(bytes, &mut at) as u32)
+    }
+
+    /// The entries that only a comparison of whole keys can order relative to `key`.
+    fn candidates(&self, key: &[u8]) -> Range<usize> {
+        let Some(Abbreviations { prefix, words }) = self.abbreviations.as_deref() else {
+            return 0..self.len();
+        };
+        let (start, rest) = key.split_at(prefix.len().min(key.len()));
+        match compare(start, prefix) {
+            Ordering::Less => return 0..0,
+            Ordering::Greater => return words.len()..words.len(),
+            Ordering::Equal => {}
+        }
+        let word = abbreviate(rest);
+        let first = words.partition_point(|other| *other < word);
+        if words.get(first) != Some(&word) {
+            return first..first;
+        }
+        first..first + words[first..].partition_point(|other| *other == word)
+    }
+
+    #[inline]
+    fn entry(&self, number: usize) -> (&[u8], Version) {
+        let (bytes, mut at) = (&self.block.bytes[..], self.block.restart(number) + 1);
+        let _offset = read_varint(bytes, &mut at);
+        let _size = read_varint(bytes, &mut at);
+        let version = read_varint(bytes, &mut at);
+        let length = read_varint(bytes, &mut at) as usize;
+        (&bytes[at..at + length], version)
+    }
+}
+
+fn abbreviate(key: &[u8]) -> u64 {
+    let mut word = [0; 8];
+    word.iter_mut().zip(key).for_each(|(to, from)| *to = *from);
+    u64::from_be_bytes(word)
+}
+
+/// Where the parts of a data entry are.
+#[derive(Clone, Default)]
+struct Entry {
+    start: usize,
+    version: Version,
+    /// The length of the prefix that it shares with the key of its restart.
+    shared: usize,
+    suffix: Range<usize>,
+    /// Ends where the next entry starts.
+    value: Range<usize>,
+    is_tombstone: bool,
+}
+
+impl Entry {
+    #[inline(always)]
+    fn parse(bytes: &[u8], start: usize, is_restart: bool) -> Self {
+        let is_tombstone = TOMBSTONE_TYPES.contains(&bytes[start]);
+        let mut at = start + 1;
+        let version = read_varint(bytes, &mut at);
+        let length = |at: &mut usize, is_stored: bool| {
+            if is_stored {
+                read_varint(bytes, at) as usize
+            } else {
+                0
+            }
+        };
+        let shared = length(&mut at, !is_restart);
+        let suffix_length = length(&mut at, true);
+        let suffix = at..at + suffix_length;
+        at = suffix.end;
+        let value_length = length(&mut at, !is_tombstone);
+        Self {
+            start,
+            version,
+            shared,
+            suffix,
+            value: at..at + value_length,
+            is_tombstone,
+        }
+    }
+}
+
+/// A position on an entry of a data block.
+#[derive(Default)]
+pub(crate) struct DataCursor {
+    block: Block,
+    /// The number of the restart that `entry` belongs to; `None` until the cursor is positioned.
+    restart: Option<usize>,
+    restart_key_at: usize,
+    next_restart_at: usize,
+    entry: Entry,
+    /// While moving backward: the offsets of the entries between the restart and `entry`.
+    preceding: Vec<usize>,
+}
+
+impl DataCursor {
+    /// Replaces the block. The cursor must then be positioned.
+    pub fn load(&mut self, bytes: Slice) {
+        self.block = Block::new(bytes);
+        self.restart = None;
+    }
+
+    /// Moves to the entry that a scan in this direction reaches first.
+    pub fn rewind(&mut self, direction: Direction) {
+        self.enter(direction.first(self.block.restarts));
+        if direction == Direction::Backward {
+            self.walk_to(self.next_restart_at);
+        }
+    }
+
+    /// Moves to the target; false if all entries precede it. Continues from the current entry if
+    /// the target is a little further on.
+    pub fn seek(&mut self, target: Target<'_>) -> bool {
+        let bytes: &[u8] = &self.block.bytes;
+        let restart_precedes = |number| {
+            let entry = Entry::parse(bytes, self.block.restart(number), true);
+            target.follows(compare(&bytes[entry.suffix], target.key), entry.version)
+        };
+        let current = self.restart.filter(|_| self.precedes(target));
+        let later = current.unwrap_or(0) + 1..self.block.restarts;
+        let restart = partition_point(later, restart_precedes) - 1;
+        if current != Some(restart) {
+            self.enter(restart);
+        }
+        while self.precedes(target) {
+            if !self.next() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Moves by one entry; false, without moving, at the end of the block.
+    #[inline]
+    pub fn step(&mut self, direction: Direction) -> bool {
+        match direction {
+            Direction::Forward => self.next(),
+            Direction::Backward => self.previous(),
+        }
+    }
+
+    #[inline]
+    pub fn version(&self) -> Version {
+        self.entry.version
+    }
+
+    /// The current entry, whose value keeps the block in memory.
+    #[inline]
+    pub fn versioned(&mut self) -> Versioned {
+        let value = self.entry.value.clone();
+        Versioned {
+            version: self.entry.version,
+            value: (!self.entry.is_tombstone).then(|| self.block.share(value)),
+        }
+    }
+
+    #[inline]
+    pub fn has_key(&self, key: &[u8]) -> bool {
+        let (prefix, suffix) = self.key_parts();
+        // Neighbors usually differ in their last byte.
+        prefix.len() + suffix.len() == key.len()
+            && suffix.last().is_none_or(|last| key.last() == Some(last))
+            && self.compare_key(key).is_eq()
+    }
+
+    #[inline]
+    pub fn copy_key(&self, key: &mut Vec<u8>) {
+        let (prefix, suffix) = self.key_parts();
+        key.clear();
+        key.extend_from_slice(prefix);
+        key.extend_from_slice(suffix);
+    }
+
+    #[inline]
+    fn key_parts(&self) -> (&[u8], &[u8]) {
+        let bytes: &[u8] = &self.block.bytes;
+        let prefix = &bytes[self.restart_key_at..][..self.entry.shared];
+        (prefix, &bytes[self.entry.suffix.clone()])
+    }
+
+    #[inline]
+    fn compare_key(&self, key: &[u8]) -> Ordering {
+        let (prefix, suffix) = self.key_parts();
+        let (start, rest) = key.split_at(prefix.len().min(key.len()));
+        compare(prefix, start).then_with(|| compare(suffix, rest))
+    }
+
+    #[inline]
+    fn precedes(&self, target: Target<'_>) -> bool {
+        target.follows(self.compare_key(target.key), self.entry.version)
+    }
+
+    fn enter(&mut self, restart: usize) {
+        self.restart = Some(restart);
+        self.entry = Entry::parse(&self.block.bytes, self.block.restart(restart), true);
+        self.restart_key_at = self.entry.suffix.start;
+        self.next_restart_at = self.block.restart(restart + 1);
+        self.preceding.clear();
+    }
+
+    fn current_restart(&self) -> usize {
+        self.restart.expect("the cursor is positioned")
+    }
+
+    #[inline]
+    fn next(&mut self) -> bool {
+        let start = self.entry.value.end;
+        if start < self.next_restart_at {
+            self.entry = Entry::parse(&self.block.bytes, start, false);
+            self.preceding.clear();
+            return true;
+        }
+        let next = Direction::Forward.step(self.current_restart(), self.block.restarts);
+        next.map(|next| self.enter(next)).is_some()
+    }
+
+    fn previous(&mut self) -> bool {
+        if let Some(start) = self.preceding.pop() {
+            self.entry = Entry::parse(&self.block.bytes, start, self.preceding.is_empty());
+            return true;
+        }
+        let (end, restart) = (self.entry.start, self.current_restart());
+        let is_at_restart = end == self.block.restart(restart);
+        let Some(restart) = restart.checked_sub(usize::from(is_at_restart)) else {
+            return false;
+        };
+        self.enter(restart);
+        self.walk_to(end);
+        true
+    }
+
+    /// Moves from a restart to the entry that ends at `end`.
+    fn walk_to(&mut self, end: usize) {
+        while self.entry.value.end < end {
+            self.preceding.push(self.entry.start);
+            self.entry = Entry::parse(&self.block.bytes, self.entry.value.end, false);
+        }
+    }
+}
+
+/// The first number of the range for which `precedes` is false, or the end of the range.
+#[inline]
+fn partition_point(mut range: Range<usize>, precedes: impl Fn(usize) -> bool) -> usize {
+    while range.start < range.end {
+        let middle = range.start.midpoint(range.end);
+        if precedes(middle) {
+            range.start = middle + 1;
+        } else {
+            range.end = middle;
+        }
+    }
+    range.start
+}
+
+#[inline]
+fn read_u32(bytes: &[u8], at: usize) -> usize {
+    u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]) as usize
+}
+
+#[inline(always)]
+fn read_varint(bytes: &[u8], at: &mut usize) -> u64 {
+    let (mut number, mut shift) = (0, 0);
+    loop {
+        let byte = bytes[*at];
+        *at += 1;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return number;
+        }
+        shift += 7;
+    }
+}

@@ -1,0 +1,280 @@
+//! One memtable or run as a scan sees it: key by key in one direction, with the visible version.
+//!
+//! A source reads nothing until the scan reaches the first key that it may have. Passing a key
+//! costs a bounded number of steps and seeks, however many versions it has.
+
+use crate::engine::Version;
+use crate::lsm::block_cache::Allowance;
+use crate::lsm::memtable::Position;
+use crate::lsm::order::{Direction, KeyRange, Target, Versioned};
+use crate::lsm::table_reader::{TableCursor, TableReader};
+use crate::lsm::view::View;
+
+/// After stepping over this many versions of a key, a seek is cheaper.
+const VERSION_STEPS_MAX: usize = 8;
+
+/// What the sources of one end of a scan have in common.
+pub(crate) struct ScanContext {
+    /// The part of the range that is left after the last jump.
+    pub range: KeyRange,
+    pub direction: Direction,
+    pub as_of: Version,
+    pub allowance: Allowance,
+    /// Tombstones and versions that were stepped over.
+    pub skipped: u64,
+}
+
+/// A position in a memtable or run of a [`View`], which every call must pass.
+pub(crate) struct Source {
+    /// The current key. Until the source is open, a key that its next one does not precede.
+    pub key: Vec<u8>,
+    /// The newest version of the key that the scan may see.
+    pub visible: Option<Versioned>,
+    /// Whether the key has a version that is too new for the scan.
+    pub has_newer: bool,
+    place: Place,
+}
+
+enum Place {
+    Memtable {
+        number: usize,
+        position: Option<Position>,
+    },
+    Run {
+        number: usize,
+        table: usize,
+        keys: Option<Box<TableKeys>>,
+    },
+}
+
+impl Source {
+    /// Source `number` of the view, newest first; `None` if it has no key in the range.
+    pub fn new(view: &View, number: usize, context: &ScanContext) -> Option<Self> {
+        let range = &context.range;
+        let Some(run) = number.checked_sub(view.memtable_count()) else {
+            let memtable = view.memtable(number);
+            let position = match context.direction {
+                Direction::Forward => memtable.seek(&range.low),
+                Direction::Backward => memtable.seek_before(range.high.as_deref()),
+            };
+            let key = memtable.key(position?);
+            if !context.reaches(key) {
+                return None;
+            }
+            let (visible, has_newer) = memtable.visible(position?, context.as_of);
+            return Some(Self {
+                key: key.to_vec(),
+                visible: visible.cloned(),
+                has_newer,
+                place: Place::Memtable { number, position },
+            });
+        };
+        let (table, key) = view.tables.runs[run].entrance(range, context.direction)?;
+        Some(Self {
+            key: key.to_vec(),
+            visible: None,
+            has_newer: false,
+            place: Place::Run {
+                number: run,
+                table,
+                keys: None,
+            },
+        })
+    }
+
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        !matches!(self.place, Place::Run { keys: None, .. })
+    }
+
+    /// Opens the source, or moves it to its next key; false if there is none. The source is closed
+    /// again between two tables.
+    #[inline]
+    pub fn advance(&mut self, view: &View, context: &mut ScanContext) -> lsm_tree::Result<bool> {
+        let (run, table, keys) = match &mut self.place {
+            Place::Memtable { number, position } => {
+                let memtable = view.memtable(*number);
+                *position = position.and_then(|at| memtable.step(at, context.direction));
+                let Some(at) = *position else {
+                    return Ok(false);
+                };
+                memtable.key(at).clone_into(&mut self.key);
+                let (visible, has_newer) = memtable.visible(at, context.as_of);
+                (self.visible, self.has_newer) = (visible.cloned(), has_newer);
+                return Ok(true);
+            }
+            Place::Run {
+                number,
+                table,
+                keys,
+            } => (&view.tables.runs[*number].tables, table, keys),
+        };
+        let reader = &*run[*table];
+        let open = match keys {
+            Some(open) => open,
+            None => keys.insert(Box::new(TableKeys::open(reader, context)?)),
+        };
+        if open.next_key(reader, &mut self.key, context)? {
+            (self.visible, self.has_newer) = match context.direction {
+                Direction::Forward => open.newest_first(reader, &self.key, context)?,
+                Direction::Backward => open.oldest_first(reader, &self.key, context)?,
+            };
+            return Ok(true);
+        }
+        let Some(next) = context.direction.step(*table, run.len()) else {
+            return Ok(false);
+        };
+        (*table, *keys) = (next, None);
+        let nearest = match context.direction {
+            Direction::Forward => run[next].first_key(),
+            Direction::Backward => run[next].last_key(),
+        };
+        nearest.clone_into(&mut self.key);
+        Ok(true)
+    }
+}
+
+impl ScanContext {
+    /// Whether the key is before the end of the range that the scan moves toward.
+    #[inline]
+    pub fn reaches(&self, key: &[u8]) -> bool {
+        match self.direction {
+            Direction::Forward => self.range.ends_after(key),
+            Direction::Backward => Direction::Forward.compare(key, &self.range.low).is_ge(),
+        }
+    }
+}
+
+/// The keys of one table. All versions of a key in a run are in one table.
+struct TableKeys {
+    cursor: TableCursor,
+    state: CursorState,
+}
+
+/// Where the cursor is, relative to the source's key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CursorState {
+    OnKey,
+    OnNextKey,
+    Ended,
+}
+
+impl TableKeys {
+    fn open(table: &TableReader, context: &mut ScanContext) -> lsm_tree::Result<Self> {
+        let (mut cursor, allowance) = (table.cursor()?, &mut context.allowance);
+        let KeyRange { low, high } = &context.range;
+        let is_found = match context.direction {
+            Direction::Forward => cursor.seek(table, Target::start_of(low), allowance)?,
+            Direction::Backward => cursor.seek_before(table, high.as_deref(), allowance)?,
+        };
+        let state = if is_found {
+            CursorState::OnNextKey
+        } else {
+            CursorState::Ended
+        };
+        Ok(Self { cursor, state })
+    }
+
+    /// Replaces `key` with the next one; false at the end of the table. Only a forward scan can
+    /// still be on the previous key.
+    #[inline]
+    fn next_key(
+        &mut self,
+        table: &TableReader,
+        key: &mut Vec<u8>,
+        context: &mut ScanContext,
+    ) -> lsm_tree::Result<bool> {
+        let mut steps = 0;
+        while self.state == CursorState::OnKey {
+            context.skipped += u64::from(steps > 0);
+            self.step_or_seek(table, Target::after(key), steps, context)?;
+            steps += 1;
+        }
+        if self.state == CursorState::Ended {
+            return Ok(false);
+        }
+        self.cursor.entry.copy_key(key);
+        self.state = CursorState::OnKey;
+        Ok(true)
+    }
+
+    /// From the newest version of `key`: the visible one, and whether there is a newer one.
+    #[inline]
+    fn newest_first(
+        &mut self,
+        table: &TableReader,
+        key: &[u8],
+        context: &mut ScanContext,
+    ) -> lsm_tree::Result<(Option<Versioned>, bool)> {
+        let mut steps = 0;
+        while self.state == CursorState::OnKey {
+            if self.cursor.entry.version() <= context.as_of {
+                return Ok((Some(self.cursor.entry.versioned()), steps > 0));
+            }
+            context.skipped += 1;
+            self.step_or_seek(table, Target::visible(key, context.as_of), steps, context)?;
+            steps += 1;
+        }
+        Ok((None, true))
+    }
+
+    /// The same from the oldest version. Leaves the cursor on the next key.
+    fn oldest_first(
+        &mut self,
+        table: &TableReader,
+        key: &[u8],
+        context: &mut ScanContext,
+    ) -> lsm_tree::Result<(Option<Versioned>, bool)> {
+        let (mut visible, mut has_newer) = (None, false);
+        for _ in 0..VERSION_STEPS_MAX {
+            if self.cursor.entry.version() <= context.as_of {
+                visible = Some(self.cursor.entry.versioned());
+            } else {
+                has_newer = true;
+            }
+            let allowance = &mut context.allowance;
+            let is_found = self.cursor.step(table, Direction::Backward, allowance)?;
+            self.moved(is_found, key);
+            if self.state != CursorState::OnKey {
+                return Ok((visible, has_newer));
+            }
+            context.skipped += 1;
+        }
+        let (cursor, allowance) = (&mut self.cursor, &mut context.allowance);
+        let visible = cursor.get(table, key, context.as_of, allowance)?;
+        let newest = cursor.get(table, key, Version::MAX, allowance)?;
+        let is_found = cursor.step(table, Direction::Backward, allowance)?;
+        self.moved(is_found, key);
+        Ok((visible, newest.is_some_and(|it| it.version > context.as_of)))
+    }
+
+    /// Moves forward toward a target among or after the versions of the current key.
+    #[inline]
+    fn step_or_seek(
+        &mut self,
+        table: &TableReader,
+        target: Target<'_>,
+        steps: usize,
+        context: &mut ScanContext,
+    ) -> lsm_tree::Result<()> {
+        let allowance = &mut context.allowance;
+        let is_found = if steps < VERSION_STEPS_MAX {
+            self.cursor.step(table, Direction::Forward, allowance)?
+        } else {
+            self.cursor.seek(table, target, allowance)?
+        };
+        self.moved(is_found, target.key);
+        Ok(())
+    }
+
+    #[inline]
+    fn moved(&mut self, is_found: bool, key: &[u8]) {
+        self.state = if !is_found {
+            CursorState::Ended
+        } else if self.cursor.entry.has_key(key) {
+            CursorState::OnKey
+        } else {
+            CursorState::OnNextKey
+        };
+    }
+}

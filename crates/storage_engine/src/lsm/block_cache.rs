@@ -1,9 +1,9 @@
 //! Loads blocks through the cache, reads ahead, and keeps long scans from filling the cache.
 //!
-//! The cache evicts blocks that were used once before those that were used again. In addition, one
-//! scan adds only a fraction of the cache's capacity unless there is free space, so that large
-//! scans do not displace a working set even when they repeat or run concurrently. Every block is
-//! verified against its checksum when it is read from its file.
+//! The cache evicts blocks that were used once before those that were used again. In addition, a
+//! scan adds only its first blocks unless there is free space, so that large scans do not displace
+//! a working set even when they repeat or run concurrently. Every block is verified against its
+//! checksum when it is read from its file.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -13,9 +13,13 @@ use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, BlockHandle};
 use lsm_tree::{Cache, CompressionType, DescriptorTable, GlobalTableId, Slice, Table, TreeId};
 
-/// A scan may add this fraction of the capacity: less than the fifth that the cache sets aside for
-/// blocks that were used once.
+/// A scan adds blocks until it has visited this fraction of the capacity: less than the fifth that
+/// the cache sets aside for blocks that were used once.
 const SCAN_DIVISOR: u64 = 8;
+/// This fraction of the capacity never counts as free, because the cache's shards fill unevenly.
+const RESERVE_DIVISOR: u64 = 4;
+/// Free space is claimed in parts of this fraction, because other scans may see it too.
+const CLAIM_DIVISOR: u64 = 64;
 /// A scan that has used up its allowance looks for free space once in this many misses.
 const FREE_SPACE_INTERVAL: u32 = 64;
 /// Block indexes may take this fraction of the cache's capacity outside the cache.
@@ -38,7 +42,7 @@ pub(crate) struct BlockCache {
     file_reads: AtomicU64,
 }
 
-/// How much a reader may still add to the cache.
+/// How many more bytes a reader may visit and still add blocks to the cache.
 pub(crate) struct Allowance {
     bytes: u64,
     refusals: u32,
@@ -137,6 +141,8 @@ impl BlockCache {
         allowance: &mut Allowance,
     ) -> lsm_tree::Result<Slice> {
         if let Some(block) = self.cache.get_block(self.id(table), handle.offset()) {
+            // Otherwise each repetition of a scan would add another part.
+            allowance.bytes = allowance.bytes.saturating_sub(block.size() as u64);
             return Ok(block.data);
         }
         let block = match self.read_ahead(table, handle, ahead)? {
@@ -217,18 +223,17 @@ impl BlockCache {
     }
 
     fn admits(&self, allowance: &mut Allowance, bytes: u64) -> bool {
-        if allowance.bytes == 0 {
-            if allowance.refusals.is_multiple_of(FREE_SPACE_INTERVAL) {
-                // Shards fill unevenly, so the last part does not count as free.
-                let capacity = self.cache.capacity();
-                let usable = capacity - capacity / SCAN_DIVISOR;
-                allowance.bytes = usable.saturating_sub(self.cache.size());
-            }
-            allowance.refusals = allowance.refusals.wrapping_add(1);
+        if allowance.bytes == 0 && allowance.refusals.is_multiple_of(FREE_SPACE_INTERVAL) {
+            let capacity = self.cache.capacity();
+            let free = (capacity - capacity / RESERVE_DIVISOR).saturating_sub(self.cache.size());
+            allowance.bytes = free.min(capacity / CLAIM_DIVISOR);
         }
-        let is_admitted = allowance.bytes > 0;
+        if allowance.bytes == 0 {
+            allowance.refusals = allowance.refusals.wrapping_add(1);
+            return false;
+        }
         allowance.bytes = allowance.bytes.saturating_sub(bytes);
-        is_admitted
+        true
     }
 
     fn id(&self, table: &Table) -> GlobalTableId {

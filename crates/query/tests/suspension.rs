@@ -110,7 +110,7 @@ fn every_kind_of_scan_resumes_after_each_row() {
     // Each pipeline, and the iterators and lookups that its plan has open at once.
     for (stages, iterators) in [
         (vec![limit.clone()], 1),
-        (vec![few.clone(), doc! {"$sort": {"_id": -1}}], 1),
+        (vec![few.clone(), doc! {"$sort": {"_id": -1}}], 2),
         (vec![doc! {"$match": {"list": {"$lt": 20}}}], 2),
         (
             vec![doc! {"$match": {"$or": [{"list": {"$lt": 9}}, {"_id": {"$lt": 15}}]}}],
@@ -119,7 +119,7 @@ fn every_kind_of_scan_resumes_after_each_row() {
         (vec![doc! {"$match": {"a": 1, "b": 1}}], 2),
         (
             vec![few, doc! {"$unionWith": &namespace().collection}, limit],
-            1,
+            2,
         ),
     ] {
         let request = |interrupt| AggregateRequest {

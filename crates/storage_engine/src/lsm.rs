@@ -4,7 +4,7 @@
 //! its list of tables ("version"), so its own memtables and read path would stall writer and
 //! readers at every flush; and it chooses merges by the first and last key of whole levels, so that
 //! where keys of several kinds stand in one tree a merge takes gigabytes. Therefore memtables, the
-//! list and merging live here. Readers see an immutable [`View`] that is swapped whole: `get`,
+//! list and merging live here. Readers see an immutable [`view::View`] that is swapped whole: `get`,
 //! `range` and `write` never wait for a flush or a compaction.
 //!
 //! Rules that make versions safe:
@@ -45,7 +45,7 @@ use crate::lsm::order::{KeyRange, Versioned, successor};
 use crate::lsm::prefetch_cache::{PrefetchCache, PrefetchedEntry};
 use crate::lsm::scan::MergeScan;
 use crate::lsm::tables::{TableLookups, Tables};
-use crate::lsm::view::{Memtables, View, Views};
+use crate::lsm::view::{Memtables, Views};
 use crate::{OnFull, Slice, StorageFault};
 
 pub(crate) mod arena;
@@ -229,22 +229,24 @@ impl LsmEngine {
         drop(tree);
         let mut memtables = Memtables::new(options.memtable_bytes);
         let blocks = Arc::new(BlockCache::new(tree_id, cache, descriptors));
-        let view = View::open(&lists.current(), &blocks, memtables.fresh());
-        let durable = view
-            .tables
-            .get(&MARKER_KEY, Version::MAX)
-            .map_err(|error| opening(dir, &context, error))?
-            .map(|marker| decode_marker(&marker.value.unwrap_or_default(), &context))
-            .transpose()?;
-        let view = View { durable, ..view };
+        let find_durable = |tables: &Tables| {
+            tables
+                .get(&MARKER_KEY, Version::MAX)
+                .map_err(|error| opening(dir, &context, error))?
+                .map(|marker| decode_marker(&marker.value.unwrap_or_default(), &context))
+                .transpose()
+        };
+        let active = memtables.fresh();
+        let views = Views::open(&lists.current(), Arc::clone(&blocks), active, find_durable)?;
+        let durable = views.current().durable;
         let shared = Arc::new(Shared {
             dir: dir.to_path_buf(),
             lists,
-            blocks: Arc::clone(&blocks),
+            blocks,
             dead_ranges: DeadRanges::default(),
             entries_skipped: AtomicU64::new(0),
             next_table_id: AtomicU64::new(next_table_id),
-            views: Views::new(view, blocks),
+            views,
             prefetched: PrefetchCache::default(),
             maintenance: Maintenance::default(),
             compacting: CompactionControl::default(),

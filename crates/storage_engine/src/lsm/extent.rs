@@ -5,11 +5,13 @@
 //! mostly lie behind the older ones (identifiers begin with the time), so first and last key *by
 //! kind* rule most tables out without touching their filters.
 //!
-//! Only in memory: of tables from before the start nothing is known, and they are asked as before.
+//! Only in memory: a flush notes the keys that it writes, and a restart finds them by seeking.
 
 use lsm_tree::Slice;
 
-use crate::lsm::order::{KeyRange, compare};
+use crate::lsm::block_cache::Allowance;
+use crate::lsm::order::{KeyRange, Target, compare, successor};
+use crate::lsm::table_reader::TableReader;
 
 /// Keys that agree in so many bytes are of one kind.
 const KIND_BYTES: usize = 5;
@@ -23,6 +25,24 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
+    /// Finds the extent of a table with two seeks for each kind.
+    pub fn read(table: &TableReader) -> lsm_tree::Result<Self> {
+        let (mut cursor, allowance) = (table.cursor()?, &mut Allowance::unlimited());
+        let (mut extent, mut key) = (Self::default(), Vec::new());
+        let mut next = Some(Slice::from(table.first_key()));
+        while let Some(start) = next
+            && cursor.seek(table, Target::start_of(&start), allowance)?
+        {
+            cursor.entry.copy_key(&mut key);
+            extent.push(&Slice::from(&key));
+            next = end_of_kind(&key).filter(|_| extent.kinds.len() < KINDS_MAX);
+            cursor.seek_before(table, next.as_deref(), allowance)?;
+            cursor.entry.copy_key(&mut key);
+            extent.push(&Slice::from(&key));
+        }
+        Ok(extent)
+    }
+
     /// Adds a key, not below the ones before.
     pub fn push(&mut self, key: &Slice) {
         let is_full = self.kinds.len() >= KINDS_MAX;
@@ -58,6 +78,15 @@ impl Extent {
 /// What keys of one kind have in common.
 pub(crate) fn kind(key: &[u8]) -> &[u8] {
     &key[..key.len().min(KIND_BYTES)]
+}
+
+/// The smallest key above all keys of this one's kind.
+fn end_of_kind(key: &[u8]) -> Option<Slice> {
+    if key.len() < KIND_BYTES {
+        return Some(successor(key));
+    }
+    let last = kind(key).iter().rposition(|byte| *byte < u8::MAX)?;
+    Some([&key[..last], &[key[last] + 1]].concat().into())
 }
 
 #[cfg(test)]

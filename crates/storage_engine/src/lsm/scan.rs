@@ -109,7 +109,8 @@ impl Drop for MergeScan {
 struct Merge {
     context: ScanContext,
     /// Those that have not ended, with their numbers in the view; by key, then newest first.
-    sources: Vec<(usize, Source)>,
+    /// Boxed, because interleaved sources change places at every row.
+    sources: Vec<(usize, Box<Source>)>,
     /// How many of the first sources are on the current key.
     on_key: usize,
 }
@@ -125,7 +126,7 @@ impl Merge {
         };
         let view = &origin.view;
         let sources = (0..view.memtable_count() + view.tables.runs.len())
-            .filter_map(|number| Some((number, Source::new(view, number, &context)?)));
+            .filter_map(|number| Some((number, Source::new(view, number, &context)?.into())));
         let mut merge = Self {
             sources: sources.collect(),
             context,
@@ -262,7 +263,7 @@ impl Merge {
                 return true;
             }
             let moved = Source::new(view, *number, context);
-            moved.map(|moved| *source = moved).is_some()
+            moved.map(|moved| **source = moved).is_some()
         });
         self.on_key = 0;
         self.sort();

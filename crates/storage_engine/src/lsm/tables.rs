@@ -34,7 +34,7 @@ pub(crate) struct Tables {
 /// Tables without a key in common, in the order of their keys.
 pub(crate) struct RunReader {
     pub tables: Vec<Arc<TableReader>>,
-    /// Known for a table of level 0 that was flushed since the start.
+    /// Known for a table of level 0 that is a run of its own.
     extent: Option<Arc<Extent>>,
 }
 

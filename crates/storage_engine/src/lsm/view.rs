@@ -13,6 +13,7 @@ use crate::lsm::extent::Extent;
 use crate::lsm::list::TableList;
 use crate::lsm::memtable::Memtable;
 use crate::lsm::order::Versioned;
+use crate::lsm::table_reader::TableReader;
 use crate::lsm::tables::Tables;
 
 /// A memtable that takes no more writes.
@@ -43,15 +44,6 @@ pub(crate) struct View {
 }
 
 impl View {
-    pub fn open(list: &TableList, blocks: &Arc<BlockCache>, active: Arc<Memtable>) -> Self {
-        Self {
-            active,
-            sealed: Vec::new(),
-            tables: Tables::default().next(list, blocks, |_| None),
-            durable: None,
-        }
-    }
-
     pub fn memtable_count(&self) -> usize {
         1 + self.sealed.len()
     }
@@ -77,7 +69,7 @@ impl View {
 /// The current view and the ways it changes.
 pub(crate) struct Views {
     current: RwLock<Arc<View>>,
-    /// Of the tables of level 0 that were flushed since the start.
+    /// Of the flushed tables of level 0.
     extents: Mutex<Extents>,
     blocks: Arc<BlockCache>,
 }
@@ -87,6 +79,17 @@ pub(crate) struct Views {
 struct Extents(BTreeMap<TableId, Arc<Extent>>);
 
 impl Extents {
+    /// Of the tables that are runs of level 0 on their own. A table that cannot be read is left
+    /// out; its verification reports it.
+    fn read(list: &TableList, blocks: &Arc<BlockCache>) -> Self {
+        let single = list.levels[0].iter().filter(|run| run.len() == 1);
+        let extents = single.filter_map(|run| {
+            let table = TableReader::new(run[0].clone(), Arc::clone(blocks));
+            Some((run[0].id(), Arc::new(Extent::read(&table).ok()?)))
+        });
+        Self(extents.collect())
+    }
+
     fn of(&self, table: &Table) -> Option<Arc<Extent>> {
         self.0.get(&table.id()).map(Arc::clone)
     }
@@ -100,12 +103,26 @@ impl Extents {
 }
 
 impl Views {
-    pub fn new(view: View, blocks: Arc<BlockCache>) -> Self {
-        Self {
+    /// The views of an engine that is opened; `durable` finds its durable version in its tables.
+    pub fn open<E>(
+        list: &TableList,
+        blocks: Arc<BlockCache>,
+        active: Arc<Memtable>,
+        durable: impl FnOnce(&Tables) -> Result<Option<Version>, E>,
+    ) -> Result<Self, E> {
+        let extents = Extents::read(list, &blocks);
+        let tables = Tables::default().next(list, &blocks, |table| extents.of(table));
+        let view = View {
+            active,
+            sealed: Vec::new(),
+            durable: durable(&tables)?,
+            tables,
+        };
+        Ok(Self {
             current: RwLock::new(Arc::new(view)),
-            extents: Mutex::default(),
+            extents: Mutex::new(extents),
             blocks,
-        }
+        })
     }
 
     pub fn current(&self) -> Arc<View> {

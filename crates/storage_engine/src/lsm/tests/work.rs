@@ -198,3 +198,37 @@ fn scans_and_lookups_in_order_load_each_block_once_and_read_ahead() {
     let first_row = || assert!(scan().next().is_some());
     assert_eq!(blocks_read(&engine, first_row), 1);
 }
+
+#[test]
+fn a_restart_finds_the_extents_that_flushes_had_noted() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open_with_cache(dir.path(), 0);
+    for version in 1..=4 {
+        let mut keys: Vec<_> = (0..50).map(|it| numbered(version * 100 + it)).collect();
+        keys.extend([&b"q"[..], b"qu", b"r\xff\xff\xff\xff1", &[0xff; 6]].map(Vec::from));
+        if version == 4 {
+            keys.extend((0..100).map(|kind| vec![b's', 0, 0, 0, kind, 1]));
+        }
+        let batch = keys.into_iter().map(|key| (key, Some(vec![1; 200])));
+        engine.write(version, &batch.collect::<Vec<_>>());
+        engine.flush_all().unwrap();
+    }
+    let extents = |engine: &LsmEngine| -> Vec<_> {
+        let list = engine.shared.lists.current();
+        let kinds = list
+            .tables()
+            .map(|it| engine.shared.views.kinds_of(it.id()));
+        kinds.collect()
+    };
+    let noted = extents(&engine);
+    drop(engine);
+    let engine = open_with_cache(dir.path(), 0);
+    assert_eq!(extents(&engine), noted);
+    let (from, to) = (numbered(205), numbered(206));
+    let scan = || {
+        let range = engine.range(Bound::Included(&from), Bound::Excluded(&to), 4);
+        assert_eq!(range.count(), 1);
+    };
+    // The index and a data block of one table.
+    assert_eq!(blocks_read(&engine, scan), 2);
+}

@@ -5,11 +5,13 @@
 //! mostly lie behind the older ones (identifiers begin with the time), so first and last key *by
 //! kind* rule most tables out without touching their filters.
 //!
-//! Only in memory: of tables from before the start nothing is known, and they are asked as before.
-
-use std::ops::Bound;
+//! Only in memory: a flush notes the keys that it writes, and a restart finds them by seeking.
 
 use lsm_tree::Slice;
+
+use crate::lsm::block_cache::Allowance;
+use crate::lsm::order::{KeyRange, Target, compare, successor};
+use crate::lsm::table_reader::TableReader;
 
 /// Keys that agree in so many bytes are of one kind.
 const KIND_BYTES: usize = 5;
@@ -23,6 +25,24 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
+    /// Finds the extent of a table with two seeks for each kind.
+    pub fn read(table: &TableReader) -> lsm_tree::Result<Self> {
+        let (mut cursor, allowance) = (table.cursor()?, &mut Allowance::unlimited());
+        let (mut extent, mut key) = (Self::default(), Vec::new());
+        let mut next = Some(Slice::from(table.first_key()));
+        while let Some(start) = next
+            && cursor.seek(table, Target::start_of(&start), allowance)?
+        {
+            cursor.entry.copy_key(&mut key);
+            extent.push(&Slice::from(&key));
+            next = end_of_kind(&key).filter(|_| extent.kinds.len() < KINDS_MAX);
+            cursor.seek_before(table, next.as_deref(), allowance)?;
+            cursor.entry.copy_key(&mut key);
+            extent.push(&Slice::from(&key));
+        }
+        Ok(extent)
+    }
+
     /// Adds a key, not below the ones before.
     pub fn push(&mut self, key: &Slice) {
         let is_full = self.kinds.len() >= KINDS_MAX;
@@ -34,8 +54,9 @@ impl Extent {
 
     /// False only if the key was not among those that were added.
     pub fn may_contain(&self, key: &[u8]) -> bool {
-        let after = self.kinds.partition_point(|(first, _)| first[..] <= *key);
-        after > 0 && *key <= self.kinds[after - 1].1[..]
+        let kinds = &self.kinds;
+        let after = kinds.partition_point(|(first, _)| compare(first, key).is_le());
+        after > 0 && compare(key, &kinds[after - 1].1).is_le()
     }
 
     /// First and last keys of each kind.
@@ -43,25 +64,14 @@ impl Extent {
         &self.kinds
     }
 
-    /// Between which keys those lie that are within the bounds; `None` if there are none.
-    pub fn within(&self, (from, to): &(Bound<Slice>, Bound<Slice>)) -> Option<(Slice, Slice)> {
-        let begins = |key: &Slice| match from {
-            Bound::Included(from) => key >= from,
-            Bound::Excluded(from) => key > from,
-            Bound::Unbounded => true,
-        };
-        let ends = |key: &Slice| match to {
-            Bound::Included(to) => key <= to,
-            Bound::Excluded(to) => key < to,
-            Bound::Unbounded => true,
-        };
-        let met = || {
-            self.kinds
-                .iter()
-                .filter(|(first, last)| begins(last) && ends(first))
-        };
-        let ((first, _), (_, last)) = (met().next()?, met().next_back()?);
-        Some((first.clone(), last.clone()))
+    /// Between which keys those lie that are within the range; `None` if there are none.
+    pub fn within(&self, range: &KeyRange) -> Option<(&[u8], &[u8])> {
+        let start = self
+            .kinds
+            .partition_point(|(_, last)| compare(last, &range.low).is_lt());
+        let rest = &self.kinds[start..];
+        let met = &rest[..rest.partition_point(|(first, _)| range.ends_after(first))];
+        Some((&met.first()?.0, &met.last()?.1))
     }
 }
 
@@ -70,10 +80,17 @@ pub(crate) fn kind(key: &[u8]) -> &[u8] {
     &key[..key.len().min(KIND_BYTES)]
 }
 
+/// The smallest key above all keys of this one's kind.
+fn end_of_kind(key: &[u8]) -> Option<Slice> {
+    if key.len() < KIND_BYTES {
+        return Some(successor(key));
+    }
+    let last = kind(key).iter().rposition(|byte| *byte < u8::MAX)?;
+    Some([&key[..last], &[key[last] + 1]].concat().into())
+}
+
 #[cfg(test)]
 mod tests {
-    use std::ops::RangeBounds;
-
     use super::*;
     use proptest::prelude::*;
 
@@ -105,13 +122,8 @@ mod tests {
         assert!(!Extent::default().may_contain(b""));
     }
 
-    fn any_bound() -> impl Strategy<Value = Bound<Slice>> {
-        let key = prop::collection::vec(0u8..4, 0..8).prop_map(|key| Slice::from(&key[..]));
-        prop_oneof![
-            Just(Bound::Unbounded),
-            key.clone().prop_map(Bound::Included),
-            key.prop_map(Bound::Excluded),
-        ]
+    fn any_key() -> impl Strategy<Value = Slice> {
+        prop::collection::vec(0u8..4, 0..8).prop_map(Slice::from)
     }
 
     proptest! {
@@ -130,17 +142,17 @@ mod tests {
         #[test]
         fn no_key_within_bounds_is_beyond_those_that_are_told(
             keys in prop::collection::btree_set(prop::collection::vec(0u8..4, 0..8), 0..400),
-            from in any_bound(), to in any_bound(),
+            low in any_key(), high in prop::option::of(any_key()),
         ) {
             let mut extent = Extent::default();
             for key in &keys {
                 extent.push(&Slice::from(&key[..]));
             }
-            let within = extent.within(&(from.clone(), to.clone()));
-            let slices = keys.iter().map(|key| Slice::from(&key[..]));
-            for key in slices.filter(|key| (from.clone(), to.clone()).contains(key)) {
-                let (first, last) = within.as_ref().expect("a key is within the bounds");
-                prop_assert!(*first <= key && key <= *last);
+            let range = KeyRange { low, high };
+            let within = extent.within(&range);
+            for key in keys.iter().filter(|key| key[..] >= range.low[..] && range.ends_after(key)) {
+                let (first, last) = within.expect("a key is within the bounds");
+                prop_assert!(first <= &key[..] && &key[..] <= last);
             }
         }
     }

@@ -7,6 +7,7 @@
 use bson::RawDocumentBuf;
 use bson::raw::RawDocument;
 use document::order;
+use state_machine::limits::{INDEX_BUILD_CHUNK_MAX, SORTED_BUILD_CHUNK_MAX};
 use state_machine::{
     CatalogReply, Command, CommandError, IndexBuildProgress, IndexEntry, Namespace, Reply,
     Snapshot, describe_document,
@@ -15,8 +16,6 @@ use state_machine::{
 use crate::write_path::{propose, propose_for, unexpected};
 use crate::{Database, Error, ErrorKind, OperationContext};
 
-/// Documents per build step.
-const STEP_DOCUMENTS: u32 = 1_000;
 /// How often the indexes are asked for again when a step finds its index gone.
 const ATTEMPTS_MAX: u32 = 10;
 
@@ -91,19 +90,33 @@ pub async fn create_indexes(
 }
 
 pub(crate) async fn build(database: &Database, index_id: u32) -> Result<(), Error> {
-    let mut step = Command::IndexBuildChunk {
-        index_id,
-        limit: STEP_DOCUMENTS,
-    };
+    let applied_index = || database.node.reader().applied_index();
+    let mut limit = INDEX_BUILD_CHUNK_MAX;
+    let mut step = Command::IndexBuildChunk { index_id, limit };
     loop {
+        let before = applied_index();
         match catalog_reply(propose(database, &step).await?)? {
-            CatalogReply::IndexBuild(IndexBuildProgress::More) => {}
+            CatalogReply::IndexBuild(IndexBuildProgress::More) => {
+                limit = next_step_limit(limit, applied_index().saturating_sub(before + 1));
+                step = Command::IndexBuildChunk { index_id, limit };
+            }
             CatalogReply::IndexBuild(IndexBuildProgress::Complete) => {
                 step = Command::IndexBuildFinish { index_id }
             }
             CatalogReply::IndexBuild(IndexBuildProgress::Ready) => return Ok(()),
             other => return Err(unexpected(&Reply::Catalog(other))),
         }
+    }
+}
+
+/// The documents of the next build step, after one beside which `other_entries` were applied. Large
+/// steps are cheaper per document, but writes wait for them. A single other entry may be
+/// housekeeping's.
+fn next_step_limit(limit: u32, other_entries: u64) -> u32 {
+    match other_entries {
+        0 => (limit * 2).min(SORTED_BUILD_CHUNK_MAX),
+        1 => (limit / 2).max(INDEX_BUILD_CHUNK_MAX),
+        _ => INDEX_BUILD_CHUNK_MAX,
     }
 }
 
@@ -139,5 +152,22 @@ pub fn index_name_by_key(
             describe_document(&second.spec)
         ))
         .into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn build_steps_grow_only_while_nothing_else_is_written() {
+        let alone = (0..10).fold(INDEX_BUILD_CHUNK_MAX, |limit, _| next_step_limit(limit, 0));
+        assert_eq!(alone, SORTED_BUILD_CHUNK_MAX);
+        assert_eq!(next_step_limit(alone, 1), alone / 2);
+        assert_eq!(next_step_limit(alone, 2), INDEX_BUILD_CHUNK_MAX);
+        assert_eq!(
+            next_step_limit(INDEX_BUILD_CHUNK_MAX, 1),
+            INDEX_BUILD_CHUNK_MAX
+        );
     }
 }

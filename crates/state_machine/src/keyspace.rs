@@ -254,6 +254,15 @@ pub fn document_key_from_id_part(collection_id: u32, id: &[u8]) -> Vec<u8> {
     key
 }
 
+/// The first 16 bytes as a number, padded with zeros. If the heads of two byte strings differ, they
+/// are in the order of the strings.
+pub(crate) fn head(bytes: &[u8]) -> u128 {
+    let mut head = [0; 16];
+    let length = bytes.len().min(head.len());
+    head[..length].copy_from_slice(&bytes[..length]);
+    u128::from_be_bytes(head)
+}
+
 /// The first key after all keys that start with `prefix`; unbounded if there is none.
 pub fn prefix_end(prefix: &[u8]) -> Bound<Vec<u8>> {
     let mut end = prefix.to_vec();

@@ -38,8 +38,11 @@ pub const TRANSACTION_EVENT_BYTES_MAX: usize = 28 * 1024 * 1024;
 pub const TRANSACTION_BYTES_PER_EVENT: usize = 48;
 /// Index entries one document may have in one index (elements of an indexed array).
 pub const INDEX_ENTRIES_PER_DOCUMENT_MAX: usize = 100_000;
-/// Documents that one `IndexBuildChunk` indexes at most.
+/// Documents that one `IndexBuildChunk` indexes at most before the third edition, and entries that
+/// it copies to a shadow.
 pub const INDEX_BUILD_CHUNK_MAX: u32 = 1000;
+/// Documents that one `IndexBuildChunk` indexes at most from the third edition on.
+pub const SORTED_BUILD_CHUNK_MAX: u32 = 16_000;
 /// Keys that one `Reclaim` or `ExpireSessions` removes or looks at, at most.
 pub const RECLAIM_KEYS_MAX: u32 = 2_000;
 /// Writes to its collection between planning and apply that a claim is checked against.

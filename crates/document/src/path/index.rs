@@ -11,6 +11,11 @@ use crate::key_encoding::{self, Direction};
 use crate::{Edition, raw};
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 
+/// Tuples of up to this many fields are expanded without allocating.
+const STACK_SLOTS_MAX: usize = 4;
+/// Most keys are encoded without growing a buffer of this size.
+const KEY_BYTES_TYPICAL: usize = 32;
+
 /// The values an index or a sort sees at one path, in document order, and whether an array was
 /// expanded: members of an array one by one, undefined for an empty array, null for a missing
 /// field. Never empty.
@@ -43,9 +48,9 @@ pub fn each_index_tuple<'d>(
     paths: &[&Path],
     mut visit: impl FnMut(Vec<RawBsonRef<'d>>),
 ) -> Result<bool, DocumentError> {
-    let paths = paths.iter().map(|path| path.as_str()).collect();
+    let paths = paths.iter().map(|path| path.as_str());
     expand(document, paths, Edition::default(), &mut |tuple| {
-        visit(tuple.into_iter().map(Slot::or_null).collect());
+        visit(tuple.iter().copied().map(Slot::or_null).collect());
     })
 }
 
@@ -115,7 +120,7 @@ pub fn index_keys_by(
     fields: &[(Path, Direction)],
     rules: &KeyRules<'_>,
 ) -> Result<(Vec<Vec<u8>>, bool), DocumentError> {
-    let paths = fields.iter().map(|(path, _)| path.as_str()).collect();
+    let paths = fields.iter().map(|(path, _)| path.as_str());
     let mut keys = KeySet::new(rules.total_bytes_max);
     let mut keys_until_count = rules.keys_max.saturating_mul(2);
     let mut too_many = false;
@@ -126,9 +131,9 @@ pub fn index_keys_by(
         if is_omitted || too_many || too_long.is_some() || keys.is_full() {
             return;
         }
-        let mut key = Vec::new();
+        let mut key = Vec::with_capacity(KEY_BYTES_TYPICAL);
         let mut charged = 0;
-        for (slot, (_, direction)) in tuple.into_iter().zip(fields) {
+        for (slot, (_, direction)) in tuple.iter().zip(fields) {
             let value = collated(rules.collation, slot.or_null());
             key_encoding::encode(value.as_ref(), *direction, &mut key);
             if key.len() > rules.key_bytes_max {
@@ -174,50 +179,60 @@ impl<'d> Slot<'d, '_> {
 }
 
 struct Expansion<'v, 'd, 'p> {
-    visit: &'v mut dyn FnMut(Vec<Slot<'d, 'p>>),
+    visit: &'v mut dyn FnMut(&[Slot<'d, 'p>]),
     multikey: bool,
     edition: Edition,
 }
 
 fn expand<'d, 'p>(
     document: &'d RawDocument,
-    paths: Vec<&'p str>,
+    paths: impl ExactSizeIterator<Item = &'p str>,
     edition: Edition,
-    visit: &mut dyn FnMut(Vec<Slot<'d, 'p>>),
+    visit: &mut dyn FnMut(&[Slot<'d, 'p>]),
 ) -> Result<bool, DocumentError> {
     let mut expansion = Expansion {
         visit,
         multikey: false,
         edition,
     };
-    let slots = paths
-        .into_iter()
-        .map(|path| Slot::Open(document, path))
-        .collect();
-    expansion.fill(slots)?;
+    expansion.fill_from(paths.map(|path| Slot::Open(document, path)))?;
     Ok(expansion.multikey)
 }
 
 impl<'d, 'p> Expansion<'_, 'd, 'p> {
+    fn fill_from(
+        &mut self,
+        slots: impl ExactSizeIterator<Item = Slot<'d, 'p>>,
+    ) -> Result<(), DocumentError> {
+        let mut on_stack = [Slot::Missing; STACK_SLOTS_MAX];
+        let Some(places) = on_stack.get_mut(..slots.len()) else {
+            return self.fill(&mut slots.collect::<Vec<_>>());
+        };
+        for (place, slot) in places.iter_mut().zip(slots) {
+            *place = slot;
+        }
+        self.fill(places)
+    }
+
     /// Recursion is bounded by the nesting of the document.
-    fn fill(&mut self, mut slots: Vec<Slot<'d, 'p>>) -> Result<(), DocumentError> {
-        for slot in &mut slots {
+    fn fill(&mut self, slots: &mut [Slot<'d, 'p>]) -> Result<(), DocumentError> {
+        for slot in &mut *slots {
             if let Slot::Open(document, path) = *slot {
                 *slot = self.follow(document, path)?;
             }
         }
-        let Some(array) = shared_array(&slots)? else {
+        let Some(array) = shared_array(slots)? else {
             (self.visit)(slots);
             return Ok(());
         };
         self.multikey = true;
         let mut members = array.into_iter().map_while(Result::ok).peekable();
         if members.peek().is_none() {
-            return self.fill(enter(&slots, None));
+            return self.fill_from(enter(slots, None));
         }
         for member in members {
             crate::steps::add(1);
-            self.fill(enter(&slots, Some(member)))?;
+            self.fill_from(enter(slots, Some(member)))?;
         }
         Ok(())
     }
@@ -284,19 +299,19 @@ impl<'d, 'p> Expansion<'_, 'd, 'p> {
 }
 
 /// The slots inside one member of the array (None: the array is empty).
-fn enter<'d, 'p>(slots: &[Slot<'d, 'p>], member: Option<RawBsonRef<'d>>) -> Vec<Slot<'d, 'p>> {
-    slots
-        .iter()
-        .map(|slot| match (*slot, member) {
-            (Slot::Array(_, _, None), Some(member)) => Slot::Value(member),
-            (Slot::Array(_, _, None), None) => Slot::Value(RawBsonRef::Undefined),
-            (Slot::Array(_, _, Some(rest)), Some(RawBsonRef::Document(inner))) => {
-                Slot::Open(inner, rest)
-            }
-            (Slot::Array(_, _, Some(_)), _) => Slot::Missing,
-            (settled, _) => settled,
-        })
-        .collect()
+fn enter<'d, 'p>(
+    slots: &[Slot<'d, 'p>],
+    member: Option<RawBsonRef<'d>>,
+) -> impl ExactSizeIterator<Item = Slot<'d, 'p>> {
+    slots.iter().map(move |slot| match (*slot, member) {
+        (Slot::Array(_, _, None), Some(member)) => Slot::Value(member),
+        (Slot::Array(_, _, None), None) => Slot::Value(RawBsonRef::Undefined),
+        (Slot::Array(_, _, Some(rest)), Some(RawBsonRef::Document(inner))) => {
+            Slot::Open(inner, rest)
+        }
+        (Slot::Array(_, _, Some(_)), _) => Slot::Missing,
+        (settled, _) => settled,
+    })
 }
 
 /// The one array that slots wait for, if any does.

@@ -54,6 +54,17 @@ impl TextRules {
         self.default_language
     }
 
+    /// The paths of the text fields; `None` if every field is one.
+    pub fn paths(&self) -> Option<impl Iterator<Item = &str>> {
+        let paths = self.weights.keys().map(String::as_str);
+        self.others.is_none().then_some(paths)
+    }
+
+    /// The name of the field that overrides the language.
+    pub fn language_field(&self) -> &str {
+        &self.language_field
+    }
+
     /// The lists of stop words, for every language that a document or search names.
     pub fn stop_words(&self) -> StopWords {
         self.default_language.stop_words()

@@ -84,6 +84,13 @@ impl Budget {
         }
     }
 
+    /// Whether the last document has taken the entry far beyond its budget, so that work which
+    /// another entry can do must be left to it.
+    pub(super) fn is_overdrawn(&self) -> bool {
+        self.index_bytes.max(self.evaluated_bytes.get()) >= 2 * ENTRY_BYTES_MAX
+            || self.steps.get() >= 2 * BASE_STEPS
+    }
+
     /// Whether the entry must not start another document.
     pub(super) fn stops_documents(&self) -> bool {
         self.edition >= Edition::Third

@@ -11,7 +11,7 @@ use document::DocumentError;
 use storage_engine::Slice;
 
 use super::overlay::Overlay;
-use super::{OrFault, Stop, documents, next_record_id};
+use super::{OrFault, Stop, documents, record_ids};
 use crate::catalog::{CappedWindow, CollectionEntry, damaged};
 use crate::keyspace;
 
@@ -49,7 +49,7 @@ pub(super) fn count_removal(
     window.documents = window.documents.saturating_sub(1);
     window.bytes = window.bytes.saturating_sub(bytes as u64);
     if window.documents == 0 {
-        window.head = next_record_id(collection.id, |key| overlay.get(key)).or_fault()?;
+        window.head = record_ids::next(overlay, collection.id).or_fault()?;
     } else if keyspace::record_id(key) == Some(window.head) {
         window.head += 1;
     }

@@ -150,7 +150,7 @@ impl<'c> Claim<'c> {
 /// Appends the documents that a log entry has stored to the journals that are recording. It reads
 /// the entry's batch, so no kind of command can bypass it.
 pub(super) fn record_writes(overlay: &mut Overlay<'_>) -> Result<(), StorageFault> {
-    if overlay.is_isolated() {
+    if overlay.is_isolated() || !overlay.written_collections().any(|it| it.has_write_journal) {
         return Ok(());
     }
     let mut records = Vec::new();

@@ -140,12 +140,10 @@ fn write(
         let old = written.read_old(overlay)?;
         let old = old.as_deref().map(raw).transpose()?;
         let (collection, key) = (written.collection, written.old.map(|old| old.key));
-        let is_any_unique = || {
-            let mut indexes = collection.indexes.iter();
-            indexes.any(|index| index.unique && !index.is_primary_key())
-        };
         match (key.as_ref().zip(old), written.new) {
-            (Some((key, old)), Some(new)) if !is_any_unique() => {
+            (Some((key, old)), Some(new))
+                if !documents::may_change_unique_keys(overlay, &collection, old, &new) =>
+            {
                 let new = new.into_bytes();
                 let form = UpdateForm::Replacement;
                 let done = documents::replace(overlay, &collection, key, old, new, form);

@@ -11,14 +11,15 @@ use document::{DocumentError, Edition, key_encoding};
 use super::capped;
 use super::index_keys::{self, NewKeys};
 use super::overlay::Overlay;
+use super::write_buffer::Edit;
 use super::{OrFault, Stop, record_ids, shadow_entries};
-use crate::catalog::{CollectionEntry, IdKey, IndexEntry, IndexKind, Layout, duplicate_key};
+use crate::catalog::{
+    ChangedFields, CollectionEntry, IdKey, IndexEntry, IndexKind, Layout, duplicate_key,
+};
 use crate::changes::{DocumentWrite, UpdateForm};
 use crate::error::CommandError;
 use crate::keyspace;
 use crate::limits::{DOCUMENT_BYTES_MAX, ENTRY_OUTPUT_BYTES_MAX, KEY_BYTES_MAX};
-
-type Edit = (Vec<u8>, Option<Vec<u8>>);
 
 /// The stored form of an `_id`.
 pub(super) fn id_key(
@@ -67,6 +68,10 @@ pub(super) fn equivalent_id(
 
 /// The `_id` of a document.
 pub(super) fn id_of(document: &RawDocument) -> Result<RawBsonRef<'_>, DocumentError> {
+    if let Some(id) = document::raw::field(document, "_id") {
+        return Ok(id);
+    }
+    // The library tells a corrupt document from one without the field.
     document
         .get("_id")?
         .ok_or_else(|| DocumentError::bad_value("a document to be stored has no _id"))
@@ -81,7 +86,7 @@ pub(super) fn insert(
     if collection.layout == Layout::Clustered {
         return insert_at(overlay, collection, None, document);
     }
-    let record_id = record_ids::next_record_id(collection.id, |key| overlay.get(key)).or_fault()?;
+    let record_id = record_ids::next(overlay, collection.id).or_fault()?;
     let key = keyspace::record_key(collection.id, record_id);
     let bytes = document.len();
     insert_at(overlay, collection, Some(key), document)?;
@@ -103,10 +108,13 @@ pub(super) fn insert_at(
         return Err(duplicate_key(&collection.namespace, &collection.indexes[0], &[id]).into());
     }
     check_size(raw)?;
-    let key = key.unwrap_or_else(|| lookup_key.clone());
+    let (key, id_map_key) = match key {
+        Some(key) => (key, collection.id_map().map(|_| lookup_key)),
+        None => (lookup_key, None),
+    };
     change_entries(overlay, collection, &key, None, Some(raw))?;
-    if collection.id_map().is_some() {
-        let entry = (lookup_key, Some(keyspace::id_part(&key).to_vec()));
+    if let Some(id_map_key) = id_map_key {
+        let entry = (id_map_key, Some(keyspace::id_part(&key).to_vec()));
         write_edits(overlay, collection.id, [entry], &[]);
     }
     overlay.budget.charge_documents(document.len());
@@ -232,7 +240,11 @@ fn change_entries(
     // The callers maintain the `_id` map, which an update never changes.
     let is_derived =
         |index: &&Arc<IndexEntry>| !index.is_id() && Some(index.id) != collection.id_map();
-    for index in collection.indexes.iter().filter(is_derived) {
+    let derived = collection.indexes.iter().filter(is_derived);
+    let changed = derived.clone().next().and(old.zip(new));
+    let changed = changed.and_then(|(old, new)| changed_fields(overlay, old, new));
+    let is_affected = |index: &&Arc<IndexEntry>| is_affected(index, changed.as_ref());
+    for index in derived.clone().filter(is_affected) {
         let (added, multikey) = match &mut new_keys {
             Some(keys) => keys.for_write(overlay, index)?,
             None => (Vec::new(), false),
@@ -258,12 +270,45 @@ fn change_entries(
             edits.push(entry_for(overlay, collection, index, fields, key, new)?);
         }
     }
+    if let Some(keys) = &mut new_keys {
+        let unaffected = derived.filter(|index| !is_affected(index));
+        keys.check_total(overlay, unaffected)?;
+    }
     shadow_entries::follow(overlay, collection, id, &edits)?;
     write_edits(overlay, collection.id, edits, &newly_multikey);
     if takes_long_keys && has_long_keys {
         set_long_keys(overlay, collection.id);
     }
     Ok(())
+}
+
+/// `None` for entries of earlier editions: generating the keys of an unchanged field can fail
+/// there, for a document that another edition or an index build has accepted.
+fn changed_fields(
+    overlay: &Overlay<'_>,
+    old: &RawDocument,
+    new: &RawDocument,
+) -> Option<ChangedFields> {
+    (overlay.edition >= Edition::Third).then(|| ChangedFields::between(old, new))
+}
+
+/// Whether a write has to generate keys for `index`. A build may not have seen the document yet.
+fn is_affected(index: &IndexEntry, changed: Option<&ChangedFields>) -> bool {
+    !index.is_ready() || changed.is_none_or(|changed| changed.affect(index))
+}
+
+/// Whether replacing `old` by `new` may give up or take a unique key.
+pub(super) fn may_change_unique_keys(
+    overlay: &Overlay<'_>,
+    collection: &CollectionEntry,
+    old: &RawDocument,
+    new: &RawDocument,
+) -> bool {
+    let indexes = collection.indexes.iter();
+    let mut unique = indexes.filter(|index| index.unique && !index.is_primary_key());
+    let changed = unique.clone().next();
+    let changed = changed.and_then(|_| changed_fields(overlay, old, new));
+    unique.any(|index| is_affected(index, changed.as_ref()))
 }
 
 fn write_edits(

@@ -4,35 +4,40 @@
 //!
 //! A build that meets a duplicate or a document that cannot be indexed fails: the index is dropped,
 //! and the command that met it is answered with the reason.
+//!
+//! From the third edition on, a step is `sorted_build`'s. The scan in this file, for one index and
+//! one document at a time, applies entries of earlier editions and finds the reason for a failure.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bson::RawDocument;
-use document::DocumentError;
+use document::{DocumentError, Edition};
 
+use super::budget::Budget;
 use super::index_keys::NewKeys;
 use super::overlay::Overlay;
-use super::{OrFault, Stop, ddl, documents, uniqueness};
+use super::{OrFault, Stop, ddl, documents, sorted_build, uniqueness};
 use crate::catalog::{CollectionEntry, IndexEntry, IndexState};
 use crate::error::CommandError;
 use crate::keyspace;
-use crate::limits::INDEX_BUILD_CHUNK_MAX;
+use crate::limits::{INDEX_BUILD_CHUNK_MAX, SORTED_BUILD_CHUNK_MAX};
+use crate::reader::EntryScan;
 use crate::reply::{CatalogReply, IndexBuildProgress, Reply};
 
 /// A chunk ends early once it has read this much.
-const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub(super) const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// How far a chunk came.
-struct BuiltChunk {
-    last: Option<Vec<u8>>,
-    complete: bool,
+pub(super) struct BuiltChunk {
+    pub(super) last: Option<Vec<u8>>,
+    pub(super) complete: bool,
 }
 
 pub(super) fn chunk(overlay: &mut Overlay<'_>, index_id: u32, limit: u32) -> Result<Reply, Stop> {
     let (collection, index) = find(overlay, index_id)?;
-    let limit = limit.clamp(1, INDEX_BUILD_CHUNK_MAX);
     if index.id != index_id {
+        let limit = limit.clamp(1, INDEX_BUILD_CHUNK_MAX);
         return uniqueness::chunk(overlay, &collection, &index, limit).map(progress);
     }
     let IndexState::Building { scanned, complete } = index.state.clone() else {
@@ -41,9 +46,9 @@ pub(super) fn chunk(overlay: &mut Overlay<'_>, index_id: u32, limit: u32) -> Res
     if complete {
         return Ok(progress(IndexBuildProgress::Complete));
     }
-    match scan(overlay, &collection, &index, scanned, limit) {
-        Ok(BuiltChunk { last, complete }) => {
-            advance(overlay, index_id, last, complete)?;
+    match step(overlay, &collection, &index, scanned, limit) {
+        Ok((BuiltChunk { last, complete }, advanced)) => {
+            advance(overlay, &advanced, last, complete)?;
             Ok(progress(if complete {
                 IndexBuildProgress::Complete
             } else {
@@ -103,23 +108,62 @@ fn find(
         })
 }
 
+/// Indexes the next documents, and returns the ids of the indexes that have them.
+fn step(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    index: &IndexEntry,
+    scanned: Option<Vec<u8>>,
+    limit: u32,
+) -> Result<(BuiltChunk, Vec<u32>), Stop> {
+    let mut limit = limit.clamp(1, SORTED_BUILD_CHUNK_MAX);
+    if overlay.edition < Edition::Third {
+        limit = limit.min(INDEX_BUILD_CHUNK_MAX);
+    } else if let Some(done) =
+        sorted_build::step(overlay, collection, index, scanned.as_deref(), limit)?
+    {
+        return Ok(done);
+    } else {
+        // With a spent budget, the scan would never reach the error.
+        overlay.budget = Budget::new(overlay.edition);
+    }
+    let chunk = scan(overlay, collection, index, scanned, limit)?;
+    Ok((chunk, vec![index.id]))
+}
+
+/// Records the position of some builds of one collection.
 fn advance(
     overlay: &mut Overlay<'_>,
-    index_id: u32,
-    last: Option<Vec<u8>>,
+    index_ids: &[u32],
+    scanned: Option<Vec<u8>>,
     complete: bool,
 ) -> Result<(), Stop> {
-    // Looked up anew: the scan may have set the multikey flag.
-    let (collection, index) = find(overlay, index_id)?;
-    let advanced = IndexEntry {
-        state: IndexState::Building {
-            scanned: last,
-            complete,
-        },
-        ..IndexEntry::clone(&index)
-    };
-    overlay.put_collection(collection.with_index(advanced));
+    // Looked up anew: the scan may have set flags.
+    let (collection, _) = find(overlay, index_ids[0])?;
+    let state = IndexState::Building { scanned, complete };
+    let mut advanced = CollectionEntry::clone(&collection);
+    for index in &collection.indexes {
+        if index_ids.contains(&index.id) {
+            advanced = advanced.with_index(IndexEntry {
+                state: state.clone(),
+                ..IndexEntry::clone(index)
+            });
+        }
+    }
+    overlay.put_collection(advanced);
     Ok(())
+}
+
+/// The documents that a build has not reached yet.
+pub(super) fn documents_after(
+    overlay: &Overlay<'_>,
+    collection: &CollectionEntry,
+    scanned: Option<&[u8]>,
+) -> EntryScan {
+    let prefix = keyspace::documents_prefix(collection.id);
+    let from = scanned.map_or(Bound::Included(&prefix[..]), Bound::Excluded);
+    let end = keyspace::prefix_end(&prefix);
+    overlay.range_before(from, end.as_ref().map(Vec::as_slice))
 }
 
 fn scan(
@@ -129,13 +173,7 @@ fn scan(
     scanned: Option<Vec<u8>>,
     limit: u32,
 ) -> Result<BuiltChunk, Stop> {
-    let prefix = keyspace::documents_prefix(collection.id);
-    let from = match &scanned {
-        Some(last) => Bound::Excluded(last.as_slice()),
-        None => Bound::Included(&prefix[..]),
-    };
-    let end = keyspace::prefix_end(&prefix);
-    let entries = overlay.range_before(from, end.as_ref().map(Vec::as_slice));
+    let entries = documents_after(overlay, collection, scanned.as_deref());
     let (mut last, mut count, mut bytes) = (scanned, 0, 0);
     for entry in entries {
         if count == limit || bytes > CHUNK_BYTES_MAX || overlay.budget.stops_documents() {

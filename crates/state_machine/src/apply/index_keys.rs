@@ -7,6 +7,7 @@
 //! be deleted, and updated in any way that does not take it further over them.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bson::RawDocument;
 use document::path::LongKeyBudget;
@@ -133,15 +134,27 @@ impl<'d> NewKeys<'d> {
             )?);
         }
         let keys = self.for_write(overlay, index)?;
-        // The other indexes are only worth computing if this one takes more than an equal share.
+        let others = self.collection.indexes.iter();
+        self.check_total(
+            overlay,
+            others.filter(|it| it.id != index.id && !it.is_id()),
+        )?;
+        Ok(keys)
+    }
+
+    /// Counts the keys in `others` towards the limit. They are only worth generating if the keys so
+    /// far take more than one index's equal share of it.
+    pub(super) fn check_total<'i>(
+        &mut self,
+        overlay: &Overlay<'_>,
+        others: impl Iterator<Item = &'i Arc<IndexEntry>>,
+    ) -> Result<(), Stop> {
         if self.bytes > INDEX_BYTES_PER_DOCUMENT_MAX / INDEXES_PER_COLLECTION_MAX {
-            for other in &self.collection.indexes {
-                if other.id != index.id && !other.is_id() {
-                    self.for_write(overlay, other)?;
-                }
+            for other in others {
+                self.for_write(overlay, other)?;
             }
         }
-        Ok(keys)
+        Ok(())
     }
 
     /// Rejects a document whose partial filter or stemming would take too long.

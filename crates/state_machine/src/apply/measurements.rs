@@ -86,7 +86,7 @@ impl Target<'_> {
         document: &RawDocument,
     ) -> Result<StatementResult, Stop> {
         let id = self.collection.id;
-        let record_id = record_ids::next_record_id(id, |key| overlay.get(key)).or_fault()?;
+        let record_id = record_ids::next(overlay, id).or_fault()?;
         self.put(overlay, self.series.normalize(document), record_id)?;
         record_ids::consume(overlay, id, record_id);
         Ok(StatementResult::Inserted)

@@ -21,9 +21,11 @@ mod record_ids;
 mod rules;
 mod sessions;
 mod shadow_entries;
+mod sorted_build;
 mod uniqueness;
 mod validation_warning;
 mod write;
+mod write_buffer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -11,7 +11,8 @@ use storage_engine::{Engine, Slice, StorageFault};
 
 use super::budget::Budget;
 use super::shadow_entries::AddedEntry;
-use super::{Effect, ValidationWarning};
+use super::write_buffer::WriteBuffer;
+use super::{Effect, ValidationWarning, record_ids};
 use crate::catalog::{
     Catalog, CollectionEntry, CountsChange, IdKey, Layout, Namespace, StoredDocument,
     encode_collection, encode_next_ids,
@@ -63,7 +64,9 @@ pub(super) struct Overlay<'a> {
     pub(super) edition: Edition,
     base: Arc<Catalog>,
     changed: Option<Catalog>,
-    writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    writes: WriteBuffer,
+    /// The collection that was last inserted into, and its next record id (see `record_ids`).
+    pub(super) next_record_id: Option<(u32, u64)>,
     counts: BTreeMap<u32, CountsChange>,
     reclaim_pending: Option<bool>,
     pub(super) budget: Budget,
@@ -89,7 +92,8 @@ impl<'a> Overlay<'a> {
             edition,
             base,
             changed: None,
-            writes: BTreeMap::new(),
+            writes: WriteBuffer::default(),
+            next_record_id: None,
             counts: BTreeMap::new(),
             reclaim_pending: None,
             budget: Budget::new(edition),
@@ -102,8 +106,7 @@ impl<'a> Overlay<'a> {
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault> {
         match self.writes.get(key) {
-            Some(Some(value)) => Ok(Some(Slice::from(value.as_slice()))),
-            Some(None) => Ok(None),
+            Some(value) => Ok(value.map(Slice::from)),
             None => self.below.get(key),
         }
     }
@@ -127,16 +130,15 @@ impl<'a> Overlay<'a> {
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
     ) -> Result<Option<(Vec<u8>, Slice)>, StorageFault> {
-        let mut own = self.writes.range::<[u8], _>((from, to));
-        let own = own.find_map(|(key, value)| Some((key, value.as_deref()?)));
+        let own = self.writes.stored(from, to).next();
         let to = own.map_or(to, |(key, _)| Bound::Excluded(key));
         for entry in self.below.range(from, to) {
             let (key, value) = entry?;
-            if !self.writes.contains_key(&key[..]) {
+            if self.writes.get(&key).is_none() {
                 return Ok(Some((key.to_vec(), value)));
             }
         }
-        Ok(own.map(|(key, value)| (key.clone(), Slice::from(value))))
+        Ok(own.map(|(key, value)| (key.to_vec(), Slice::from(value))))
     }
 
     pub(super) fn is_isolated(&self) -> bool {
@@ -145,10 +147,9 @@ impl<'a> Overlay<'a> {
 
     /// The keys of the documents that this command has inserted or changed, in order.
     pub(super) fn stored_document_keys(&self) -> impl Iterator<Item = &[u8]> {
-        let (from, to) = ([keyspace::DOCUMENTS], [keyspace::DOCUMENTS + 1]);
-        let bounds = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
-        let writes = self.writes.range::<[u8], _>(bounds);
-        writes.filter_map(|(key, value)| value.is_some().then_some(key.as_slice()))
+        const FROM: Bound<&[u8]> = Bound::Included(&[keyspace::DOCUMENTS]);
+        const TO: Bound<&[u8]> = Bound::Excluded(&[keyspace::DOCUMENTS + 1]);
+        self.writes.stored(FROM, TO).map(|(key, _)| key)
     }
 
     pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
@@ -158,6 +159,12 @@ impl<'a> Overlay<'a> {
 
     pub(super) fn delete(&mut self, key: Vec<u8>) {
         self.writes.insert(key, None);
+    }
+
+    /// The collections in which this command has written or deleted documents.
+    pub(super) fn written_collections(&self) -> impl Iterator<Item = &Arc<CollectionEntry>> {
+        let ids = self.counts.keys();
+        ids.filter_map(|id| self.catalog().collection_by_id(*id))
     }
 
     pub(super) fn count(&mut self, collection_id: u32, documents: i64, bytes: i64) {
@@ -228,6 +235,7 @@ impl<'a> Overlay<'a> {
     }
 
     pub(super) fn finish(mut self, reply: Reply) -> Effect {
+        record_ids::store(&mut self);
         if let Some(changed) = &self.changed {
             let ids = (changed.next_collection_id, changed.next_index_id);
             if ids != (self.base.next_collection_id, self.base.next_index_id) {
@@ -238,7 +246,7 @@ impl<'a> Overlay<'a> {
         Effect {
             reply,
             validation_warning: self.validation_warning,
-            batch: self.writes.into_iter().collect(),
+            batch: self.writes.into_batch(),
             catalog: self.changed,
             counts: self.counts,
             reclaim_pending: self.reclaim_pending,

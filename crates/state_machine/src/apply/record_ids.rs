@@ -23,8 +23,29 @@ pub(crate) fn next_record_id(
     Ok(u64::from_be_bytes(bytes))
 }
 
+/// The same within a command, which keeps the counter in memory until [`store`].
+pub(super) fn next(overlay: &Overlay<'_>, collection_id: u32) -> Result<u64, StorageFault> {
+    match overlay.next_record_id {
+        Some((id, next)) if id == collection_id => Ok(next),
+        _ => next_record_id(collection_id, |key| overlay.get(key)),
+    }
+}
+
 /// Advances the counter past `record_id`.
 pub(super) fn consume(overlay: &mut Overlay<'_>, collection_id: u32, record_id: u64) {
-    let next = (record_id + 1).to_be_bytes().to_vec();
-    overlay.put(keyspace::next_record_id_key(collection_id), next);
+    if overlay
+        .next_record_id
+        .is_some_and(|(id, _)| id != collection_id)
+    {
+        store(overlay);
+    }
+    overlay.next_record_id = Some((collection_id, record_id + 1));
+}
+
+/// Writes the counter that the command has advanced.
+pub(super) fn store(overlay: &mut Overlay<'_>) {
+    if let Some((collection_id, next)) = overlay.next_record_id.take() {
+        let key = keyspace::next_record_id_key(collection_id);
+        overlay.put(key, next.to_be_bytes().to_vec());
+    }
 }

@@ -1,6 +1,8 @@
 //! Statements of a write command: candidates are checked again, then changed.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::{Collation, DocumentError, Edition};
@@ -115,9 +117,16 @@ impl Execution<'_> {
             let namespace = self.namespace.clone();
             return Err(CommandError::NotOnView { namespace }.into());
         }
-        let context = self.in_collation(overlay, collation)?;
+        let series = collection.as_ref().and_then(|it| it.time_series());
+        // An insert evaluates nothing in the statement's context.
+        let is_insert = matches!(operation, Operation::Insert { .. });
+        let context = if is_insert && collation.is_none() {
+            Cow::Borrowed(&self.context)
+        } else {
+            Cow::Owned(self.in_collation(collection.as_deref(), collation)?)
+        };
         if let Some(collection) = &collection
-            && let Some(series) = collection.time_series()
+            && let Some(series) = series
         {
             let target = measurements::Target {
                 collection,
@@ -127,25 +136,21 @@ impl Execution<'_> {
             };
             return target.run(overlay, operation);
         }
-        self.execute(overlay, operation, constants, claim, &context)
+        self.execute(overlay, collection, operation, constants, claim, &context)
     }
 
     /// What the statement's expressions may know, with the collation it names, or that of the
     /// collection.
     fn in_collation(
         &self,
-        overlay: &Overlay<'_>,
+        collection: Option<&CollectionEntry>,
         given: Option<&RawDocumentBuf>,
     ) -> Result<Context, Stop> {
         let collation = match given.filter(|given| !given.is_empty()) {
             Some(given) => Collation::parse(given)?,
-            None => overlay
-                .catalog()
-                .collection(self.namespace)
-                .and_then(|collection| collection.collation.clone()),
+            None => collection.and_then(|collection| collection.collation.clone()),
         };
-        let found = overlay.catalog().collection(self.namespace);
-        let text = found.and_then(|collection| collection.text_rules());
+        let text = collection.and_then(|collection| collection.text_rules());
         Ok(self
             .context
             .clone()
@@ -156,6 +161,7 @@ impl Execution<'_> {
     fn execute(
         &self,
         overlay: &mut Overlay<'_>,
+        collection: Option<Arc<CollectionEntry>>,
         operation: Operation,
         constants: Option<&RawDocumentBuf>,
         claim: Option<Claim<'_>>,
@@ -164,7 +170,10 @@ impl Execution<'_> {
         let namespace = self.namespace;
         match operation {
             Operation::Insert { document } => {
-                let collection = ddl::ensure_collection(overlay, namespace)?;
+                let collection = match collection {
+                    Some(collection) => collection,
+                    None => ddl::ensure_collection(overlay, namespace)?,
+                };
                 let document = rules::inserted(overlay, &collection, document, self.circumstances)?;
                 documents::insert(overlay, &collection, document.into_bytes())?;
                 Ok(StatementResult::Inserted)
@@ -198,7 +207,7 @@ impl Execution<'_> {
                     supplied: constants.filter(|_| self.supplied).and_then(supplied),
                     edition: context.edition(),
                 };
-                statement.run(overlay, namespace)
+                statement.run(overlay, namespace, collection)
             }
             Operation::Delete {
                 filter,
@@ -208,7 +217,7 @@ impl Execution<'_> {
             } => {
                 let parse = || Selection::new(filter, candidates, claim, context);
                 let selection = overlay.budget.evaluate(0, parse)?;
-                delete(overlay, namespace, &selection, multi, image)
+                delete(overlay, collection, &selection, multi, image)
             }
         }
     }
@@ -427,10 +436,11 @@ impl UpdateStatement<'_> {
         self,
         overlay: &mut Overlay<'_>,
         namespace: &Namespace,
+        collection: Option<Arc<CollectionEntry>>,
     ) -> Result<StatementResult, Stop> {
         let (mut matched, mut modified, mut image) = (0, 0, None);
         let mut stale = !self.selection.named.is_empty();
-        if let Some(collection) = overlay.collection(namespace) {
+        if let Some(collection) = collection {
             let Some(candidates) = self.selection.candidates(overlay, &collection)? else {
                 return Ok(StatementResult::Stale);
             };
@@ -584,7 +594,7 @@ impl UpdateStatement<'_> {
 
 fn delete(
     overlay: &mut Overlay<'_>,
-    namespace: &Namespace,
+    collection: Option<Arc<CollectionEntry>>,
     selection: &Selection<'_>,
     multi: bool,
     image: Image,
@@ -592,7 +602,7 @@ fn delete(
     let mut n = 0;
     let mut removed = None;
     let mut stale = !selection.named.is_empty();
-    if let Some(collection) = overlay.collection(namespace) {
+    if let Some(collection) = collection {
         let Some(candidates) = selection.candidates(overlay, &collection)? else {
             return Ok(StatementResult::Stale);
         };

@@ -10,6 +10,7 @@
 mod attachment;
 mod capped;
 mod change;
+mod changed_fields;
 mod collation;
 mod counters;
 mod default_layout;
@@ -59,6 +60,7 @@ pub use text::TextIndex;
 pub use wildcard::Wildcard;
 
 pub(crate) use change::new_collection;
+pub(crate) use changed_fields::ChangedFields;
 pub(crate) use counters::{CountersCell, CountsChange};
 pub(crate) use option_versions::option_versions;
 pub(crate) use record::{

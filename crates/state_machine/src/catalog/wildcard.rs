@@ -19,6 +19,7 @@ use document::key_encoding::{self, Direction};
 use document::path::{KeySet, LongKeyBudget, Path};
 use document::{Collation, DocumentError};
 
+use super::changed_fields::overlap;
 use super::spec::{cannot_create, describe};
 use super::{IndexEntry, IndexKind};
 use crate::CommandError;
@@ -202,6 +203,16 @@ impl Wildcard {
         }
     }
 
+    /// False only if no value at or below `path` is in the index.
+    pub(super) fn may_read(&self, path: &str) -> bool {
+        match &self.projection {
+            _ if !self.prefix.is_empty() => overlap(path, &self.prefix),
+            _ if lies_at(path, "_id") => true,
+            Some((paths, true)) => paths.iter().any(|named| overlap(path, named)),
+            _ => self.has(path),
+        }
+    }
+
     /// The encoded keys of a document, sorted and without duplicates, and whether it has an array
     /// among its values.
     pub(super) fn keys(
@@ -263,7 +274,7 @@ fn encode_regular(
 }
 
 /// Whether `path` is `above` or below it.
-fn lies_at(path: &str, above: &str) -> bool {
+pub(super) fn lies_at(path: &str, above: &str) -> bool {
     path.strip_prefix(above)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }

@@ -241,11 +241,13 @@ pub enum Command {
         /// As the client wrote them.
         specs: Vec<RawDocumentBuf>,
     },
-    /// Index the next documents of a building index.
+    /// Index the next documents of a building index. From the third edition on, the collection's
+    /// other builds that are at the same document advance with it.
     IndexBuildChunk {
         /// Which index.
         index_id: u32,
-        /// Documents at most; capped by [`crate::limits::INDEX_BUILD_CHUNK_MAX`].
+        /// Documents at most; capped by [`crate::limits::SORTED_BUILD_CHUNK_MAX`] or, in earlier
+        /// editions, [`crate::limits::INDEX_BUILD_CHUNK_MAX`].
         limit: u32,
     },
     /// Make a completely built index ready.

@@ -1,0 +1,148 @@
+//! Which indexes an update can affect, from a comparison of the two versions of the document.
+//!
+//! The answer is conservative: an index that is reported as unaffected has the same keys, multikey
+//! flag and errors for both versions. It does not depend on how the update was written, so it also
+//! serves replacements, pipelines and commits.
+
+use bson::spec::ElementType;
+use bson::{RawBsonRef, RawDocument};
+use document::raw::{self, Element};
+
+use super::wildcard::lies_at;
+use super::{IndexEntry, IndexKind};
+
+/// With more changed fields than this, every index counts as affected.
+const FIELDS_MAX: usize = 32;
+/// Deeper changes are attributed to their ancestor, which bounds how often a byte is compared.
+const DEPTH_MAX: usize = 4;
+
+/// The fields in which two documents differ. Arrays are compared as a whole.
+pub(crate) struct ChangedFields {
+    /// `None` stands for all.
+    fields: Option<Vec<ChangedField>>,
+}
+
+struct ChangedField {
+    path: String,
+    /// Whether its old or new value is a string or can contain one.
+    may_hold_text: bool,
+}
+
+impl ChangedFields {
+    pub(crate) fn between(old: &RawDocument, new: &RawDocument) -> ChangedFields {
+        let mut fields = Vec::new();
+        let compared = compare(old, new, &mut Vec::new(), &mut fields);
+        ChangedFields {
+            fields: compared.map(|()| fields),
+        }
+    }
+
+    /// False only if the two versions have the same keys in `index`.
+    pub(crate) fn affect(&self, index: &IndexEntry) -> bool {
+        let fields = self.fields.as_ref();
+        fields.is_none_or(|fields| fields.iter().any(|field| field.affects(index)))
+    }
+}
+
+impl ChangedField {
+    fn affects(&self, index: &IndexEntry) -> bool {
+        let is_read = |path: &str| overlap(path, &self.path);
+        let partial = index.partial.as_ref();
+        if index.fields.iter().any(|(path, _)| is_read(path.as_str()))
+            || partial.is_some_and(|partial| any_condition(partial.document(), &is_read))
+        {
+            return true;
+        }
+        match &index.kind {
+            IndexKind::Ordered | IndexKind::Hashed { .. } | IndexKind::Geo(_) => false,
+            IndexKind::Wildcard(wildcard) => wildcard.may_read(&self.path),
+            IndexKind::Text(text) => {
+                let rules = text.rules();
+                let is_indexed = || rules.paths().is_none_or(|mut paths| paths.any(is_read));
+                self.path.ends_with(rules.language_field()) || self.may_hold_text && is_indexed()
+            }
+            IndexKind::WildcardPath { .. } | IndexKind::WildcardPrefix { .. } => true,
+        }
+    }
+}
+
+/// Whether two paths are equal, or one is below the other.
+pub(super) fn overlap(a: &str, b: &str) -> bool {
+    lies_at(a, b) || lies_at(b, a)
+}
+
+/// Whether a partial filter has a condition on a path that passes `test`.
+fn any_condition(conditions: &RawDocument, test: &impl Fn(&str) -> bool) -> bool {
+    raw::elements(conditions).any(|element| match (element.name, element.value()) {
+        ("$and" | "$or", RawBsonRef::Array(clauses)) => raw::members(clauses)
+            .filter_map(RawBsonRef::as_document)
+            .any(|clause| any_condition(clause, test)),
+        (path, _) => test(path),
+    })
+}
+
+/// Pairs the elements in order and adds all that differ or stay unpaired. That is exact for fields
+/// that were set, removed or appended; a field that has moved counts as changed. `None` gives up.
+fn compare<'d>(
+    old: &'d RawDocument,
+    new: &'d RawDocument,
+    parents: &mut Vec<&'d str>,
+    changed: &mut Vec<ChangedField>,
+) -> Option<()> {
+    let mut new = raw::elements(new).peekable();
+    for before in raw::elements(old) {
+        let Some(after) = new.next_if(|after| after.name == before.name) else {
+            add(parents, before.name, may_hold_text(&before), changed)?;
+            continue;
+        };
+        if before.bytes == after.bytes {
+            continue;
+        }
+        // An empty document is a value of its own in a wildcard index.
+        if let (RawBsonRef::Document(old), RawBsonRef::Document(new)) =
+            (before.value(), after.value())
+            && parents.len() < DEPTH_MAX
+            && !old.is_empty()
+            && !new.is_empty()
+        {
+            parents.push(before.name);
+            compare(old, new, parents, changed)?;
+            parents.pop();
+        } else {
+            let has_text = may_hold_text(&before) || may_hold_text(&after);
+            add(parents, before.name, has_text, changed)?;
+        }
+    }
+    new.try_for_each(|after| add(parents, after.name, may_hold_text(&after), changed))
+}
+
+fn add(
+    parents: &[&str],
+    name: &str,
+    may_hold_text: bool,
+    changed: &mut Vec<ChangedField>,
+) -> Option<()> {
+    /// Bounds the copies of a long parent's name.
+    const NAME_BYTES_MAX: usize = 1024;
+    let mut path = String::new();
+    for name in parents.iter().chain([&name]) {
+        // Text and wildcard indexes leave a leading empty name out of their paths.
+        if name.is_empty() || name.len() > NAME_BYTES_MAX {
+            return None;
+        }
+        if !path.is_empty() {
+            path.push('.');
+        }
+        path.push_str(name);
+    }
+    (changed.len() < FIELDS_MAX).then(|| {
+        changed.push(ChangedField {
+            path,
+            may_hold_text,
+        });
+    })
+}
+
+fn may_hold_text(element: &Element<'_>) -> bool {
+    element.kind() == ElementType::String || raw::is_container(element.kind())
+}

@@ -1,0 +1,78 @@
+//! Evaluates a command without applying it, and counts what it reads.
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use bson::doc;
+use storage_engine::{Slice, StorageFault};
+
+use super::host::{Host, insert, write};
+use crate::apply::{self, Base, Effect, SessionCache};
+use crate::changes::ChangeRecord;
+use crate::reader::EntryScan;
+use crate::{Command, Edition};
+
+/// What a command has read from the engine.
+pub(super) struct Reads {
+    pub(super) lookups: usize,
+    /// Entries that range scans have returned.
+    pub(super) scanned: usize,
+}
+
+struct Counting<'h> {
+    host: &'h Host,
+    lookups: AtomicUsize,
+    scanned: Arc<AtomicUsize>,
+}
+
+impl Base for Counting<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault> {
+        self.lookups.fetch_add(1, Relaxed);
+        self.host.engine.get(key, u64::MAX)
+    }
+
+    fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {
+        let scanned = self.scanned.clone();
+        let entries = self.host.engine.range(from, to, u64::MAX);
+        Box::new(entries.inspect(move |_| {
+            scanned.fetch_add(1, Relaxed);
+        }))
+    }
+}
+
+impl Host {
+    pub(super) fn evaluate(&self, command: Command) -> (Effect, Reads) {
+        let base = Counting {
+            host: self,
+            lookups: AtomicUsize::new(0),
+            scanned: Arc::default(),
+        };
+        let catalog = Arc::new(crate::Catalog::clone(self.snapshot().catalog()));
+        let (position, edition) = ((self.machine.applied().index + 1, 1), Edition::default());
+        let (sessions, changes) = (&mut SessionCache::default(), ChangeRecord::new(edition));
+        let effect = apply::run_on(
+            &base, &catalog, sessions, position, edition, command, changes,
+        );
+        let reads = Reads {
+            lookups: base.lookups.load(Relaxed),
+            scanned: base.scanned.load(Relaxed),
+        };
+        (effect.expect("the engine is sound"), reads)
+    }
+}
+
+#[test]
+fn a_bulk_insert_allocates_little_more_than_its_keys() {
+    for (mut host, allocations_per_document) in [(Host::new(), 4), (Host::new().clustered(), 2)] {
+        host.one(insert(doc! { "_id": -1 }));
+        let inserts = (0..1_000).map(|id| insert(doc! { "_id": id }));
+        let command = Command::Write(write(inserts.collect()));
+        let allocated = allocation_counter::measure(|| {
+            let (_, reads) = host.evaluate(command);
+            assert!(reads.lookups <= 1_001 && reads.scanned == 0);
+        });
+        let allowed = 1_000 * allocations_per_document + 100;
+        assert!(allocated.count_total <= allowed, "{allocated:?}");
+    }
+}

@@ -1,0 +1,177 @@
+//! Builds that share one pass, compared with the scan of the second edition.
+
+use bson::{Bson, Document, doc};
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::host::{Host, delete, insert, places, raw, write};
+use super::transactions::set;
+use crate::{
+    CatalogReply, Command, CommandError, Edition, IndexBuildProgress, IndexState, Reply, keyspace,
+};
+
+/// Starts the builds of indexes with these keys and unique flags, and returns their ids.
+fn start(host: &mut Host, indexes: &[(Document, bool)]) -> Vec<u32> {
+    let spec = |(key, unique): &(Document, bool)| {
+        raw(doc! { "key": key, "name": key.to_string(), "unique": unique })
+    };
+    let (namespace, specs) = (places(), indexes.iter().map(spec).collect());
+    match host.apply(&Command::CreateIndexes { namespace, specs }) {
+        Reply::Catalog(CatalogReply::IndexesCreated { building, .. }) => building,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn finish(host: &mut Host, edition: Edition, index_id: u32, limit: u32) -> Option<CommandError> {
+    loop {
+        match host.apply_in(edition, &Command::IndexBuildChunk { index_id, limit }) {
+            Reply::Catalog(CatalogReply::IndexBuild(IndexBuildProgress::More)) => {}
+            Reply::Failed(error) => return Some(error),
+            _ => break,
+        }
+    }
+    host.apply_in(edition, &Command::IndexBuildFinish { index_id });
+    None
+}
+
+fn with_documents(count: i32, document: impl Fn(i32) -> Document) -> Host {
+    let mut host = Host::new();
+    host.write(write((0..count).map(|it| insert(document(it))).collect()));
+    host
+}
+
+/// The number of documents that the build of each index has passed.
+fn positions(host: &Host) -> Vec<u64> {
+    let snapshot = host.snapshot();
+    let indexes = snapshot
+        .collection(&places())
+        .expect("it exists")
+        .indexes
+        .iter();
+    let position = |state: &IndexState| match state {
+        IndexState::Building { scanned, .. } => Some(
+            scanned
+                .as_deref()
+                .and_then(keyspace::record_id)
+                .unwrap_or(0),
+        ),
+        IndexState::Ready => None,
+    };
+    indexes.filter_map(|index| position(&index.state)).collect()
+}
+
+#[test]
+fn one_step_reads_each_document_once_and_looks_up_no_ascending_key() {
+    let mut host = with_documents(300, |n| doc! { "_id": n, "a": n, "b": -n, "c": [n % 7, 9] });
+    let indexes = [
+        (doc! { "a": 1 }, true),
+        (doc! { "b": 1 }, false),
+        (doc! { "c": 1 }, false),
+    ];
+    let (index_id, limit) = (start(&mut host, &indexes)[0], 100);
+    let step = Command::IndexBuildChunk { index_id, limit };
+    host.apply(&step);
+    let (effect, reads) = host.evaluate(step.clone());
+    // One more document shows that the build is not complete.
+    assert_eq!((reads.scanned, reads.lookups), (101, 0));
+    assert_eq!(effect.batch.len(), 4 * 100 + 1);
+    assert!(effect.batch.is_sorted());
+    host.apply(&step);
+    assert_eq!(positions(&host), [200; 3]);
+}
+
+#[test]
+fn an_earlier_edition_advances_one_index_by_at_most_a_thousand_documents() {
+    let mut host = with_documents(1_100, |n| doc! { "_id": n, "a": n });
+    let ids = start(
+        &mut host,
+        &[(doc! { "a": 1 }, false), (doc! { "b": 1 }, false)],
+    );
+    let (index_id, limit) = (ids[0], u32::MAX);
+    host.apply_in(
+        Edition::Second,
+        &Command::IndexBuildChunk { index_id, limit },
+    );
+    assert_eq!(positions(&host), [1_000, 0]);
+}
+
+#[test]
+fn a_step_is_bounded_by_its_entries() {
+    let mut host = with_documents(100, |n| doc! { "_id": n, "a": Vec::from_iter(0..100) });
+    let ids = start(
+        &mut host,
+        &[(doc! { "a": 1 }, false), (doc! { "a": -1 }, false)],
+    );
+    let (index_id, limit) = (ids[0], 1_000);
+    host.apply(&Command::IndexBuildChunk { index_id, limit });
+    assert_eq!(positions(&host), [20, 20]);
+}
+
+#[test]
+fn a_companion_that_fails_reports_it_in_its_own_step_after_a_restart() {
+    let mut host = with_documents(30, |n| doc! { "_id": n, "a": n, "b": n % 25 });
+    let indexes = [
+        (doc! { "a": 1 }, true),
+        (doc! { "b": 1 }, true),
+        (doc! { "c": 1 }, false),
+    ];
+    let ids = start(&mut host, &indexes);
+    assert_eq!(finish(&mut host, Edition::Third, ids[0], 10), None);
+    host.rotate();
+    let mut host = Host::on(host.durable_copy());
+    assert_eq!(positions(&host), [20, 30]);
+    let error = finish(&mut host, Edition::Third, ids[1], 10);
+    assert!(
+        matches!(error, Some(CommandError::DuplicateKey { .. })),
+        "{error:?}"
+    );
+    assert_eq!(finish(&mut host, Edition::Third, ids[2], 10), None);
+    host.check();
+}
+
+fn any_value() -> impl Strategy<Value = Bson> {
+    prop_oneof![
+        12 => (0..150).prop_map(Bson::Int32),
+        4 => (0..150).prop_map(|n| Bson::from(format!("a long common prefix {n}"))),
+        1 => (0..9u8).prop_map(|n| Bson::from("x".repeat(2_100) + &n.to_string())),
+        2 => vec(0..150, 0..3).prop_map(Bson::from),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn entries_and_errors_are_those_of_separate_scans(
+        values in vec((any_value(), any_value()), 1..20),
+        writes in vec((0..20, proptest::option::of(any_value())), 0..4),
+        limit in 1..12u32,
+    ) {
+        let outcome = |edition| {
+            let mut host = with_documents(values.len() as i32, |n| {
+                let (a, b) = &values[n as usize];
+                doc! { "_id": n, "a": a, "b": b }
+            });
+            let ids = start(&mut host, &[
+                (doc! { "a": 1 }, true),
+                (doc! { "a": -1, "b": 1 }, false),
+                (doc! { "b": 1 }, true),
+                (doc! { "$**": 1 }, false),
+            ]);
+            for (id, value) in &writes {
+                host.one(match value {
+                    Some(value) => set(*id, "b", value),
+                    None => delete(doc! { "_id": id }, vec![]),
+                });
+            }
+            let errors = ids.into_iter().map(|id| finish(&mut host, edition, id, limit));
+            let errors: Vec<_> = errors.collect();
+            while host.apply(&Command::Reclaim { limit: 100 }) == (Reply::Reclaimed { more: true }) {}
+            host.check();
+            let mut entries = host.contents();
+            entries.retain(|(key, _)| key[0] == keyspace::INDEX_ENTRIES);
+            let snapshot = host.snapshot();
+            let indexes = snapshot.collection(&places()).expect("it exists").indexes.iter();
+            (errors, entries, indexes.map(|index| index.multikey).collect::<Vec<_>>())
+        };
+        prop_assert_eq!(outcome(Edition::Third), outcome(Edition::Second));
+    }
+}

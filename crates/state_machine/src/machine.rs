@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use document::Edition;
 use storage_engine::{Engine, MemoryEngine, StorageFault};
 
-use crate::apply::{self, Effect, SessionCache, ValidationWarning};
+use crate::apply::{self, Effect, KeyCeilings, SessionCache, ValidationWarning};
 use crate::catalog::{damaged, encode_counts, load};
 use crate::changes::ChangeCounts;
 use crate::cluster_time::{ChangeTimes, Clock, PlannedTime};
@@ -45,6 +45,7 @@ pub struct StateMachine {
     shared: Arc<Shared>,
     applied: PublishedState,
     sessions: SessionCache,
+    ceilings: KeyCeilings,
     validation_warning: Option<ValidationWarning>,
     /// Collections whose counters changed since they were last written.
     dirty_counters: BTreeSet<u32>,
@@ -90,6 +91,7 @@ impl StateMachine {
             meta_written_at: applied.index,
             applied,
             sessions: SessionCache::default(),
+            ceilings: KeyCeilings::default(),
             validation_warning: None,
             dirty_counters: BTreeSet::new(),
             changes: Vec::new(),
@@ -141,6 +143,7 @@ impl StateMachine {
         let position = (index, term);
         let effect = apply::run(
             &*self.engine,
+            &mut self.ceilings,
             &self.applied.catalog,
             &mut self.sessions,
             position,

@@ -6,6 +6,7 @@
 
 mod budget;
 mod capped;
+mod ceilings;
 mod claim;
 mod commit;
 mod commit_events;
@@ -39,6 +40,7 @@ use crate::command::Command;
 use crate::error::CommandError;
 use crate::reply::Reply;
 
+pub(crate) use ceilings::KeyCeilings;
 pub(crate) use reclaim::pending as reclaim_pending;
 pub(crate) use record_ids::next_record_id;
 pub(crate) use rules::{encode_next, read_next};
@@ -90,6 +92,7 @@ impl<T> OrFault<T> for Result<T, StorageFault> {
 /// writes the batch and publishes.
 pub(crate) fn run(
     engine: &dyn Engine,
+    ceilings: &mut KeyCeilings,
     catalog: &Arc<Catalog>,
     sessions: &mut SessionCache,
     position: (u64, u64),
@@ -98,12 +101,15 @@ pub(crate) fn run(
 ) -> Result<Effect, StorageFault> {
     let base = AppliedEntries {
         engine,
+        ceilings,
         as_of: position.0 - 1,
     };
     let changes = ChangeRecord::new(edition);
-    run_on(
+    let effect = run_on(
         &base, catalog, sessions, position, edition, command, changes,
-    )
+    )?;
+    ceilings.cover(&effect.batch);
+    Ok(effect)
 }
 
 /// The same on top of any base.

@@ -12,7 +12,7 @@ use storage_engine::{Engine, Slice, StorageFault};
 use super::budget::Budget;
 use super::shadow_entries::AddedEntry;
 use super::write_buffer::WriteBuffer;
-use super::{Effect, ValidationWarning, record_ids};
+use super::{Effect, KeyCeilings, ValidationWarning, record_ids};
 use crate::catalog::{
     Catalog, CollectionEntry, CountsChange, IdKey, Layout, Namespace, StoredDocument,
     encode_collection, encode_next_ids,
@@ -39,12 +39,13 @@ pub(crate) trait Base {
 /// All entries of the log before the one that is applied.
 pub(super) struct AppliedEntries<'a> {
     pub(super) engine: &'a dyn Engine,
+    pub(super) ceilings: &'a KeyCeilings,
     pub(super) as_of: u64,
 }
 
 impl Base for AppliedEntries<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault> {
-        self.engine.get_ahead(key, self.as_of)
+        self.ceilings.get(self.engine, key, self.as_of)
     }
 
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {

@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use bson::doc;
 use storage_engine::{Slice, StorageFault};
 
-use super::host::{Host, insert, write};
+use super::host::{Host, create_index, insert, write};
 use crate::apply::{self, Base, Effect, SessionCache};
 use crate::changes::ChangeRecord;
 use crate::reader::EntryScan;
-use crate::{Command, Edition};
+use crate::{Command, CommandError, Edition, StatementResult};
 
 /// What a command has read from the engine.
 pub(super) struct Reads {
@@ -74,5 +74,25 @@ fn a_bulk_insert_allocates_little_more_than_its_keys() {
         });
         let allowed = 1_000 * allocations_per_document + 100;
         assert!(allocated.count_total <= allowed, "{allocated:?}");
+    }
+}
+
+#[test]
+fn a_duplicate_is_found_after_bulk_inserts_of_ascending_keys() {
+    for mut host in [Host::new(), Host::new().clustered()] {
+        host.apply(&create_index(doc! { "a": 1 }, "a", doc! { "unique": true }));
+        for first in [0, 300] {
+            let inserts = (first..first + 300).map(|id| insert(doc! { "_id": id, "a": id }));
+            host.write(write(inserts.collect()));
+        }
+        for (id, a) in [(599, 600), (600, 599), (0, 600)] {
+            let result = host.one(insert(doc! { "_id": id, "a": a }));
+            assert!(matches!(
+                result,
+                StatementResult::Failed(CommandError::DuplicateKey { .. })
+            ));
+        }
+        assert_eq!(host.documents().len(), 600);
+        host.check();
     }
 }

@@ -205,8 +205,11 @@ impl OpenCursor {
         if let Source::Tail(tail) = &mut self.source {
             tail.suspend();
         }
+        // A scan that was reading ahead returns its buffers to the pool.
+        let (scan_bytes, change) = MemoryPool::measure(|| self.control.suspend_scans());
+        self.footprint.pooled_bytes = self.footprint.pooled_bytes.saturating_add_signed(change);
         let mut footprint = self.footprint;
-        footprint.other_bytes += self.control.suspend_scans();
+        footprint.other_bytes += scan_bytes;
         footprint.other_bytes += self.pending.as_ref().map_or(0, PendingRow::memory_bytes);
         database
             .cursors

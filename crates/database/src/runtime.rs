@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bson::oid::ObjectId;
 use node::Node;
+use query::Workers;
 use tokio::sync::oneshot;
 
 /// A future that an [`Executor`] returns or runs.
@@ -40,6 +41,11 @@ pub trait Executor: Send + Sync {
 
     /// Calls `work` exactly once on this thread, without delaying other tasks.
     fn block_in_place(&self, work: &mut dyn FnMut());
+
+    /// The threads that collection scans may borrow; `None` keeps them serial.
+    fn workers(&self) -> Option<Arc<dyn Workers>> {
+        None
+    }
 
     /// The reply of the member at the address `peer`; see [`Node::ask_peer`].
     fn ask_peer(

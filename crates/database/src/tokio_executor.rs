@@ -1,17 +1,23 @@
 //! The [`Executor`] of a real process: the system's clocks and a tokio runtime.
 
+mod idle_cores;
+
+use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use bson::oid::ObjectId;
+use query::Workers;
 use tokio::runtime::Handle;
 
 use crate::runtime::{BoxFuture, Executor};
+use idle_cores::IdleCores;
 
 /// Runs timers and background tasks on a tokio runtime.
 pub struct TokioExecutor {
     handle: Handle,
     /// Whether operations run on the runtime's worker threads, which long work must give up.
     is_shared: bool,
+    workers: Option<Arc<dyn Workers>>,
 }
 
 impl TokioExecutor {
@@ -20,6 +26,7 @@ impl TokioExecutor {
         TokioExecutor {
             handle: Handle::current(),
             is_shared: true,
+            workers: Some(Arc::new(IdleCores::of_machine())),
         }
     }
 
@@ -28,6 +35,7 @@ impl TokioExecutor {
         TokioExecutor {
             handle,
             is_shared: false,
+            workers: None,
         }
     }
 }
@@ -64,6 +72,10 @@ impl Executor for TokioExecutor {
         } else {
             work();
         }
+    }
+
+    fn workers(&self) -> Option<Arc<dyn Workers>> {
+        self.workers.clone()
     }
 }
 

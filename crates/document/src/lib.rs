@@ -16,6 +16,7 @@ pub mod collation;
 pub mod difference;
 pub mod display;
 mod edition;
+mod elements;
 pub mod error;
 pub mod hashing;
 pub mod key_encoding;

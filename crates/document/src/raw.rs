@@ -4,72 +4,13 @@
 //! for every element.
 
 use bson::RawDocumentBuf;
-use bson::raw::{RawArray, RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawElement, RawIter};
+use bson::raw::{RawArray, RawArrayBuf, RawBson, RawBsonRef, RawDocument};
 use bson::spec::{BinarySubtype, ElementType};
 
+use crate::elements::Span;
+pub use crate::elements::{Element, Elements, elements, sound_field, sound_members};
+use crate::work;
 pub use crate::writer::{ContainerStart, DocumentWriter};
-use crate::{steps, work};
-
-/// One element and the bytes it stands in.
-pub struct Element<'a> {
-    /// The field's name; an index in arrays.
-    pub name: &'a str,
-    /// Type byte, name and value.
-    pub bytes: &'a [u8],
-    raw: RawElement<'a>,
-}
-
-impl<'a> Element<'a> {
-    /// The value; null when its bytes are damaged.
-    #[inline]
-    pub fn value(&self) -> RawBsonRef<'a> {
-        self.raw.value().unwrap_or(RawBsonRef::Null)
-    }
-
-    /// The type, without looking at the value.
-    #[inline]
-    pub fn kind(&self) -> ElementType {
-        self.raw.element_type()
-    }
-
-    /// The bytes behind type and name.
-    #[inline]
-    pub fn value_bytes(&self) -> &'a [u8] {
-        &self.bytes[self.name.len() + 2..]
-    }
-}
-
-/// Iterates over a document; stops where it is damaged.
-pub struct Elements<'a> {
-    document: &'a [u8],
-    offset: usize,
-    inner: RawIter<'a>,
-}
-
-/// The elements of `document`.
-#[inline]
-pub fn elements(document: &RawDocument) -> Elements<'_> {
-    Elements {
-        document: document.as_bytes(),
-        offset: 4,
-        inner: document.iter_elements(),
-    }
-}
-
-impl<'a> Iterator for Elements<'a> {
-    type Item = Element<'a>;
-
-    #[inline]
-    fn next(&mut self) -> Option<Element<'a>> {
-        let raw = self.inner.next()?.ok()?;
-        steps::add(1);
-        let name = raw.key().as_str();
-        let end = self.offset + name.len() + 2 + raw.size();
-        let bytes = self.document.get(self.offset..end)?;
-        self.offset = end;
-        Some(Element { name, bytes, raw })
-    }
-}
 
 /// The first field of this name; `None` too where the bytes before it are damaged. Fields before it
 /// are stepped over by their lengths: this is what filters, expressions and indexes do most.
@@ -101,40 +42,48 @@ fn find_field<'d>(
 ) -> Option<RawBsonRef<'d>> {
     let bytes = document.as_bytes();
     let mut at = 4;
+    let mut is_plain = true;
     loop {
         let span = Span::at(bytes, at)?;
         visit_name(span.name);
-        if span.name == name.as_bytes() {
-            return match plain_value(span.kind, span.rest) {
-                Some(value) => Some(value),
-                None => field_by_library(document, name),
-            };
+        if span.is_named(name) {
+            return span.value(is_plain).or_else(|| sound_field(document, name));
         }
-        at = span.end()?;
+        at = span.skip(&mut is_plain)?;
     }
 }
 
 /// A document of the first field of each of these names, in the order they stand in. `None` where
 /// the document is damaged before they are all found.
 pub fn first_fields(document: &RawDocument, names: &[String]) -> Option<RawDocumentBuf> {
+    let mut out = DocumentWriter::with_capacity(64);
+    append_first_fields(document, names, &mut out.bytes)?;
+    Some(out.finish())
+}
+
+/// Appends the elements of [`first_fields`], without the frame of a document.
+pub fn append_first_fields(
+    document: &RawDocument,
+    names: &[String],
+    out: &mut Vec<u8>,
+) -> Option<()> {
     let bytes = document.as_bytes();
     let end = bytes.len().checked_sub(1)?;
-    let mut out = DocumentWriter::with_capacity(64);
     let mut found = 0_u64;
     let mut at = 4;
     while at < end && found.count_ones() as usize != names.len() {
         let span = Span::at(bytes, at)?;
         let behind = span.end()?;
-        let wanted = names.iter().position(|name| name.as_bytes() == span.name);
+        let wanted = names.iter().position(|name| span.is_named(name));
         if let Some(number) = wanted
             && found & (1 << number) == 0
         {
             found |= 1 << number;
-            out.bytes.extend_from_slice(bytes.get(at..behind)?);
+            out.extend_from_slice(bytes.get(at..behind)?);
         }
         at = behind;
     }
-    Some(out.finish())
+    Some(())
 }
 
 /// The first value of each of these names, in the order of the names, as [`field`] finds it: in one
@@ -149,118 +98,24 @@ pub fn first_values<'d, const N: usize>(
     let mut wanted = all.unwrap_or(0);
     let bytes = document.as_bytes();
     let mut at = 4;
+    let mut is_plain = true;
     while wanted != 0 {
         let Some(span) = Span::at(bytes, at) else {
             break;
         };
-        let is_named = |name: &String| name.as_bytes() == span.name;
-        if let Some(number) = names.iter().position(is_named)
+        if let Some(number) = names.iter().position(|name| span.is_named(name))
             && wanted & (1 << number) != 0
         {
             wanted &= !(1 << number);
-            let value = plain_value(span.kind, span.rest);
-            values[number] = value.or_else(|| field_by_library(document, &names[number]));
+            let value = span.value(is_plain);
+            values[number] = value.or_else(|| sound_field(document, &names[number]));
         }
-        let Some(behind) = span.end() else { break };
+        let Some(behind) = span.skip(&mut is_plain) else {
+            break;
+        };
         at = behind;
     }
     values
-}
-
-/// Where an element stands, by what it says itself.
-struct Span<'d> {
-    at: usize,
-    kind: ElementType,
-    name: &'d [u8],
-    /// The value, and all behind it.
-    rest: &'d [u8],
-}
-
-impl<'d> Span<'d> {
-    #[inline]
-    fn at(bytes: &'d [u8], at: usize) -> Option<Span<'d>> {
-        steps::add(1);
-        let kind = ElementType::from(*bytes.get(at)?)?;
-        let rest = bytes.get(at + 1..)?;
-        let name_bytes = rest.iter().position(|byte| *byte == 0)?;
-        Some(Span {
-            at,
-            kind,
-            name: &rest[..name_bytes],
-            rest: &rest[name_bytes + 1..],
-        })
-    }
-
-    /// Where the next one stands.
-    #[inline]
-    fn end(&self) -> Option<usize> {
-        Some(self.at + self.name.len() + 2 + value_size(self.kind, self.rest)?)
-    }
-}
-
-/// The same, each element looked at by the library.
-fn field_by_library<'d>(document: &'d RawDocument, name: &str) -> Option<RawBsonRef<'d>> {
-    document
-        .iter_elements()
-        .map_while(Result::ok)
-        .find(|element| element.key().as_str() == name)
-        .and_then(|element| element.value().ok())
-}
-
-/// The value that `bytes` begin with, if it is of one of the common types and sound.
-fn plain_value(kind: ElementType, bytes: &[u8]) -> Option<RawBsonRef<'_>> {
-    Some(match kind {
-        ElementType::Double => RawBsonRef::Double(f64::from_le_bytes(*bytes.first_chunk()?)),
-        ElementType::Int32 => RawBsonRef::Int32(i32::from_le_bytes(*bytes.first_chunk()?)),
-        ElementType::Int64 => RawBsonRef::Int64(i64::from_le_bytes(*bytes.first_chunk()?)),
-        ElementType::DateTime => {
-            let milliseconds = i64::from_le_bytes(*bytes.first_chunk()?);
-            RawBsonRef::DateTime(bson::DateTime::from_millis(milliseconds))
-        }
-        ElementType::ObjectId => {
-            RawBsonRef::ObjectId(bson::oid::ObjectId::from_bytes(*bytes.first_chunk()?))
-        }
-        ElementType::String => {
-            let text = bytes.get(4..value_size(kind, bytes)?)?;
-            let (end, text) = text.split_last()?;
-            let text = str::from_utf8(text).ok().filter(|_| *end == 0)?;
-            RawBsonRef::String(text)
-        }
-        ElementType::EmbeddedDocument => {
-            let bytes = bytes.get(..value_size(kind, bytes)?)?;
-            RawBsonRef::Document(RawDocument::from_bytes(bytes).ok()?)
-        }
-        ElementType::Null => RawBsonRef::Null,
-        _ => return None,
-    })
-}
-
-/// How many bytes the value takes that `bytes` begin with, by what it says itself.
-fn value_size(kind: ElementType, bytes: &[u8]) -> Option<usize> {
-    let length = || usize::try_from(i32::from_le_bytes(*bytes.first_chunk()?)).ok();
-    Some(match kind {
-        ElementType::Undefined | ElementType::Null | ElementType::MinKey | ElementType::MaxKey => 0,
-        ElementType::Boolean => 1,
-        ElementType::Int32 => 4,
-        ElementType::Double
-        | ElementType::DateTime
-        | ElementType::Timestamp
-        | ElementType::Int64 => 8,
-        ElementType::ObjectId => 12,
-        ElementType::Decimal128 => 16,
-        ElementType::String | ElementType::JavaScriptCode | ElementType::Symbol => 4 + length()?,
-        ElementType::Binary => 5 + length()?,
-        ElementType::DbPointer => 16 + length()?,
-        // An empty document has five bytes; a length of nothing would never end.
-        ElementType::EmbeddedDocument
-        | ElementType::Array
-        | ElementType::JavaScriptCodeWithScope => length().filter(|length| *length >= 5)?,
-        ElementType::RegularExpression => {
-            let zero = |from: usize| bytes.get(from..)?.iter().position(|byte| *byte == 0);
-            let pattern = zero(0)?;
-            pattern + 1 + zero(pattern + 1)? + 1
-        }
-    })
 }
 
 /// The same bytes seen as a document whose names are indexes.
@@ -409,7 +264,7 @@ mod tests {
         fn every_field_is_found_as_the_library_finds_it(document in any_document()) {
             for element in elements(&document) {
                 let found = field(&document, element.name).expect("it is there");
-                let expected = field_by_library(&document, element.name).expect("it is there");
+                let expected = document.get(element.name).expect("sound").expect("it is there");
                 prop_assert!(identical(found, expected));
             }
             prop_assert!(field(&document, "no such name").is_none());

@@ -30,8 +30,8 @@ pub use disk::{DirEntry, Disk, DiskFile, OpenOptions, OsDisk, OsFile, OsLock};
 pub use entropy::{Entropy, OsEntropy};
 pub use process_usage::{ProcessUsage, process_usage};
 pub use resources::{
-    FileSystemSpace, file_system_space, open_files_max, raise_open_files_max, taken_port_hint,
-    user_id,
+    FileSystemSpace, file_system_space, open_files_max, raise_open_files_max, runnable_threads,
+    taken_port_hint, user_id,
 };
 pub use simulated_disk::{DiskCosts, FlippedByte, SimulatedDisk, SimulatedFile, SimulatedLock};
 pub use splitmix::{Random, mix64, splitmix64};

@@ -1,6 +1,6 @@
-//! How much the machine has left: disk space, open files, ports.
+//! How much the machine has left: disk space, open files, ports, CPUs.
 
-use std::io;
+use std::io::{self, Read};
 use std::path::Path;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -43,6 +43,18 @@ pub fn raise_open_files_max() -> io::Result<()> {
         setrlimit(Resource::Nofile, Rlimit { current, ..limit })?;
     }
     Ok(())
+}
+
+/// The threads of the whole machine that are running or waiting for a CPU now, the caller included. `None` where the system does
+/// not report it (Linux does, in `/proc/loadavg`).
+pub fn runnable_threads() -> Option<usize> {
+    let mut text = [0; 128];
+    let count = std::fs::File::open("/proc/loadavg")
+        .ok()?
+        .read(&mut text)
+        .ok()?;
+    let threads = str::from_utf8(&text[..count]).ok()?.split(' ').nth(3)?;
+    threads.split_once('/')?.0.parse().ok()
 }
 
 /// The user whose rights this process has.

@@ -8,7 +8,7 @@ use document::{DocumentError, raw};
 use query_language::Context;
 use query_language::aggregation::{
     BorrowedDocuments, Collections, CountShape, DocumentStream, LeadingFind, LendDocuments,
-    Pipeline,
+    Pipeline, per_document_stages,
 };
 use query_language::projection::TopLevelFields;
 use state_machine::{Namespace, ReadableState};
@@ -21,6 +21,7 @@ use crate::pipeline_rows::{InputFailure, PipelineRows};
 use crate::planner::near_search;
 use crate::request::{AggregateRequest, QueryError};
 use crate::row::Row;
+use crate::scan::parallel::pipeline as parallel;
 use crate::scan::row_transform::RowOptions;
 
 /// Starts an aggregation. A missing collection is an empty one.
@@ -30,6 +31,7 @@ pub fn aggregate(
 ) -> Result<FindCursor, QueryError> {
     let input_failure = InputFailure::default();
     let request = with_collections(state, behind_view(state, request)?, &input_failure);
+    let per_document = per_document_stages(&request.pipeline);
     let ParsedPipeline {
         mut find,
         count,
@@ -50,9 +52,13 @@ pub fn aggregate(
         return Ok(FindCursor::of_pipeline(rows));
     }
     let needed = find.needed.as_ref().and_then(TopLevelFields::new);
-    let rows = find.plan(state)?.announced().rows(state);
+    let mut rows = find.plan(state)?.announced().rows(state);
     if rest.is_empty() {
         return Ok(FindCursor::of_find(rows));
+    }
+    if let Some(parts) = parallel::prepare(&mut rows, &rest, per_document, needed.as_ref()) {
+        let rows = parallel::run(rows, parts, interrupt, input_failure);
+        return Ok(FindCursor::of_pipeline(rows));
     }
     let lending = RowLender {
         rows: SharedRows::new(rows),

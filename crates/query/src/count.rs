@@ -5,6 +5,7 @@ use state_machine::ReadableState;
 use crate::PlanSummary;
 use crate::find::{PlannedFind, find, parse_find};
 use crate::request::{CountRequest, FindRequest, QueryError};
+use crate::scan::parallel::Preparation;
 use crate::scan::step::ScanCounts;
 
 /// How many documents match. Without a filter this is the collection's counter, which includes
@@ -58,10 +59,12 @@ pub(crate) fn count_matches(
     let (skip, limit) = (planned.find.skip, planned.find.limit);
     let wanted = limit.map_or(u64::MAX, |limit| skip.saturating_add(limit));
     let covered = planned.plan.covers_filter;
+    let resources = planned.find.resources.clone();
     let mut scan = planned.scan(state);
     let matches = if covered {
         scan.count_entries(wanted)?
     } else {
+        scan.allow_workers(|| Preparation::for_fields([]), &resources);
         let mut matches = 0;
         while matches < wanted && scan.next().transpose()?.is_some() {
             matches += 1;

@@ -12,6 +12,7 @@ use crate::pipeline_rows::PipelineRows;
 use crate::request::QueryError;
 use crate::row::Row;
 use crate::scan::Scan;
+use crate::scan::parallel::Preparation;
 use crate::scan::row_transform::RowTransform;
 use crate::scan::sorting;
 use crate::scan::step::ScanCounts;
@@ -118,6 +119,8 @@ pub(crate) struct FindRows {
     remaining: Option<u64>,
     shaping: RowTransform,
     used_disk: bool,
+    /// Set once workers are allowed.
+    resources: Option<QueryResources>,
 }
 
 enum Order {
@@ -144,7 +147,38 @@ impl FindRows {
             remaining: limit,
             shaping,
             used_disk: false,
+            resources: None,
         }
+    }
+
+    /// Lets workers filter, and also project or discard what the sort would.
+    pub fn with_workers(mut self, resources: QueryResources) -> FindRows {
+        let preparation = || match (&self.order, self.shaping.only_projection()) {
+            (Order::Unsorted(sort, _), _) => {
+                let keep = self.remaining.map(|limit| limit.saturating_add(self.skip));
+                Preparation::for_sort(sort, keep.and_then(|it| it.try_into().ok()))
+            }
+            (_, Some((projection, filter))) => {
+                Preparation::Projected(projection.clone(), filter.clone())
+            }
+            _ => Preparation::Whole,
+        };
+        self.scan.allow_workers(preparation, &resources);
+        self.resources = Some(resources);
+        self
+    }
+
+    /// Replaces what workers make of the documents of a find without a projection, unless they have
+    /// to be sorted.
+    pub fn prepare_with(&mut self, preparation: impl FnOnce() -> Preparation) {
+        if let (Order::AsScanned, Some(resources)) = (&self.order, &self.resources) {
+            self.scan.allow_workers(preparation, resources);
+        }
+    }
+
+    /// Whether every match becomes a row.
+    pub fn is_whole_scan(&self) -> bool {
+        self.skip == 0 && self.remaining.is_none()
     }
 
     /// What has been looked at so far.
@@ -189,6 +223,9 @@ impl FindRows {
         };
         if let Some(remaining) = &mut self.remaining {
             *remaining -= 1;
+        }
+        if row.is_prepared() && self.shaping.only_projection().is_some() {
+            return Ok(Some(row));
         }
         self.shaping.row(row).map(Some)
     }

@@ -3,14 +3,13 @@
 //! of different types apart) its document is read.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use bson::{RawArrayBuf, RawBson, RawBsonRef, RawDocument};
 use document::collation::collated;
 use document::key_encoding::{self, Direction};
 use document::path::{LeafArrays, Path};
-use document::{Collation, DocumentError};
+use document::{Collation, DocumentError, raw};
 use query_language::Context;
 use state_machine::catalog::IndexEntry;
 use state_machine::limits::{DOCUMENT_BYTES_MAX, KEY_BYTES_MAX};
@@ -23,6 +22,7 @@ use crate::planner::candidate;
 use crate::planner::plan::{Access, IndexScan};
 use crate::request::{DistinctRequest, FindRequest, QueryError};
 use crate::row::Row;
+use crate::scan::parallel::Preparation;
 use crate::scan::step::ScanCounts;
 
 /// The different values at a path, in their order. Members of an array count one by
@@ -84,6 +84,7 @@ pub(crate) fn distinct_values(
         return Ok((values, skipping.counts));
     }
     let mut rows = planned.rows(state);
+    rows.prepare_with(|| Preparation::for_fields(path.components().take(1)));
     for row in rows.by_ref() {
         values.add_all(&row?, path)?;
     }
@@ -256,6 +257,8 @@ impl DistinctRequest {
 pub(crate) struct Values {
     /// Where they stand in `found`, by their encoding: numerically equal values are the same.
     positions: BTreeMap<Vec<u8>, usize>,
+    /// The encoding of the last value, kept for its buffer.
+    key: Vec<u8>,
     /// In the order in which they were first met.
     found: RawArrayBuf,
     collation: Option<Collation>,
@@ -266,6 +269,7 @@ impl Values {
     fn new(collation: Option<Collation>) -> Values {
         Values {
             positions: BTreeMap::new(),
+            key: Vec::new(),
             found: RawArrayBuf::new(),
             collation,
             missing_is_null: false,
@@ -301,10 +305,9 @@ impl Values {
             result = match value {
                 None if self.missing_is_null => self.add(RawBsonRef::Null),
                 None => Ok(()),
-                Some(RawBsonRef::Array(members)) => members
-                    .into_iter()
-                    .map_while(Result::ok)
-                    .try_for_each(|value| self.add(value)),
+                Some(RawBsonRef::Array(members)) => {
+                    raw::sound_members(members).try_for_each(|value| self.add(value))
+                }
                 Some(value) => self.add(value),
             };
             result.is_err()
@@ -313,12 +316,14 @@ impl Values {
     }
 
     fn add(&mut self, value: RawBsonRef<'_>) -> Result<(), DocumentError> {
-        let key = key_encoding::id_key(collated(self.collation.as_ref(), value).as_ref());
-        let position = self.positions.len();
-        match self.positions.entry(key) {
-            Entry::Occupied(_) => return Ok(()),
-            Entry::Vacant(vacant) => vacant.insert(position),
-        };
+        self.key.clear();
+        let seen = collated(self.collation.as_ref(), value);
+        key_encoding::encode(seen.as_ref(), Direction::Ascending, &mut self.key);
+        if self.positions.contains_key(&self.key) {
+            return Ok(());
+        }
+        self.positions
+            .insert(self.key.clone(), self.positions.len());
         self.found.push(value);
         if self.found.as_bytes().len() > DOCUMENT_BYTES_MAX {
             return Err(DocumentError::location(17217, "distinct too big, 16mb cap"));

@@ -238,7 +238,15 @@ impl PlannedFind {
                 .filter(|_| self.find.shape.show_record_id)
                 .map(|collection| (state.pin(), Arc::clone(collection))),
         };
-        FindRows::new(self.scan(state), sort, skip, limit, shaping)
+        // The search of a write stays open while its entries commit, and is never suspended.
+        let is_for_workers =
+            matches!(self.plan.access, Access::Collection(_)) && !self.find.is_of_write;
+        let resources = is_for_workers.then(|| self.find.resources.clone());
+        let rows = FindRows::new(self.scan(state), sort, skip, limit, shaping);
+        match resources {
+            Some(resources) => rows.with_workers(resources),
+            None => rows,
+        }
     }
 }
 

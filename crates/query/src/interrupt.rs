@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use crate::PlanSummary;
 use crate::read_source::ReadSource;
+use crate::workers::Workers;
 
 /// Why a read must stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +18,7 @@ pub enum InterruptReason {
 }
 
 /// Whoever runs an operation. Everything here is called from the thread that works on it, one call
-/// at a time, and often: it has to be cheap.
+/// at a time, and often: it has to be cheap. Its [`Workers`] may also call [`Owner::reason`].
 pub trait Owner: Send + Sync {
     /// Must it stop? Asked every few documents.
     fn reason(&self) -> Option<InterruptReason>;
@@ -36,6 +37,11 @@ pub trait Owner: Send + Sync {
     /// The operation has opened a scan, which the owner may suspend between two rows. A pipeline
     /// opens one for each read of another collection.
     fn opened(&self, _scan: Weak<dyn Suspend>) {}
+
+    /// The threads that the operation's collection scan may borrow.
+    fn workers(&self) -> Option<Arc<dyn Workers>> {
+        None
+    }
 }
 
 /// A scan that can release its storage engine resources while its cursor is idle.
@@ -143,6 +149,14 @@ impl Interrupt {
         if let Some(owner) = &self.owner {
             owner.opened(scan);
         }
+    }
+
+    /// A stage may open many scans and leave them unfinished, so those have none.
+    pub(crate) fn workers(&self) -> Option<Arc<dyn Workers>> {
+        self.owner
+            .as_ref()
+            .filter(|_| !self.is_for_stage)?
+            .workers()
     }
 
     pub(crate) fn examined(&self, keys: u64, documents: u64) {

@@ -2,8 +2,9 @@
 //! how writes become commands that name their documents ([`write`]).
 //!
 //! Everything reads through a [`ReadableState`], and sees exactly that state; nothing here knows
-//! who keeps it. Rows come out of pull iterators: nothing is read before it is asked for, and only
-//! sorting and grouping stages hold more than one row. A missing collection reads as an empty one.
+//! who keeps it. Rows come out of pull iterators: only long collection scans read ahead, on idle
+//! cores ([`Workers`]), and otherwise only sorting and grouping stages hold more than one row. A
+//! missing collection reads as an empty one.
 //!
 //! - `planner` chooses how the documents of a find are reached: by `_id`, by indexes, or by all of
 //!   the collection.
@@ -13,7 +14,7 @@
 //! An index only narrows what is fetched: the whole filter is checked again on every document, so a
 //! wrong bound can cost time, never a wrong row, as long as bounds never exclude a match. Entries
 //! are taken at their word only where bounds are exact: to count them, and to make rows of them
-//! (`planner::covering`).
+//! (`planner::covering`). An entry of a text index also proves that its document has the term.
 //!
 //! What a member learns from its queries (plans that were good, how often an index was used) it
 //! keeps with the entries of the catalog ([`state_machine::catalog::Attachment`]), in memory,
@@ -42,6 +43,7 @@ mod tailable;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod workers;
 pub mod write;
 
 pub use aggregate::{aggregate, aggregate_of, check_pipeline};
@@ -64,3 +66,4 @@ pub use row::Row;
 pub use state_machine::ReadableState;
 pub use tailable::{TailStep, TailableFind};
 pub use usage::{IndexUsage, collection_scans, date_indexes, tailable_scans};
+pub use workers::Workers;

@@ -1,6 +1,7 @@
 //! One row of a cursor: a stored document as it lies in the engine, or a computed one.
 
-use std::ops::Deref;
+use std::ops::{Deref, Range};
+use std::sync::Arc;
 
 use bson::{RawDocument, RawDocumentBuf};
 use query_language::projection::TopLevelFields;
@@ -14,6 +15,8 @@ pub struct Row(Content);
 enum Content {
     Stored(Slice),
     Computed(RawDocumentBuf),
+    /// Part of the output of a key range that was read ahead.
+    Prepared(Arc<Vec<u8>>, Range<u32>),
 }
 
 impl Row {
@@ -24,6 +27,16 @@ impl Row {
         Ok(Row(Content::Stored(bytes)))
     }
 
+    /// The document that a worker wrote to `place` in `bytes`.
+    pub(crate) fn prepared(bytes: Arc<Vec<u8>>, place: Range<u32>) -> Row {
+        Row(Content::Prepared(bytes, place))
+    }
+
+    /// Whether the scan's [`crate::scan::parallel::Preparation`] made it.
+    pub(crate) fn is_prepared(&self) -> bool {
+        matches!(self.0, Content::Prepared(..))
+    }
+
     /// A computed document that several cursors give: copies of the row share it.
     pub fn shared(document: RawDocumentBuf) -> Row {
         Row(Content::Stored(Slice::from(document.into_bytes())))
@@ -32,7 +45,7 @@ impl Row {
     /// The row as a document of its own, of a stored one with just these fields.
     pub(crate) fn into_narrow_document(self, fields: &TopLevelFields) -> RawDocumentBuf {
         match self.0 {
-            Content::Stored(_) => fields.of(&self),
+            Content::Stored(_) | Content::Prepared(..) => fields.of(&self),
             Content::Computed(document) => document,
         }
     }
@@ -40,7 +53,7 @@ impl Row {
     /// The row as a document of its own.
     pub fn into_document(self) -> RawDocumentBuf {
         match self.0 {
-            Content::Stored(_) => self.deref().to_owned(),
+            Content::Stored(_) | Content::Prepared(..) => self.deref().to_owned(),
             Content::Computed(document) => document,
         }
     }
@@ -61,6 +74,10 @@ impl Deref for Row {
                 RawDocument::from_bytes(&bytes[..]).expect("checked when the row was made")
             }
             Content::Computed(document) => document,
+            Content::Prepared(bytes, place) => {
+                let bytes = &bytes[place.start as usize..place.end as usize];
+                RawDocument::from_bytes(bytes).expect("a whole document was written there")
+            }
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bson::Document;
 use parking_lot::Mutex;
-use query::{Interrupt, InterruptReason, Owner, PlanSummary, ReadSource, Suspend};
+use query::{Interrupt, InterruptReason, Owner, PlanSummary, ReadSource, Suspend, Workers};
 use tokio::sync::Notify;
 
 use crate::Runtime;
@@ -195,6 +195,10 @@ impl Owner for Control {
         let mut scans = self.scans.lock();
         scans.retain(|scan| scan.strong_count() > 0);
         scans.push(scan);
+    }
+
+    fn workers(&self) -> Option<Arc<dyn Workers>> {
+        self.runtime.workers()
     }
 
     fn examined(&self, keys: u64, documents: u64) {

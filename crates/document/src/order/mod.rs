@@ -84,7 +84,29 @@ pub fn type_class(value: RawBsonRef<'_>) -> TypeClass {
 }
 
 /// Compares two values in MongoDB's cross-type order.
+#[inline]
 pub fn compare(left: RawBsonRef<'_>, right: RawBsonRef<'_>) -> Ordering {
+    use RawBsonRef as V;
+    // The usual pairs are compared in the caller.
+    let ordering = match (left, right) {
+        (V::Int32(l), V::Int32(r)) => Some(l.cmp(&r)),
+        (V::Int64(l), V::Int64(r)) => Some(l.cmp(&r)),
+        (V::Int64(l), V::Int32(r)) => Some(l.cmp(&i64::from(r))),
+        (V::Double(l), V::Double(r)) => l.partial_cmp(&r),
+        (V::Double(l), V::Int32(r)) => l.partial_cmp(&f64::from(r)),
+        (V::String(l), V::String(r)) => Some(l.cmp(r)),
+        _ => None,
+    };
+    match ordering {
+        Some(ordering) => {
+            crate::steps::add(1);
+            ordering
+        }
+        None => compare_any(left, right),
+    }
+}
+
+fn compare_any(left: RawBsonRef<'_>, right: RawBsonRef<'_>) -> Ordering {
     let class = type_class(left);
     class
         .cmp(&type_class(right))
@@ -128,8 +150,8 @@ pub fn compare_documents(left: &RawDocument, right: &RawDocument) -> Ordering {
 
 /// Element by element; the shorter of two equal prefixes is less.
 pub fn compare_arrays(left: &RawArray, right: &RawArray) -> Ordering {
-    let mut lefts = left.into_iter().map_while(Result::ok);
-    let mut rights = right.into_iter().map_while(Result::ok);
+    let mut lefts = crate::raw::sound_members(left);
+    let mut rights = crate::raw::sound_members(right);
     loop {
         match (lefts.next(), rights.next()) {
             (None, None) => return Ordering::Equal,

@@ -82,12 +82,13 @@ impl Path {
 
     /// The value reached through embedded documents alone, no array is entered.
     pub fn get<'d>(&self, document: &'d RawDocument) -> Option<RawBsonRef<'d>> {
-        let mut components = self.components();
-        let mut value = field(document, components.next()?)?;
-        for component in components {
-            value = field(value.as_document()?, component)?;
+        let (mut document, mut path) = (document, self.as_str());
+        loop {
+            let (name, rest) = split_first(path);
+            let value = field(document, name)?;
+            let Some(rest) = rest else { return Some(value) };
+            (document, path) = (value.as_document()?, rest);
         }
-        Some(value)
     }
 }
 
@@ -135,8 +136,9 @@ pub fn array_position(component: &str) -> Option<usize> {
 /// The first component and what follows its dot.
 #[inline]
 pub fn split_first(path: &str) -> (&str, Option<&str>) {
-    match path.split_once('.') {
-        Some((first, rest)) => (first, Some(rest)),
+    // Components are too short for the setup of `split_once` to pay.
+    match path.bytes().position(|byte| byte == b'.') {
+        Some(dot) => (&path[..dot], Some(&path[dot + 1..])),
         None => (path, None),
     }
 }
@@ -164,10 +166,7 @@ impl<'d> Traversal<'_, 'd> {
 
     fn leaf(&mut self, array: &'d RawArray) -> bool {
         let in_members = self.leaf_arrays == LeafArrays::Traverse
-            && array
-                .into_iter()
-                .map_while(Result::ok)
-                .any(|member| (self.visit)(Some(member)));
+            && raw::sound_members(array).any(|member| (self.visit)(Some(member)));
         in_members || (self.visit)(Some(RawBsonRef::Array(array)))
     }
 
@@ -175,9 +174,7 @@ impl<'d> Traversal<'_, 'd> {
     fn members(&mut self, array: &'d RawArray, path: &str) -> bool {
         let (name, rest) = split_first(path);
         let position = array_position(name);
-        array
-            .into_iter()
-            .map_while(Result::ok)
+        raw::sound_members(array)
             .enumerate()
             .any(|(index, member)| {
                 if let RawBsonRef::Document(document) = member

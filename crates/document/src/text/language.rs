@@ -1,12 +1,12 @@
 //! The languages of MongoDB's text search, each with its stemmer and its stop words.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::OnceLock;
 
 use rust_stemmers::{Algorithm, Stemmer};
 
-use super::stop_words::{StopWords, is_english};
+use super::stop_words::{StopWords, WordSet, is_english};
 
 /// A language that texts are written in, with the stop words of one text index.
 #[derive(Clone, Copy)]
@@ -18,7 +18,7 @@ struct KnownLanguage {
     /// ISO 639-1.
     code: &'static str,
     stemmer: Option<Algorithm>,
-    stop_words: OnceLock<BTreeSet<&'static str>>,
+    stop_words: OnceLock<WordSet>,
 }
 
 const fn known(name: &'static str, code: &'static str, stemmer: Algorithm) -> KnownLanguage {
@@ -100,7 +100,7 @@ impl Language {
                 self.0.code
             };
             let words = stop_words::lookup(code).unwrap_or_default();
-            words.iter().copied().collect()
+            WordSet::new(words.iter().copied())
         });
         words.contains(word)
     }
@@ -111,18 +111,32 @@ impl Language {
     }
 
     /// The stem of a word.
-    pub(super) fn stem(self, word: &str) -> String {
-        match self.0.stemmer {
-            Some(algorithm) if self.stems(word) => {
-                Stemmer::create(algorithm).stem(word).into_owned()
-            }
-            _ => word.to_owned(),
+    pub(super) fn stem(self, word: Cow<'_, str>) -> Cow<'_, str> {
+        let Some(algorithm) = self.0.stemmer.filter(|_| self.stems(&word)) else {
+            return word;
+        };
+        match Stemmer::create(algorithm).stem(&word) {
+            Cow::Owned(stem) => stem.into(),
+            Cow::Borrowed(_) => word,
         }
     }
 
+    /// Whether the stem of an ASCII word, apart from its last two letters, is a prefix of the word
+    /// with the same first letter. Leading apostrophes are the exception.
+    pub(super) fn keeps_beginnings(self) -> bool {
+        matches!(self.0.stemmer, None | Some(Algorithm::English))
+    }
+
     /// In lower case. Turkish tells two letters apart that are one elsewhere.
-    pub(super) fn lower(self, text: &str) -> String {
+    pub(super) fn lower(self, text: &str) -> Cow<'_, str> {
+        let is_kept = |byte: u8| byte.is_ascii() & !byte.is_ascii_uppercase();
+        if text.bytes().fold(true, |all, byte| all & is_kept(byte)) {
+            return text.into();
+        }
         let turkish = self.0.code == "tr";
+        if !turkish && text.is_ascii() {
+            return text.to_ascii_lowercase().into();
+        }
         let mut lower = String::with_capacity(text.len());
         for character in text.chars() {
             match character {
@@ -132,7 +146,7 @@ impl Language {
                 other => lower.extend(other.to_lowercase()),
             }
         }
-        lower
+        lower.into()
     }
 
     /// Whether an apostrophe belongs to its word: "can't".

@@ -15,6 +15,7 @@ mod language;
 mod query;
 mod rules;
 mod stop_words;
+mod term_set;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -54,13 +55,21 @@ impl TextSearch {
 
     /// Whether `document` is found. One that the index refuses is not.
     pub fn matches(&self, document: &RawDocument) -> bool {
-        self.query.matches(document, &self.rules).unwrap_or(false)
+        self.query
+            .matches(document, &self.rules, false)
+            .unwrap_or(false)
+    }
+
+    /// The same for a document that the index has under one of [`TextQuery::terms`]. Reads it only
+    /// for phrases, negations, case and diacritics.
+    pub fn matches_indexed(&self, document: &RawDocument) -> bool {
+        self.query
+            .matches(document, &self.rules, true)
+            .unwrap_or(false)
     }
 
     /// How well `document` fits: the sum of the scores of the terms that it shares with the search.
     pub fn score(&self, document: &RawDocument) -> Result<f64, DocumentError> {
-        let terms = self.rules.terms(document)?;
-        let wanted = self.query.terms();
-        Ok(wanted.iter().filter_map(|term| terms.get(term)).sum())
+        self.rules.score_of(document, &self.query.scored)
     }
 }

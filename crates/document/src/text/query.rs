@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bson::raw::{RawBsonRef, RawDocument};
 
+use super::term_set::TermSet;
 use super::tokens::{self, Sensitivity};
 use super::{Language, TextRules};
 use crate::{DocumentError, ErrorKind, display, raw};
@@ -22,9 +23,12 @@ pub struct TextExpression {
 pub struct TextQuery {
     /// Terms without regard to case and diacritics: every match has one of them in the index.
     terms: BTreeSet<String>,
+    /// The same, for scoring.
+    pub(super) scored: TermSet,
     /// The same, told apart as the search asks.
-    wanted: BTreeSet<String>,
+    wanted: TermSet,
     negated: BTreeSet<String>,
+    negated_set: TermSet,
     phrases: Vec<String>,
     negated_phrases: Vec<String>,
     language: Language,
@@ -111,13 +115,17 @@ impl TextQuery {
         let folded = |phrases: Vec<String>| {
             let phrases = phrases.iter();
             phrases
-                .map(|phrase| tokens::folded(phrase, language, sensitivity))
+                .map(|phrase| tokens::folded(phrase, language, sensitivity).into_owned())
                 .collect()
         };
+        let indexed: BTreeSet<String> = terms(&parts.wanted, Sensitivity::default());
+        let negated = terms(&parts.negated, sensitivity);
         TextQuery {
-            terms: terms(&parts.wanted, Sensitivity::default()),
-            wanted: terms(&parts.wanted, sensitivity),
-            negated: terms(&parts.negated, sensitivity),
+            scored: TermSet::new(&indexed, Sensitivity::default()),
+            terms: indexed,
+            wanted: TermSet::new(&terms(&parts.wanted, sensitivity), sensitivity),
+            negated_set: TermSet::new(&negated, sensitivity),
+            negated,
             phrases: folded(parts.phrases),
             negated_phrases: folded(parts.negated_phrases),
             language,
@@ -145,18 +153,23 @@ impl TextQuery {
         &self.negated_phrases
     }
 
+    /// `is_indexed`: the index has the document under one of [`TextQuery::terms`].
     pub(super) fn matches(
         &self,
         document: &RawDocument,
         rules: &TextRules,
+        is_indexed: bool,
     ) -> Result<bool, DocumentError> {
-        let (mut has_term, mut has_negated) = (false, false);
+        let mut has_term = is_indexed && self.sensitivity == Sensitivity::default();
+        let mut has_negated = false;
         let mut missing: Vec<&String> = self.phrases.iter().collect();
+        let has_negations = !self.negated.is_empty() || !self.negated_phrases.is_empty();
+        if has_term && missing.is_empty() && !has_negations {
+            return Ok(true);
+        }
         rules.each_text(document, &mut |text| {
-            for term in tokens::terms(text.text, text.language, self.sensitivity) {
-                has_term |= self.wanted.contains(&term);
-                has_negated |= self.negated.contains(&term);
-            }
+            has_term = has_term || self.wanted.is_in(text.text, text.language);
+            has_negated = has_negated || self.negated_set.is_in(text.text, text.language);
             if missing.is_empty() && self.negated_phrases.is_empty() {
                 return;
             }

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use bson::raw::{RawBsonRef, RawDocument};
+use bson::spec::ElementType;
 
+use super::term_set::TermSet;
 use super::tokens::{self, Sensitivity};
 use super::{Language, StopWords};
 use crate::{DocumentError, raw};
@@ -72,6 +74,42 @@ impl TextRules {
         Ok(scores)
     }
 
+    /// The sum of the scores that [`TextRules::terms`] gives to the `wanted` terms, to the last bit.
+    pub(super) fn score_of(
+        &self,
+        document: &RawDocument,
+        wanted: &TermSet,
+    ) -> Result<f64, DocumentError> {
+        // Terms by their positions in `wanted`, with one score for each text that has them.
+        let mut scores: Vec<(usize, f64)> = Vec::new();
+        let mut found = Vec::new();
+        self.each_text(document, &mut |text| {
+            let (mut all, language) = (0.0, text.language);
+            found.clear();
+            for word in tokens::words(text.text, language) {
+                let position = wanted.position(word, language);
+                found.extend(position);
+                if position.is_some() || !language.is_stop_word(&language.lower(word)) {
+                    all += 1.0;
+                }
+            }
+            found.sort_unstable();
+            for same in found.chunk_by(PartialEq::eq) {
+                let mut occurrences = Occurrences::default();
+                same.iter().for_each(|_| occurrences.add());
+                scores.push((
+                    same[0],
+                    occurrences.score(&text, &wanted.terms()[same[0]], all),
+                ));
+            }
+        })?;
+        scores.sort_by_key(|(position, _)| *position);
+        let by_term = scores.chunk_by(|left, right| left.0 == right.0);
+        Ok(by_term
+            .map(|term| term.iter().fold(0.0, |sum, (_, score)| sum + score))
+            .sum())
+    }
+
     /// The sum of the squared lengths of the words that are stemmed. The stemmers copy the word for
     /// each letter that they replace, which is quadratic.
     pub fn stemming_cost(&self, document: &RawDocument) -> Result<u64, DocumentError> {
@@ -90,7 +128,12 @@ impl TextRules {
         document: &'d RawDocument,
         visit: &mut dyn FnMut(Text<'d>),
     ) -> Result<(), DocumentError> {
-        self.fields(document, &mut String::new(), self.default_language, visit)
+        self.fields(
+            document,
+            &mut String::with_capacity(32),
+            self.default_language,
+            visit,
+        )
     }
 
     /// Recursion is bounded by the nesting of the document.
@@ -103,14 +146,19 @@ impl TextRules {
     ) -> Result<(), DocumentError> {
         let language = self.language_of(document)?.unwrap_or(language);
         for element in raw::elements(document) {
+            if element.kind() != ElementType::String && !raw::is_container(element.kind()) {
+                continue;
+            }
             let above = path.len();
             if above > 0 {
                 path.push('.');
             }
             path.push_str(element.name);
             let named = self.weights.get(path).copied();
-            if named.is_some() || element.name != self.language_field {
-                let weight = named.or(self.others);
+            let weight = named.or(self.others);
+            if (named.is_some() || element.name != self.language_field)
+                && (weight.is_some() || self.goes_below(path))
+            {
                 self.value(element.value(), path, weight, language, visit)?;
             }
             path.truncate(above);
@@ -147,22 +195,24 @@ impl TextRules {
     }
 
     /// Whether some field below `path` is indexed.
-    fn goes_below(&self, path: &str) -> bool {
+    fn goes_below(&self, path: &mut String) -> bool {
         if self.others.is_some() {
             return true;
         }
-        // Bounds the copy below: one long path can be visited for each member of an array.
+        // Bounds the search below: one long path can be visited for each member of an array.
         if path.len() >= self.longest_path_bytes {
             return false;
         }
-        let prefix = format!("{path}.");
-        let next = self.weights.range::<String, _>(&prefix..).next();
-        next.is_some_and(|(named, _)| named.starts_with(&prefix))
+        path.push('.');
+        let next = self.weights.range::<String, _>(&*path..).next();
+        let goes_below = next.is_some_and(|(named, _)| named.starts_with(path.as_str()));
+        path.pop();
+        goes_below
     }
 
     /// The language that a document names for itself.
     fn language_of(&self, document: &RawDocument) -> Result<Option<Language>, DocumentError> {
-        match document.get(&self.language_field).ok().flatten() {
+        match raw::sound_field(document, &self.language_field) {
             None => Ok(None),
             Some(RawBsonRef::String(name)) => match Language::named(name) {
                 Some(language) => Ok(Some(language.with_stop_words(self.stop_words()))),
@@ -189,25 +239,35 @@ struct Occurrences {
     last: f64,
 }
 
+impl Occurrences {
+    fn add(&mut self) {
+        self.last = match self.count {
+            0.0 => 1.0,
+            _ => self.last / 2.0,
+        };
+        self.frequency += self.last;
+        self.count += 1.0;
+    }
+
+    /// The score of `term` in a text that has `all` terms.
+    fn score(&self, text: &Text<'_>, term: &str, all: f64) -> f64 {
+        let share = 0.5 * self.count / all + 0.5;
+        let is_whole = text.text.eq_ignore_ascii_case(term);
+        let boost = if is_whole { WHOLE_FIELD } else { 1.0 };
+        text.weight * self.frequency * share * boost
+    }
+}
+
 /// Adds the scores of the terms of one text.
 fn score(text: &Text<'_>, scores: &mut BTreeMap<String, f64>) {
     let mut found: BTreeMap<String, Occurrences> = BTreeMap::new();
     let mut all = 0.0;
     for term in tokens::terms(text.text, text.language, Sensitivity::default()) {
-        let occurrences = found.entry(term).or_default();
-        occurrences.last = match occurrences.count {
-            0.0 => 1.0,
-            _ => occurrences.last / 2.0,
-        };
-        occurrences.frequency += occurrences.last;
-        occurrences.count += 1.0;
+        found.entry(term).or_default().add();
         all += 1.0;
     }
     for (term, occurrences) in found {
-        let share = 0.5 * occurrences.count / all + 0.5;
-        let is_whole = text.text.len() == term.len() && text.text.eq_ignore_ascii_case(&term);
-        let boost = if is_whole { WHOLE_FIELD } else { 1.0 };
-        let score = text.weight * occurrences.frequency * share * boost;
+        let score = occurrences.score(text, &term, all);
         *scores.entry(term).or_default() += score;
     }
 }

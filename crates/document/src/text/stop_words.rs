@@ -42,6 +42,35 @@ const ENGLISH: &str = "\
 
 /// Whether MongoDB leaves out this English word, which is in lower case.
 pub(super) fn is_english(word: &str) -> bool {
-    static WORDS: LazyLock<BTreeSet<&str>> = LazyLock::new(|| ENGLISH.split(' ').collect());
+    static WORDS: LazyLock<WordSet> = LazyLock::new(|| WordSet::new(ENGLISH.split(' ')));
     WORDS.contains(word)
+}
+
+const FILTER_BITS: usize = 1 << 13;
+
+/// A list of stop words behind a Bloom filter, because every word of every text is looked up.
+pub(super) struct WordSet {
+    words: BTreeSet<&'static str>,
+    filter: Box<[u64; FILTER_BITS / 64]>,
+}
+
+impl WordSet {
+    pub fn new(words: impl Iterator<Item = &'static str>) -> WordSet {
+        let words: BTreeSet<_> = words.collect();
+        let mut filter = Box::new([0; FILTER_BITS / 64]);
+        for bit in words.iter().map(|word| filter_bit(word)) {
+            filter[bit / 64] |= 1 << (bit % 64);
+        }
+        WordSet { words, filter }
+    }
+
+    pub fn contains(&self, word: &str) -> bool {
+        let bit = filter_bit(word);
+        self.filter[bit / 64] & (1 << (bit % 64)) != 0 && self.words.contains(word)
+    }
+}
+
+fn filter_bit(word: &str) -> usize {
+    let mix = |hash: usize, byte: u8| hash * 31 + usize::from(byte);
+    word.bytes().take(4).fold(word.len() % 64, mix) % FILTER_BITS
 }

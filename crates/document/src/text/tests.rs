@@ -224,3 +224,42 @@ proptest! {
         prop_assert_eq!(search.score(&document).expect("a score") > 0.0, !plain.is_empty());
     }
 }
+
+fn any_text() -> impl Strategy<Value = String> {
+    let words = [
+        "run", "Running", "runs", "the", "dying", "die", "Café", "cafe", "'runs", "x7", "-run",
+    ];
+    prop::collection::vec(prop::sample::select(words.to_vec()), 0..9).prop_map(|it| it.join(" "))
+}
+
+proptest! {
+    #[test]
+    fn matches_and_scores_are_those_of_the_indexed_terms(
+        texts in prop::collection::vec(any_text(), 4),
+        wanted in any_text(),
+        language in prop::sample::select(vec!["en", "none", "fr"]),
+    ) {
+        let rules = rules(&[("a", 3.0), ("b.c", 7.0)], None);
+        let inner = doc! { "language": language, "c": [&texts[1], &texts[2]] };
+        let document = raw(doc! { "a": &texts[0], "b": inner, "other": &texts[3] });
+        let search = search(doc! { "$search": wanted }, &rules);
+        let (indexed, query) = (rules.terms(&document).expect("known languages"), search.query());
+        let scores = || query.terms().iter().filter_map(|term| indexed.get(term));
+        prop_assert_eq!(search.score(&document).map(f64::to_bits), Ok(scores().sum::<f64>().to_bits()));
+        let is_negated = query.negated_terms().iter().any(|term| indexed.contains_key(term));
+        prop_assert_eq!(search.matches(&document), scores().count() > 0 && !is_negated);
+        prop_assert_eq!(search.matches_indexed(&document), !is_negated);
+    }
+}
+
+#[test]
+fn a_plain_search_does_not_read_an_indexed_document() {
+    let search = search(
+        doc! { "$search": "coffee" },
+        &rules(&[("subject", 1.0)], None),
+    );
+    let article = &articles()[0];
+    let before = crate::steps::taken();
+    assert!(search.matches_indexed(article));
+    assert_eq!(crate::steps::taken(), before);
+}

@@ -1,5 +1,7 @@
 //! From a text to its terms.
 
+use std::borrow::Cow;
+
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 use md5::{Digest, Md5};
 
@@ -124,16 +126,20 @@ fn is_in(ranges: &[(u32, u32)], character: char) -> bool {
     ranges.get(at).is_some_and(|(first, _)| *first <= code)
 }
 
-fn is_delimiter(character: char, language: Language) -> bool {
+#[inline]
+fn is_delimiter(character: char, keeps_apostrophes: bool) -> bool {
     match character {
-        '\'' => !language.keeps_apostrophes(),
+        'a'..='z' | 'A'..='Z' | '0'..='9' => false,
+        ' ' => true,
+        '\'' => !keeps_apostrophes,
         _ => is_in(DELIMITERS, character),
     }
 }
 
 /// The words between delimiters.
 pub(super) fn words(text: &str, language: Language) -> impl Iterator<Item = &str> {
-    let words = text.split(move |character| is_delimiter(character, language));
+    let keeps_apostrophes = language.keeps_apostrophes();
+    let words = text.split(move |character| is_delimiter(character, keeps_apostrophes));
     words.filter(|word| !word.is_empty())
 }
 
@@ -143,40 +149,46 @@ pub(super) fn terms(
     language: Language,
     sensitivity: Sensitivity,
 ) -> impl Iterator<Item = String> {
-    words(text, language).filter_map(move |word| {
-        let lower = language.lower(word);
-        if language.is_stop_word(&lower) {
-            return None;
-        }
-        // Stemmers look at marks, so these go after the stem was found.
-        let stem = match sensitivity.case {
-            true => language.stem(word),
-            false => language.stem(&lower),
-        };
-        Some(match sensitivity.diacritics {
-            true => stem,
-            false => without_diacritics(&stem),
-        })
+    words(text, language)
+        .filter_map(move |word| term(word, language, sensitivity).map(Cow::into_owned))
+}
+
+/// The term of a word; `None` for a stop word.
+pub(super) fn term(
+    word: &str,
+    language: Language,
+    sensitivity: Sensitivity,
+) -> Option<Cow<'_, str>> {
+    let lower = language.lower(word);
+    if language.is_stop_word(&lower) {
+        return None;
+    }
+    // Stemmers look at marks, so these go after the stem was found.
+    let stem = language.stem(if sensitivity.case { word.into() } else { lower });
+    Some(if sensitivity.diacritics {
+        stem
+    } else {
+        without_diacritics(stem)
     })
 }
 
 /// The text with all that is not told apart made the same.
-pub(super) fn folded(text: &str, language: Language, sensitivity: Sensitivity) -> String {
+pub(super) fn folded(text: &str, language: Language, sensitivity: Sensitivity) -> Cow<'_, str> {
     let text = match sensitivity.case {
-        true => text.to_owned(),
+        true => text.into(),
         false => language.lower(text),
     };
     match sensitivity.diacritics {
         true => text,
-        false => without_diacritics(&text),
+        false => without_diacritics(text),
     }
 }
 
-fn without_diacritics(text: &str) -> String {
+fn without_diacritics(text: Cow<'_, str>) -> Cow<'_, str> {
     if text.is_ascii() {
-        return text.to_owned();
+        return text;
     }
-    let apart = DecomposingNormalizerBorrowed::new_nfd().normalize(text);
+    let apart = DecomposingNormalizerBorrowed::new_nfd().normalize(&text);
     let plain: String = apart
         .chars()
         .filter(|mark| !is_in(DIACRITICS, *mark))
@@ -184,6 +196,7 @@ fn without_diacritics(text: &str) -> String {
     ComposingNormalizerBorrowed::new_nfc()
         .normalize(&plain)
         .into_owned()
+        .into()
 }
 
 /// What stands for a term in the keys of an index: the term, or its beginning and its MD5 where it

@@ -7,6 +7,7 @@
 mod tests;
 mod walk;
 
+use crate::elements::Span;
 use crate::error::{DocumentError, ErrorKind};
 use bson::raw::RawDocument;
 use bson::spec::ElementType;
@@ -19,6 +20,9 @@ pub const NESTING_MAX: usize = 100;
 /// The same for documents that are not stored: commands, filters, updates, which wrap stored values
 /// in their own.
 pub const REQUEST_NESTING_MAX: usize = 200;
+
+/// Bounds the recursion of [`is_plain_and_sound`].
+const PLAIN_NESTING_MAX: usize = 16;
 
 const _: () = assert!(REQUEST_NESTING_MAX > NESTING_MAX);
 
@@ -39,7 +43,45 @@ pub fn document(document: &RawDocument) -> Result<(), DocumentError> {
 
 /// Well-formed BSON all the way down, with at most `nesting_max` levels below the document itself.
 pub fn well_formed(document: &RawDocument, nesting_max: usize) -> Result<(), DocumentError> {
+    if is_plain_and_sound(document.as_bytes(), nesting_max.min(PLAIN_NESTING_MAX)) {
+        return Ok(());
+    }
+    well_formed_by_walk(document, nesting_max)
+}
+
+/// Decides for any document, and says what is wrong with it.
+pub(crate) fn well_formed_by_walk(
+    document: &RawDocument,
+    nesting_max: usize,
+) -> Result<(), DocumentError> {
     walk::walk(document.as_bytes(), nesting_max, &mut |_| Ok(()))
+}
+
+/// Accepts the usual document, which has only plain elements, without allocating. Every row of a
+/// reply is checked. `bytes` has the frame of a document.
+fn is_plain_and_sound(bytes: &[u8], nesting_max: usize) -> bool {
+    let mut at = 4;
+    while at + 1 < bytes.len() {
+        let Some(span) = Span::at(bytes, at) else {
+            return false;
+        };
+        let Some(value) = span.plain_bytes() else {
+            return false;
+        };
+        let is_sound = match span.kind {
+            ElementType::String => value[4..].is_ascii() || str::from_utf8(&value[4..]).is_ok(),
+            ElementType::EmbeddedDocument | ElementType::Array => {
+                nesting_max > 0 && is_plain_and_sound(value, nesting_max - 1)
+            }
+            ElementType::Boolean => value[0] <= 1,
+            _ => true,
+        };
+        if !is_sound {
+            return false;
+        }
+        at += span.name.len() + 2 + value.len();
+    }
+    at + 1 == bytes.len()
 }
 
 /// A field name that did not come from BSON but from a string, or was put together: it must not

@@ -28,7 +28,7 @@ mod probe;
 pub(crate) mod query_shape;
 pub(crate) mod requirements;
 pub(crate) mod series_scan;
-mod text_search;
+pub(crate) mod text_search;
 pub(crate) mod time_series;
 
 pub use index_filters::AllowedIndexes;

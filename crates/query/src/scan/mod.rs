@@ -7,6 +7,7 @@ pub(crate) mod key_check;
 mod long_keys;
 pub(crate) mod measurements;
 mod nearest;
+pub(crate) mod parallel;
 mod range;
 pub(crate) mod row_transform;
 pub(crate) mod sorting;
@@ -25,6 +26,7 @@ use state_machine::{CollectionEntry, IdKey, ReadableState, keyspace};
 use crate::interrupt::Interrupt;
 use crate::planner::covering::Covering;
 use crate::planner::plan::Access;
+use crate::planner::text_search;
 use crate::request::{QueryError, ScanDirection};
 use crate::row::Row;
 use entries::Entries;
@@ -55,6 +57,8 @@ pub(crate) struct Scan {
     pub counts: ScanCounts,
     /// What the owner knows of that.
     reported: ScanCounts,
+    /// Set where workers may read ahead.
+    parallel: Option<Box<parallel::Parallel>>,
 }
 
 enum Source {
@@ -88,6 +92,10 @@ impl Scan {
     ) -> Scan {
         let sort_resources = sort.filter(|sort| !sort.is_empty()).map(|_| resources);
         let collection = state.catalog().collection_by_id(collection_id);
+        let filter = match &access {
+            Access::Index(scan) if text_search::proves_term(scan) => filter.behind_text_index(),
+            _ => filter,
+        };
         let source = match access {
             Access::Nothing => Source::Finished,
             Access::Id(id) => collection.map_or(Source::Finished, |collection| {
@@ -116,6 +124,7 @@ impl Scan {
             steps: 0,
             counts: ScanCounts::default(),
             reported: ScanCounts::default(),
+            parallel: None,
         }
     }
 
@@ -176,6 +185,7 @@ impl Scan {
 
     /// See [`crate::Suspend`].
     pub fn suspend(&mut self) -> usize {
+        self.suspend_workers();
         match &mut self.source {
             Source::Finished | Source::Id(..) => {}
             Source::Nearest(nearest) => return nearest.suspend(),
@@ -205,6 +215,11 @@ impl Scan {
 
     fn next_match(&mut self) -> Result<Option<Row>, QueryError> {
         loop {
+            if self.is_parallel_due()
+                && let Some(row) = self.next_of_ranges()?
+            {
+                return Ok(Some(row));
+            }
             match self.advance()? {
                 ScanStep::Item(row) => return Ok(Some(row)),
                 ScanStep::Skipped => {}
@@ -352,13 +367,18 @@ fn documents_of(
     collection_id: u32,
     direction: ScanDirection,
 ) -> RangeScan {
+    let (start, end) = document_bounds(state, collection_id);
+    RangeScan::new(state, start, end, direction)
+}
+
+/// The first key that a collection scan may read, and the key at which it ends.
+fn document_bounds(state: &dyn ReadableState, collection_id: u32) -> (Vec<u8>, Option<Vec<u8>>) {
     let prefix = keyspace::documents_prefix(collection_id);
     let end = crate::planner::bounds::end_of(&prefix);
     // The engine reports a fault to its host, and the prefix is a correct start in any case.
     let collection = state.catalog().collection_by_id(collection_id);
     let start = collection.and_then(|it| it.scan_start(|key| state.get_key(key)).ok());
-    let start = start.unwrap_or_else(|| prefix.to_vec());
-    RangeScan::new(state, start, end, direction)
+    (start.unwrap_or_else(|| prefix.to_vec()), end)
 }
 
 impl Iterator for Scan {

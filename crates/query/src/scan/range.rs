@@ -65,6 +65,15 @@ impl RangeScan {
         Ok(entry.transpose()?)
     }
 
+    /// The key of the last entry, unless the scan was suspended since.
+    pub fn last_key(&self) -> Option<&[u8]> {
+        self.last_key.as_deref()
+    }
+
+    pub fn direction(&self) -> ScanDirection {
+        self.direction
+    }
+
     /// Releases the iterator and keeps only the position.
     pub fn suspend(&mut self) {
         self.iterator = None;

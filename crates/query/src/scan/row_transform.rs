@@ -98,6 +98,12 @@ fn append(document: &mut RawDocumentBuf, name: &str, value: RawBsonRef<'_>) {
 }
 
 impl RowTransform {
+    /// The projection, if there is nothing else to do.
+    pub fn only_projection(&self) -> Option<&(Projection, Filter)> {
+        let is_alone = self.key.is_none() && self.record_id.is_none();
+        self.projection.as_ref().filter(|_| is_alone)
+    }
+
     /// The row for `document`.
     pub fn row(&self, document: Row) -> Result<Row, QueryError> {
         // A key stands alone, as MongoDB gives it, whatever else was asked for.

@@ -17,12 +17,13 @@ pub(crate) fn sort(
 ) -> Result<(SortedDocuments, bool), QueryError> {
     let keep = keep.map(|rows| usize::try_from(rows).unwrap_or(usize::MAX));
     let mut sorter = DocumentSorter::new(keep, resources);
+    let mut key = Vec::new();
     for row in scan {
+        let row = row?;
+        key.clear();
+        sort.encode_key(&row, &mut key)?;
         // A copy: a stored row would keep the whole block it lies in from being freed.
-        let document = row?.into_document();
-        let mut key = Vec::new();
-        sort.encode_key(&document, &mut key)?;
-        sorter.push(key, document)?;
+        sorter.push_with(&key, || row.into_document())?;
     }
     let used_disk = sorter.has_used_disk();
     Ok((sorter.finish()?, used_disk))

@@ -170,7 +170,7 @@ impl Pipeline {
 
     /// The stage to run at `position`, which may be fused with its successor, and the next
     /// position.
-    fn step(&self, position: usize) -> Option<(Arc<Stage>, usize)> {
+    pub(super) fn step(&self, position: usize) -> Option<(Arc<Stage>, usize)> {
         let stage = self.stages.get(position)?;
         let next = self.stages.get(position + 1).map(AsRef::as_ref);
         if let (Stage::Other(stage), Some(Stage::Other(next))) = (stage.as_ref(), next)

@@ -43,6 +43,8 @@ pub use why_not::why_not;
 pub struct Filter {
     root: Arc<Node>,
     has_text: bool,
+    /// See [`Filter::behind_text_index`].
+    is_behind_text_index: bool,
     near: Option<Arc<Near>>,
 }
 
@@ -105,6 +107,7 @@ impl Filter {
         let root = parse::document(query, Place::document(context))?;
         Ok(Filter {
             has_text: text::check(&root)?,
+            is_behind_text_index: false,
             near: proximity::find(&root)?,
             root: Arc::new(root),
         })
@@ -118,7 +121,13 @@ impl Filter {
     /// Whether `document` satisfies the query; fails where an expression of the query does, or a
     /// regular expression exceeds its step limit.
     pub fn try_matches(&self, document: &RawDocument) -> Result<bool, DocumentError> {
-        crate::pattern::checked(|| self.root.matches(document))
+        crate::pattern::checked(|| {
+            if self.is_behind_text_index {
+                text::matches_indexed(&self.root, document)
+            } else {
+                self.root.matches(document)
+            }
+        })
     }
 
     /// Whether the filter has no condition at all.

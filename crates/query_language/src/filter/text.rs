@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bson::RawDocument;
 use document::{DocumentError, ErrorKind};
 
 use super::node::Node;
@@ -46,7 +47,29 @@ fn collect<'n>(node: &'n Node, negated: bool, found: &mut Vec<(&'n TextCondition
     }
 }
 
+/// Like [`Node::matches`], for a document that the text index has under a term of the search.
+pub(super) fn matches_indexed(node: &Node, document: &RawDocument) -> Result<bool, DocumentError> {
+    match node {
+        Node::And(nodes) => {
+            let mut outcomes = nodes.iter().map(|node| matches_indexed(node, document));
+            outcomes.find(|it| *it != Ok(true)).unwrap_or(Ok(true))
+        }
+        Node::Text(text) => match text.search() {
+            Some(search) => Ok(search.matches_indexed(document)),
+            None => node.matches(document),
+        },
+        _ => node.matches(document),
+    }
+}
+
 impl Filter {
+    /// The filter for documents that the text index has under a term of the search, which
+    /// [`Filter::try_matches`] then does not look for again.
+    pub fn behind_text_index(mut self) -> Filter {
+        self.is_behind_text_index = true;
+        self
+    }
+
     /// The search in it, wherever it stands.
     pub fn text(&self) -> Option<&TextCondition> {
         if !self.has_text {

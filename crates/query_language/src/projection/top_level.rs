@@ -31,6 +31,20 @@ impl TopLevelFields {
     pub fn of(&self, document: &RawDocument) -> RawDocumentBuf {
         raw::first_fields(document, &self.names).unwrap_or_else(|| document.to_owned())
     }
+
+    /// Appends the bytes of [`TopLevelFields::of`] to `out`.
+    pub fn append(&self, document: &RawDocument, out: &mut Vec<u8>) {
+        let start = out.len();
+        out.extend_from_slice(&[0; 4]);
+        if raw::append_first_fields(document, &self.names, out).is_none() {
+            out.truncate(start);
+            out.extend_from_slice(document.as_bytes());
+            return;
+        }
+        out.push(0);
+        let length = i32::try_from(out.len() - start).expect("no longer than the document");
+        out[start..start + 4].copy_from_slice(&length.to_le_bytes());
+    }
 }
 
 #[cfg(test)]

@@ -412,13 +412,9 @@ fn follow<'a>(document: &'a RawDocument, path: &str) -> PathEnd<'a> {
     let mut current = document;
     let mut rest = path;
     loop {
-        let (name, below) = match rest.split_once('.') {
-            Some((name, below)) => (name, Some(below)),
-            None => (rest, None),
-        };
-        let value = match current.get(name) {
-            Ok(Some(value)) => value,
-            _ => return PathEnd::Value(RawBsonRef::Null),
+        let (name, below) = path::split_first(rest);
+        let Some(value) = raw::sound_field(current, name) else {
+            return PathEnd::Value(RawBsonRef::Null);
         };
         match (value, below) {
             (RawBsonRef::Array(_), _) => return PathEnd::Array,

@@ -38,6 +38,11 @@ pub trait ReadableState: Send + Sync {
     /// writes that are newer than this state, and leaves out none that it shows.
     fn counts(&self, namespace: &Namespace) -> Option<CollectionCounts>;
 
+    /// Whether other threads may read keys that the query then turns out not to need.
+    fn allows_read_ahead(&self) -> bool {
+        true
+    }
+
     /// The same state, readable while the result or a clone of it lives. Cheap.
     fn pin(&self) -> Arc<dyn ReadableState>;
 }

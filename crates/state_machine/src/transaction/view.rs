@@ -252,6 +252,11 @@ impl ReadableState for TransactionView {
         }
     }
 
+    /// A strict transaction would record those keys, and conflict on them.
+    fn allows_read_ahead(&self) -> bool {
+        false
+    }
+
     fn counts(&self, namespace: &Namespace) -> Option<CollectionCounts> {
         let collection = self.catalog.collection(namespace)?;
         let below = self.snapshot.counts(namespace).unwrap_or_default();

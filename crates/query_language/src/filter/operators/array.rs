@@ -2,9 +2,9 @@
 
 use bson::raw::RawBsonRef;
 use document::error::DocumentError;
-use document::number;
 use document::path::LeafArrays;
 use document::value_order::ValueOrder;
+use document::{number, raw};
 
 use super::{comparison, regular_expression};
 use crate::filter::equality_set::EqualitySet;
@@ -91,9 +91,7 @@ pub(super) fn parse_all(operand: &Operand<'_>) -> Result<Node, DocumentError> {
 impl Predicate for Size {
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         match value {
-            Some(RawBsonRef::Array(array)) => {
-                array.into_iter().map_while(Result::ok).count() as i64 == self.0
-            }
+            Some(RawBsonRef::Array(array)) => raw::sound_members(array).count() as i64 == self.0,
             _ => false,
         }
     }
@@ -116,14 +114,11 @@ impl Predicate for ElemMatch {
         let RawBsonRef::Array(array) = value else {
             return None;
         };
-        array
-            .into_iter()
-            .map_while(Result::ok)
-            .position(|member| match self.form {
-                ValueForm::Operators => self.condition.matches_value(member),
-                ValueForm::Fields => as_document(member)
-                    .is_some_and(|fields| self.condition.matches(fields).unwrap_or(false)),
-            })
+        raw::sound_members(array).position(|member| match self.form {
+            ValueForm::Operators => self.condition.matches_value(member),
+            ValueForm::Fields => as_document(member)
+                .is_some_and(|fields| self.condition.matches(fields).unwrap_or(false)),
+        })
     }
 
     fn leaf_arrays(&self) -> LeafArrays {

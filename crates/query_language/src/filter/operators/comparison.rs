@@ -4,6 +4,8 @@
 //! field are one to it and that MinKey and MaxKey compare with everything. NaN equals NaN and is
 //! neither below nor above anything.
 
+use std::cmp::Ordering;
+
 use bson::raw::{RawBson, RawBsonRef};
 use document::collation::{Collation, collated, holds_strings};
 use document::error::DocumentError;
@@ -125,8 +127,28 @@ impl Operator {
     }
 }
 
-impl Predicate for Comparison {
-    fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
+impl Comparison {
+    /// The order of `value` and the operand, if their types are common and no special rule applies.
+    #[inline]
+    fn plain_ordering(&self, value: RawBsonRef<'_>) -> Option<Ordering> {
+        use {RawBson as O, RawBsonRef as V};
+        match (value, &self.operand) {
+            (V::Int32(value), O::Int32(operand)) => Some(value.cmp(operand)),
+            (V::Int64(value), O::Int64(operand)) => Some(value.cmp(operand)),
+            (V::Int64(value), O::Int32(operand)) => Some(value.cmp(&i64::from(*operand))),
+            (V::Double(value), O::Double(operand)) => value.partial_cmp(operand),
+            (V::Double(value), O::Int32(operand)) => value.partial_cmp(&f64::from(*operand)),
+            (V::Int32(value), O::Double(operand)) => f64::from(value).partial_cmp(operand),
+            (V::DateTime(value), O::DateTime(operand)) => Some(value.cmp(operand)),
+            (V::Boolean(value), O::Boolean(operand)) => Some(value.cmp(operand)),
+            (V::String(value), O::String(operand)) if self.collated.is_none() => {
+                Some(value.cmp(operand.as_str()))
+            }
+            _ => None,
+        }
+    }
+
+    fn matches_any(&self, value: Option<RawBsonRef<'_>>) -> bool {
         let operand = self.standard();
         match operand {
             RawBsonRef::Null => {
@@ -160,6 +182,17 @@ impl Predicate for Comparison {
             self.operator.includes_less()
         } else {
             self.operator.includes_greater()
+        }
+    }
+}
+
+impl Predicate for Comparison {
+    fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
+        match value.and_then(|value| self.plain_ordering(value)) {
+            Some(Ordering::Less) => self.operator.includes_less(),
+            Some(Ordering::Equal) => self.operator.includes_equal(),
+            Some(Ordering::Greater) => self.operator.includes_greater(),
+            None => self.matches_any(value),
         }
     }
 

@@ -1,0 +1,272 @@
+//! Collection scans on idle cores.
+//!
+//! A scan starts serially. Once it has examined two ranges' worth of documents in one batch of its
+//! cursor, it knows how dense the keys are and splits what follows into key ranges
+//! ([`boundaries`]). Workers and the query's own thread filter and reduce those ranges
+//! ([`preparation`]), and the scan returns their rows in key order ([`read_ahead`]).
+//!
+//! Rows, their order, errors and examined counts are those of a serial scan:
+//!
+//! - Whatever depends on order, such as accumulators, `skip` and `limit`, stays on the query's
+//!   thread. Sums of doubles could not be merged exactly.
+//! - A range that fails or is too large is discarded, and the scan continues serially from its
+//!   start. Errors therefore never cross threads.
+//! - Documents count as examined when the scan reaches them, not when a worker does.
+//!
+//! An idle cursor keeps nothing but its position. Which `$rand` value goes to which document is
+//! not reproducible.
+
+mod boundaries;
+pub(crate) mod pipeline;
+mod preparation;
+mod read_ahead;
+
+use std::sync::Arc;
+
+use query_language::resources::QueryResources;
+
+use super::range::RangeScan;
+use super::{Scan, Source, document_bounds};
+use crate::request::{QueryError, ScanDirection};
+use crate::row::Row;
+use crate::workers::Workers;
+use boundaries::{Boundaries, Keys};
+pub(crate) use preparation::Preparation;
+use preparation::{Batch, Job, Refusal};
+use read_ahead::ReadAhead;
+
+/// The stored bytes that a range should have.
+const RANGE_BYTES: usize = 512 << 10;
+/// Collections of larger documents are scanned serially: their cost is copying, not evaluation.
+const AVERAGE_DOCUMENT_BYTES_MAX: usize = 64 << 10;
+/// A smaller collection, in ranges, ends before a worker could contribute.
+const COLLECTION_RANGES_MIN: u64 = 5;
+/// Ranges after which a split has paid for its threads and for the read-ahead that it discards.
+const PAYING_RANGES: u64 = 8;
+/// The longest serial stretch, in ranges, after splits that did not pay.
+const PAUSE_RANGES_MAX: u64 = 64;
+/// Consecutive nearly empty ranges after which the density of keys is measured again.
+const SPARSE_RANGES_MAX: u32 = 2;
+
+/// The state of a collection scan that may use workers.
+pub(super) struct Parallel {
+    workers: Arc<dyn Workers>,
+    preparation: Arc<Preparation>,
+    resources: QueryResources,
+    direction: ScanDirection,
+    /// The documents that a range should have.
+    range_documents: u64,
+    /// The count of examined documents at which the serial scan calls [`Scan::next_of_ranges`].
+    due_at: u64,
+    /// The key at which the serial scan was one range before `due_at`.
+    sample: Option<Vec<u8>>,
+    pause_ranges: u64,
+    split: Option<Split>,
+}
+
+/// A stretch of the scan that is read in ranges.
+struct Split {
+    /// All keys of the scan.
+    bounds: Keys,
+    read_ahead: ReadAhead,
+    /// The range whose rows are being returned.
+    current: Option<(Keys, Batch)>,
+    sparse_ranges: u32,
+}
+
+impl Scan {
+    /// Lets workers read ahead, if this is a large collection scan and its owner has any. Call it
+    /// before the first row; a later call replaces the preparation.
+    pub fn allow_workers(
+        &mut self,
+        preparation: impl FnOnce() -> Preparation,
+        resources: &QueryResources,
+    ) {
+        let Source::Documents(documents) = &self.source else {
+            return;
+        };
+        let is_suitable = self.average_document_bytes <= AVERAGE_DOCUMENT_BYTES_MAX
+            && self.covering.is_none()
+            && self.measurement_key.is_none()
+            && self.state.allows_read_ahead();
+        let Some(workers) = self.interrupt.workers().filter(|_| is_suitable) else {
+            return;
+        };
+        let fitting = RANGE_BYTES / self.average_document_bytes.max(1);
+        let range_documents = workers.range_documents().min(fitting as u64);
+        let collection = self.state.catalog().collection_by_id(self.collection_id);
+        let counts = collection.and_then(|it| self.state.counts(&it.namespace));
+        if counts.map_or(0, |it| it.documents) < COLLECTION_RANGES_MIN * range_documents {
+            return;
+        }
+        let preparation = preparation();
+        // Workers would do nothing but copy.
+        if self.filter.is_none() && matches!(preparation, Preparation::Whole) {
+            return;
+        }
+        self.parallel = Some(Box::new(Parallel {
+            workers,
+            preparation: Arc::new(preparation),
+            resources: resources.clone(),
+            direction: documents.direction(),
+            range_documents,
+            due_at: range_documents,
+            sample: None,
+            pause_ranges: 1,
+            split: None,
+        }));
+    }
+
+    /// Whether [`Scan::next_of_ranges`] has to be asked before the next serial step.
+    #[inline]
+    pub(super) fn is_parallel_due(&self) -> bool {
+        let parallel = self.parallel.as_ref();
+        parallel.is_some_and(|it| self.counts.documents >= it.due_at)
+    }
+
+    /// The next row that was read ahead; `None` if the scan continues serially.
+    pub(super) fn next_of_ranges(&mut self) -> Result<Option<Row>, QueryError> {
+        let Some(mut parallel) = self.parallel.take() else {
+            return Ok(None);
+        };
+        if parallel.split.is_none() {
+            parallel.try_split(self);
+        }
+        // An error drops `parallel`, which stops the workers.
+        let row = parallel.next_row(self)?;
+        self.parallel = Some(parallel);
+        Ok(row)
+    }
+
+    /// Stops the workers, discards what was read ahead, and continues serially after the last row.
+    pub(super) fn suspend_workers(&mut self) {
+        let Some(mut parallel) = self.parallel.take() else {
+            return;
+        };
+        let split = parallel.split.as_ref();
+        let rest = split.and_then(|split| {
+            let last = split.current.as_ref()?.1.last_key()?;
+            Some(split.bounds.after(last, parallel.direction))
+        });
+        // Rows without keys go to a blocking stage, which reads all of them in one batch.
+        if split.is_none() || rest.is_some() {
+            if let Some(rest) = rest {
+                self.continue_with(rest, parallel.direction);
+            }
+            parallel.pause(self, 1);
+        }
+        self.parallel = Some(parallel);
+    }
+
+    fn continue_with(&mut self, keys: Keys, direction: ScanDirection) {
+        self.source = if keys.from < keys.to {
+            Source::Documents(RangeScan::new(
+                &*self.state,
+                keys.from,
+                Some(keys.to),
+                direction,
+            ))
+        } else {
+            Source::Finished
+        };
+    }
+}
+
+impl Parallel {
+    /// Takes a sample of the keys, and splits the rest of the scan if a core is idle.
+    fn try_split(&mut self, scan: &mut Scan) {
+        self.due_at = scan.counts.documents + self.range_documents;
+        let Source::Documents(documents) = &mut scan.source else {
+            return;
+        };
+        let earlier = std::mem::replace(&mut self.sample, documents.last_key().map(<[u8]>::to_vec));
+        let (Some(earlier), Some(last)) = (earlier, &self.sample) else {
+            return;
+        };
+        if !self.workers.has_idle_core() {
+            return;
+        }
+        let (from, Some(to)) = document_bounds(&*scan.state, scan.collection_id) else {
+            return;
+        };
+        let bounds = Keys { from, to };
+        let Some(boundaries) = Boundaries::new(&bounds, &earlier, last, self.direction) else {
+            return;
+        };
+        let job = Job {
+            state: Arc::clone(&scan.state),
+            direction: self.direction,
+            filter: scan.filter.clone(),
+            preparation: Arc::clone(&self.preparation),
+            range_documents: self.range_documents,
+        };
+        let share = self.resources.optional_share(usize::MAX);
+        let Some(read_ahead) = ReadAhead::start(job, boundaries, &self.workers, share) else {
+            return;
+        };
+        scan.source = Source::Finished;
+        self.due_at = 0;
+        self.split = Some(Split {
+            bounds,
+            read_ahead,
+            current: None,
+            sparse_ranges: 0,
+        });
+    }
+
+    fn next_row(&mut self, scan: &mut Scan) -> Result<Option<Row>, QueryError> {
+        let Some(split) = &mut self.split else {
+            return Ok(None);
+        };
+        let rest = loop {
+            scan.check()?;
+            if let Some((keys, batch)) = &mut split.current {
+                if let Some(row) = batch.next_row(&mut scan.counts) {
+                    return Ok(Some(row));
+                }
+                let is_sparse = batch.examined() * 8 < self.range_documents;
+                split.sparse_ranges = if is_sparse {
+                    split.sparse_ranges + 1
+                } else {
+                    0
+                };
+                let rest = split.bounds.following(keys, self.direction);
+                split.current = None;
+                scan.report();
+                if rest.from >= rest.to
+                    || split.sparse_ranges >= SPARSE_RANGES_MAX
+                    || !split.read_ahead.is_staffed()
+                {
+                    break rest;
+                }
+            }
+            if let Some(reason) = scan.interrupt.reason() {
+                return Err(QueryError::Interrupted(reason));
+            }
+            match split.read_ahead.next(&|| scan.interrupt.reason().is_some()) {
+                (keys, Ok(batch)) => split.current = Some((keys, batch)),
+                (keys, Err(refusal)) => {
+                    if refusal == Refusal::TooManyBytes {
+                        self.range_documents = self.range_documents.div_ceil(2);
+                    }
+                    break split.bounds.starting_with(&keys, self.direction);
+                }
+            }
+        };
+        self.pause_ranges = if split.read_ahead.taken() >= PAYING_RANGES {
+            1
+        } else {
+            PAUSE_RANGES_MAX.min(2 * self.pause_ranges)
+        };
+        scan.continue_with(rest, self.direction);
+        self.pause(scan, self.pause_ranges);
+        Ok(None)
+    }
+
+    /// Ends the split, if there is one. The next sample begins after so many ranges.
+    fn pause(&mut self, scan: &Scan, ranges: u64) {
+        self.split = None;
+        self.sample = None;
+        self.due_at = scan.counts.documents + ranges * self.range_documents;
+    }
+}

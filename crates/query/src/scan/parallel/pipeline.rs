@@ -1,0 +1,198 @@
+//! Runs a pipeline's leading per-document stages in the workers of its collection scan.
+//!
+//! The blocking stage after them receives the same documents in the same order as without workers:
+//! prepared rows directly, and the rows of serial stretches after the stages have run on them here.
+
+use std::sync::Arc;
+
+use bson::{RawDocument, RawDocumentBuf};
+use document::DocumentError;
+use query_language::aggregation::{
+    BorrowedDocuments, DocumentStream, LendDocuments, PerDocumentSplit, Pipeline,
+};
+use query_language::projection::TopLevelFields;
+
+use super::Preparation;
+use crate::cursor::{FindRows, SharedRows};
+use crate::interrupt::Interrupt;
+use crate::pipeline_rows::{InputFailure, PipelineRows};
+use crate::request::QueryError;
+use crate::row::Row;
+
+/// Bytes of serially scanned documents that go through the stages together.
+const GROUP_BYTES: usize = 32 << 10;
+
+/// Per-document stages, and the fields that matter before and after them.
+pub(crate) struct Stages {
+    pipeline: Pipeline,
+    needed: Option<TopLevelFields>,
+    kept: Option<TopLevelFields>,
+}
+
+impl Stages {
+    /// The output for these stored documents.
+    pub(super) fn run(&self, rows: Vec<Row>) -> DocumentStream {
+        let rows = Box::new(HeldRows {
+            rows: rows.into_iter(),
+            lent: None,
+        });
+        self.pipeline
+            .run_borrowed(BorrowedDocuments::new(rows, self.needed.clone()))
+    }
+
+    /// The fields of the output that the next stage looks at; `None` for all.
+    pub(super) fn kept(&self) -> Option<&TopLevelFields> {
+        self.kept.as_ref()
+    }
+}
+
+/// Lets workers prepare `rows` for a pipeline that looks at the fields `needed`. Returns the parts
+/// of the pipeline if workers can run its first stages, which [`run`] then has them do.
+/// `per_document` is [`query_language::aggregation::per_document_stages`].
+pub(crate) fn prepare(
+    rows: &mut FindRows,
+    pipeline: &Pipeline,
+    per_document: usize,
+    needed: Option<&TopLevelFields>,
+) -> Option<(Arc<Stages>, Pipeline)> {
+    let is_whole_scan = rows.is_whole_scan();
+    let mut parts = None;
+    rows.prepare_with(|| {
+        let split = is_whole_scan.then(|| pipeline.split_per_document(per_document));
+        let Some(split) = split.flatten() else {
+            return needed
+                .cloned()
+                .map_or(Preparation::Whole, Preparation::Fields);
+        };
+        let PerDocumentSplit {
+            leading,
+            needed: kept,
+            rest,
+        } = split;
+        let stages = Arc::new(Stages {
+            pipeline: leading,
+            needed: needed.cloned(),
+            kept: kept.as_ref().and_then(TopLevelFields::new),
+        });
+        parts = Some((Arc::clone(&stages), rest));
+        Preparation::Stages(stages)
+    });
+    parts
+}
+
+/// Runs the parts that [`prepare`] returned.
+pub(crate) fn run(
+    rows: FindRows,
+    (stages, rest): (Arc<Stages>, Pipeline),
+    interrupt: Interrupt,
+    input_failure: InputFailure,
+) -> PipelineRows {
+    let kept = stages.kept.clone();
+    let input = Box::new(StageOutput {
+        rows: SharedRows::new(rows),
+        stages,
+        group: None,
+        after_group: None,
+        lent: None,
+        interrupt: interrupt.clone(),
+        input_failure: Arc::clone(&input_failure),
+    });
+    let stream = rest.run_borrowed(BorrowedDocuments::new(input, kept));
+    PipelineRows::new(stream, interrupt, input_failure)
+}
+
+struct HeldRows {
+    rows: std::vec::IntoIter<Row>,
+    lent: Option<Row>,
+}
+
+impl LendDocuments for HeldRows {
+    fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>> {
+        Some(Ok(self.lent.insert(self.rows.next()?)))
+    }
+
+    fn give(
+        &mut self,
+        needed: Option<&TopLevelFields>,
+    ) -> Option<Result<RawDocumentBuf, DocumentError>> {
+        Some(Ok(owned(self.rows.next()?, needed)))
+    }
+}
+
+fn owned(row: Row, needed: Option<&TopLevelFields>) -> RawDocumentBuf {
+    match needed {
+        Some(needed) => row.into_narrow_document(needed),
+        None => row.into_document(),
+    }
+}
+
+/// The output of the per-document stages, wherever they ran.
+struct StageOutput {
+    rows: SharedRows,
+    stages: Arc<Stages>,
+    /// The output for some serially scanned documents.
+    group: Option<DocumentStream>,
+    /// What the scan returned after them.
+    after_group: Option<Result<Option<Row>, QueryError>>,
+    lent: Option<Row>,
+    interrupt: Interrupt,
+    input_failure: InputFailure,
+}
+
+impl StageOutput {
+    fn next(&mut self) -> Option<Result<Row, DocumentError>> {
+        loop {
+            if let Some(document) = self.group.as_mut().and_then(Iterator::next) {
+                return Some(document.map(Row::from));
+            }
+            self.group = None;
+            match self
+                .after_group
+                .take()
+                .unwrap_or_else(|| self.rows.next_input())
+            {
+                Ok(Some(row)) if row.is_prepared() => return Some(Ok(row)),
+                Ok(Some(row)) => self.start_group(row),
+                Ok(None) => {
+                    self.interrupt.reads_from(None);
+                    return None;
+                }
+                Err(error) => {
+                    *self.input_failure.lock() = Some(error);
+                    return Some(Err(DocumentError::bad_value(
+                        "the input of the pipeline failed",
+                    )));
+                }
+            }
+        }
+    }
+
+    fn start_group(&mut self, first: Row) {
+        let mut bytes = first.as_bytes().len();
+        let mut rows = vec![first];
+        while bytes < GROUP_BYTES && self.after_group.is_none() {
+            match self.rows.next_input() {
+                Ok(Some(row)) if !row.is_prepared() => {
+                    bytes += row.as_bytes().len();
+                    rows.push(row);
+                }
+                other => self.after_group = Some(other),
+            }
+        }
+        self.group = Some(self.stages.run(rows));
+    }
+}
+
+impl LendDocuments for StageOutput {
+    fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>> {
+        self.lent = None;
+        Some(self.next()?.map(|row| &**self.lent.insert(row)))
+    }
+
+    fn give(
+        &mut self,
+        needed: Option<&TopLevelFields>,
+    ) -> Option<Result<RawDocumentBuf, DocumentError>> {
+        Some(self.next()?.map(|row| owned(row, needed)))
+    }
+}

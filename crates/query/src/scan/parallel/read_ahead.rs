@@ -1,0 +1,218 @@
+//! A bounded window of key ranges that workers evaluate and the query takes in order.
+//!
+//! The query never waits for a worker, which has a low priority and may lose its core at any time.
+//! While the next range is unfinished the query evaluates a later one, and when the window is full
+//! it evaluates the unfinished range itself. The window grows by one range for every two that were
+//! taken, so a query that stops early wastes at most about half as much as it has read.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use parking_lot::{Condvar, Mutex};
+use query_language::interruption::{self, Requester};
+use query_language::resources::MemoryShare;
+
+use super::boundaries::{Boundaries, Keys};
+use super::preparation::{BATCH_BYTES_MAX, Batch, Job, Refusal};
+use crate::workers::Workers;
+
+const WINDOW_RANGES_MIN: usize = 2;
+const WINDOW_RANGES_MAX: usize = 32;
+const WINDOW_RANGES_PER_THREAD: usize = 3;
+/// Consecutive ranges after which a worker finds the machine busy before it exits. A heartbeat or
+/// a wakeup is enough to make one observation busy.
+const BUSY_RANGES_MAX: u32 = 3;
+/// The value of [`Shared::taken`] once no range is wanted.
+const CLOSED: u64 = u64::MAX;
+
+type Outcome = Result<Batch, Refusal>;
+
+/// The query's end of the window. Dropping it stops the workers without waiting for them.
+pub(super) struct ReadAhead {
+    shared: Arc<Shared>,
+    /// Covers the window and the range whose rows are being returned.
+    share: MemoryShare,
+}
+
+struct Shared {
+    job: Job,
+    workers: Arc<dyn Workers>,
+    window: Mutex<Window>,
+    has_room: Condvar,
+    /// The number of the first range in the window. Changes under the lock of `window`.
+    taken: AtomicU64,
+    running_workers: AtomicUsize,
+}
+
+struct Window {
+    boundaries: Boundaries,
+    /// Ranges that a thread has claimed, each with its outcome once there is one.
+    slots: VecDeque<(Keys, Option<Outcome>)>,
+    capacity: usize,
+}
+
+impl ReadAhead {
+    /// `None` if there is no memory or no worker for it.
+    pub fn start(
+        job: Job,
+        boundaries: Boundaries,
+        workers: &Arc<dyn Workers>,
+        mut share: MemoryShare,
+    ) -> Option<ReadAhead> {
+        if !share.hold((WINDOW_RANGES_MIN + 1) * BATCH_BYTES_MAX) {
+            return None;
+        }
+        let shared = Arc::new(Shared {
+            job,
+            workers: Arc::clone(workers),
+            window: Mutex::new(Window {
+                boundaries,
+                slots: VecDeque::new(),
+                capacity: WINDOW_RANGES_MIN,
+            }),
+            has_room: Condvar::new(),
+            taken: AtomicU64::new(0),
+            running_workers: AtomicUsize::new(0),
+        });
+        let read_ahead = ReadAhead { shared, share };
+        read_ahead.add_worker().then_some(read_ahead)
+    }
+
+    /// How many ranges the query has taken.
+    pub fn taken(&self) -> u64 {
+        self.shared.taken.load(Ordering::Relaxed)
+    }
+
+    /// Widens the window and adds a worker where that is due. False if no worker is left and
+    /// nothing was read ahead, so that a serial scan is faster.
+    pub fn is_staffed(&mut self) -> bool {
+        let running = self.shared.running_workers.load(Ordering::Relaxed);
+        let wanted = (WINDOW_RANGES_MIN + self.taken() as usize / 2)
+            .min(WINDOW_RANGES_PER_THREAD * (running + 1))
+            .min(WINDOW_RANGES_MAX);
+        let mut window = self.shared.window.lock();
+        if wanted > window.capacity && self.share.hold((wanted + 1) * BATCH_BYTES_MAX) {
+            window.capacity = wanted;
+        }
+        let has_room_for_worker = 2 * running < window.capacity;
+        let has_ranges = !window.slots.is_empty();
+        drop(window);
+        let is_added =
+            has_room_for_worker && self.shared.workers.has_idle_core() && self.add_worker();
+        is_added || running > 0 || has_ranges
+    }
+
+    /// The next range, of which there must be one.
+    pub fn next(&mut self, should_stop: &dyn Fn() -> bool) -> (Keys, Outcome) {
+        let shared = &*self.shared;
+        loop {
+            let mut window = shared.window.lock();
+            let is_ready = matches!(window.slots.front(), Some((_, Some(_))));
+            if !is_ready && let Some((number, keys)) = shared.claim(&mut window) {
+                drop(window);
+                shared.store(number, shared.job.evaluate(&keys, should_stop));
+                continue;
+            }
+            let (keys, outcome) = window.slots.pop_front().expect("the scan has keys left");
+            shared.taken.fetch_add(1, Ordering::Relaxed);
+            drop(window);
+            shared.has_room.notify_one();
+            let outcome = outcome.unwrap_or_else(|| shared.job.evaluate(&keys, should_stop));
+            return (keys, outcome);
+        }
+    }
+
+    fn add_worker(&self) -> bool {
+        self.shared.running_workers.fetch_add(1, Ordering::Relaxed);
+        let worker = Worker(Arc::clone(&self.shared));
+        self.shared.workers.spawn(Box::new(move || worker.run()))
+    }
+}
+
+impl Drop for ReadAhead {
+    fn drop(&mut self) {
+        let mut window = self.shared.window.lock();
+        self.shared.taken.store(CLOSED, Ordering::Relaxed);
+        window.slots.clear();
+        self.shared.has_room.notify_all();
+    }
+}
+
+impl Shared {
+    /// The next range and its number, if the window has room for it.
+    fn claim(&self, window: &mut Window) -> Option<(u64, Keys)> {
+        let taken = self.taken.load(Ordering::Relaxed);
+        if taken == CLOSED || window.slots.len() >= window.capacity {
+            return None;
+        }
+        let (number, keys) = (taken + window.slots.len() as u64, window.boundaries.next()?);
+        window.slots.push_back((keys.clone(), None));
+        Some((number, keys))
+    }
+
+    /// Drops the outcome if the query has already passed the range.
+    fn store(&self, number: u64, outcome: Outcome) {
+        let mut window = self.window.lock();
+        if let Some(position) = number.checked_sub(self.taken.load(Ordering::Relaxed)) {
+            window.slots[position as usize].1 = Some(outcome);
+        }
+    }
+}
+
+/// Counts as running until it is dropped, which also happens if it panics or never starts.
+struct Worker(Arc<Shared>);
+
+impl Worker {
+    fn run(self) {
+        let mut busy_ranges = 0;
+        while busy_ranges < BUSY_RANGES_MAX
+            && let Some((number, keys)) = self.wait_for_range()
+        {
+            let shared = Arc::clone(&self.0);
+            let claim = Arc::new(Claim { shared, number });
+            let evaluate = || self.0.job.evaluate(&keys, &|| claim.has_given_up());
+            self.0
+                .store(number, interruption::during(claim.clone(), evaluate));
+            busy_ranges = if self.0.workers.is_busy() {
+                busy_ranges + 1
+            } else {
+                0
+            };
+        }
+    }
+
+    /// `None` if the scan has ended, or its reader is too slow to need a worker.
+    fn wait_for_range(&self) -> Option<(u64, Keys)> {
+        let shared = &*self.0;
+        let mut window = shared.window.lock();
+        // Closing empties the window.
+        while window.slots.len() >= window.capacity {
+            let waited = shared
+                .has_room
+                .wait_for(&mut window, shared.workers.patience());
+            if waited.timed_out() {
+                return None;
+            }
+        }
+        shared.claim(&mut window)
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.0.running_workers.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A range that a worker evaluates.
+struct Claim {
+    shared: Arc<Shared>,
+    number: u64,
+}
+
+impl Requester for Claim {
+    fn has_given_up(&self) -> bool {
+        self.shared.taken.load(Ordering::Relaxed) > self.number
+    }
+}

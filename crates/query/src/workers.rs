@@ -1,6 +1,6 @@
 //! How a query borrows idle cores, without this crate knowing threads or the machine.
 
-use std::time::Duration;
+use parking_lot::{Condvar, MutexGuard};
 
 /// Lends threads to large collection scans. Results never depend on what it answers.
 pub trait Workers: Send + Sync {
@@ -18,6 +18,7 @@ pub trait Workers: Send + Sync {
     /// The most documents that a key range should have. At least one.
     fn range_documents(&self) -> u64;
 
-    /// How long a worker waits for the query to take a range before it exits.
-    fn patience(&self) -> Duration;
+    /// Makes a worker wait until the query takes a range. Returns false if that takes so long that
+    /// the worker should exit.
+    fn wait(&self, taken: &Condvar, guard: &mut MutexGuard<'_, ()>) -> bool;
 }

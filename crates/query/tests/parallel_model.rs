@@ -5,10 +5,9 @@ use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle, ThreadId};
-use std::time::Duration;
 
 use bson::{Bson, Document, doc, oid::ObjectId};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 use proptest::prelude::*;
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{
@@ -65,9 +64,12 @@ impl Workers for TestWorkers {
         self.range_documents
     }
 
-    fn patience(&self) -> Duration {
-        // A thread that is not told to stop makes its test hang.
-        Duration::from_secs(if self.mode == Mode::Threads { 3_600 } else { 0 })
+    fn wait(&self, taken: &Condvar, guard: &mut MutexGuard<'_, ()>) -> bool {
+        // Without a timeout, a lost notification makes the test hang.
+        if self.mode == Mode::Threads {
+            taken.wait(guard);
+        }
+        self.mode == Mode::Threads
     }
 }
 

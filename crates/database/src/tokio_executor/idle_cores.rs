@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use parking_lot::{Condvar, MutexGuard};
 use query::Workers;
 use state_machine::limits::STACK_BYTES;
 
@@ -16,6 +17,7 @@ use state_machine::limits::STACK_BYTES;
 const NICENESS: i32 = 15;
 /// A few hundred microseconds of work, against about ten for opening a range.
 const RANGE_DOCUMENTS: u64 = 2_048;
+/// A query that takes no range for this long is slower than its scan.
 const PATIENCE: Duration = Duration::from_millis(20);
 
 /// The [`Workers`] of a server.
@@ -64,8 +66,8 @@ impl Workers for IdleCores {
         RANGE_DOCUMENTS
     }
 
-    fn patience(&self) -> Duration {
-        PATIENCE
+    fn wait(&self, taken: &Condvar, guard: &mut MutexGuard<'_, ()>) -> bool {
+        !taken.wait_for(guard, PATIENCE).timed_out()
     }
 }
 

@@ -40,6 +40,8 @@ struct Shared {
     workers: Arc<dyn Workers>,
     window: Mutex<Window>,
     has_room: Condvar,
+    /// Held from finding the window full until waiting, so that no notification is lost.
+    waiting: Mutex<()>,
     /// The number of the first range in the window. Changes under the lock of `window`.
     taken: AtomicU64,
     running_workers: AtomicUsize,
@@ -72,6 +74,7 @@ impl ReadAhead {
                 capacity: WINDOW_RANGES_MIN,
             }),
             has_room: Condvar::new(),
+            waiting: Mutex::new(()),
             taken: AtomicU64::new(0),
             running_workers: AtomicUsize::new(0),
         });
@@ -117,6 +120,7 @@ impl ReadAhead {
             let (keys, outcome) = window.slots.pop_front().expect("the scan has keys left");
             shared.taken.fetch_add(1, Ordering::Relaxed);
             drop(window);
+            drop(shared.waiting.lock());
             shared.has_room.notify_one();
             let outcome = outcome.unwrap_or_else(|| shared.job.evaluate(&keys, should_stop));
             return (keys, outcome);
@@ -135,6 +139,8 @@ impl Drop for ReadAhead {
         let mut window = self.shared.window.lock();
         self.shared.taken.store(CLOSED, Ordering::Relaxed);
         window.slots.clear();
+        drop(window);
+        drop(self.shared.waiting.lock());
         self.shared.has_room.notify_all();
     }
 }
@@ -185,17 +191,18 @@ impl Worker {
     /// `None` if the scan has ended, or its reader is too slow to need a worker.
     fn wait_for_range(&self) -> Option<(u64, Keys)> {
         let shared = &*self.0;
-        let mut window = shared.window.lock();
-        // Closing empties the window.
-        while window.slots.len() >= window.capacity {
-            let waited = shared
-                .has_room
-                .wait_for(&mut window, shared.workers.patience());
-            if waited.timed_out() {
+        let mut waiting = shared.waiting.lock();
+        loop {
+            let mut window = shared.window.lock();
+            // Closing empties the window.
+            if window.slots.len() < window.capacity {
+                return shared.claim(&mut window);
+            }
+            drop(window);
+            if !shared.workers.wait(&shared.has_room, &mut waiting) {
                 return None;
             }
         }
-        shared.claim(&mut window)
     }
 }
 

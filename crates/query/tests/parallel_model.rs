@@ -289,9 +289,9 @@ fn database(keys: Keys, documents: &[Document]) -> Database {
 
 fn document() -> impl Strategy<Value = Document> {
     // Sums of these depend on the order of addition.
-    let x = prop::sample::select(vec![1e17, -1e17, 0.1, 3.7, 1e-9, 1e33, -1e33]);
-    let list = prop::collection::vec(0..6, 0..4);
-    (0..5, any::<bool>(), x, list).prop_map(|(a, is_double, x, list)| {
+    let x = prop::sample::select(vec![1e17f64, -1e17, 0.1, 3.7, 1e-9, 1e33, -1e33]);
+    let list = prop::collection::vec(0..6i32, 0..4);
+    (0..5i32, any::<bool>(), x, list).prop_map(|(a, is_double, x, list)| {
         let a = if is_double {
             Bson::Double(a.into())
         } else {
@@ -304,7 +304,7 @@ fn document() -> impl Strategy<Value = Document> {
 
 /// Fails from one document on, with a message that names the document.
 fn failing() -> impl Strategy<Value = Document> {
-    (0..400).prop_map(|n| {
+    (0..400i32).prop_map(|n| {
         let error = doc! { "$toInt": { "$concat": ["at ", { "$toString": "$n" }] } };
         doc! { "$cond": [{ "$eq": [{ "$mod": ["$n", 131] }, n] }, error, 1] }
     })
@@ -313,8 +313,8 @@ fn failing() -> impl Strategy<Value = Document> {
 fn filter() -> impl Strategy<Value = Document> {
     prop_oneof![
         Just(doc! {}),
-        (0..6).prop_map(|a| doc! { "a": { "$gte": a } }),
-        (0..6).prop_map(|k| doc! { "items": { "$elemMatch": { "k": k } } }),
+        (0..6i32).prop_map(|a| doc! { "a": { "$gte": a } }),
+        (0..6i32).prop_map(|k| doc! { "items": { "$elemMatch": { "k": k } } }),
         failing().prop_map(|it| doc! { "$expr": it }),
     ]
 }
@@ -394,7 +394,7 @@ proptest! {
     fn workers_change_no_result(
         keys in prop::sample::select(vec![Keys::RecordIds, Keys::Integers, Keys::ObjectIds, Keys::MixedTypes]),
         documents in prop::collection::vec(document(), 100..300),
-        gap in (0..300, 0..80),
+        gap in (0..300i32, 0..80i32),
         queries in prop::collection::vec((query(), any::<bool>(), 1..12u64, 1..120usize), 8),
     ) {
         let mut database = database(keys, &documents);

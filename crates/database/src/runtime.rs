@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bson::oid::ObjectId;
 use node::Node;
+use query::Workers;
 use tokio::sync::oneshot;
 
 /// A future that an [`Executor`] returns or runs.
@@ -45,6 +46,11 @@ pub trait Executor: Send + Sync {
     /// [`crate::hand_off::checkpoint`] regularly. Other tasks may wait for the short part.
     fn block_if_long(&self, work: &mut dyn FnMut()) {
         self.block_in_place(work);
+    }
+
+    /// The threads that collection scans may borrow; `None` keeps them serial.
+    fn workers(&self) -> Option<Arc<dyn Workers>> {
+        None
     }
 
     /// The reply of the member at the address `peer`; see [`Node::ask_peer`].

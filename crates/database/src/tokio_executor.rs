@@ -1,12 +1,17 @@
 //! The [`Executor`] of a real process: the system's clocks and a tokio runtime.
 
+mod idle_cores;
+
+use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use bson::oid::ObjectId;
+use query::Workers;
 use tokio::runtime::Handle;
 
 use crate::hand_off::{self, HandOff};
 use crate::runtime::{BoxFuture, Executor};
+use idle_cores::IdleCores;
 
 /// Runs timers and background tasks on a tokio runtime.
 pub struct TokioExecutor {
@@ -14,6 +19,7 @@ pub struct TokioExecutor {
     /// Whether operations run on the runtime's worker threads, which long work must give up.
     is_shared: bool,
     hand_off: HandOff,
+    workers: Option<Arc<dyn Workers>>,
 }
 
 impl TokioExecutor {
@@ -23,6 +29,7 @@ impl TokioExecutor {
             handle: Handle::current(),
             is_shared: true,
             hand_off: HandOff::default(),
+            workers: Some(Arc::new(IdleCores::of_machine())),
         }
     }
 
@@ -32,6 +39,7 @@ impl TokioExecutor {
             handle,
             is_shared: false,
             hand_off: HandOff::default(),
+            workers: None,
         }
     }
 }
@@ -79,6 +87,10 @@ impl Executor for TokioExecutor {
         } else {
             work();
         }
+    }
+
+    fn workers(&self) -> Option<Arc<dyn Workers>> {
+        self.workers.clone()
     }
 }
 

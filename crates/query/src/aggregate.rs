@@ -7,17 +7,19 @@ use bson::{Bson, RawArray, RawBson, RawDocument, RawDocumentBuf};
 use document::{DocumentError, raw};
 use query_language::Context;
 use query_language::aggregation::{
-    BorrowedDocuments, Collections, CountShape, DocumentStream, LeadingFind, LendDocuments,
-    Pipeline,
+    BorrowedDocuments, Collections, CountShape, DocumentStream, EqualityIndex, JoinQuery,
+    LeadingFind, LendDocuments, Pipeline,
 };
 use query_language::projection::TopLevelFields;
 use state_machine::{Namespace, ReadableState};
 
 use crate::count::count_matches;
-use crate::cursor::{FindCursor, SharedRows};
+use crate::cursor::FindCursor;
 use crate::find::{ParsedFind, in_collation_of, in_text_of};
 use crate::interrupt::Interrupt;
-use crate::pipeline_rows::{InputFailure, PipelineRows};
+use crate::join;
+use crate::pipeline_input::{Demand, PipelineInput};
+use crate::pipeline_rows::{InputFailure, PipelineRows, stand_in};
 use crate::planner::near_search;
 use crate::request::{AggregateRequest, QueryError};
 use crate::row::Row;
@@ -33,6 +35,7 @@ pub fn aggregate(
     let ParsedPipeline {
         mut find,
         count,
+        demand,
         rest,
     } = ParsedPipeline::parse(request)?;
     let interrupt = find.interrupt.clone();
@@ -50,12 +53,13 @@ pub fn aggregate(
         return Ok(FindCursor::of_pipeline(rows));
     }
     let needed = find.needed.as_ref().and_then(TopLevelFields::new);
-    let rows = find.plan(state)?.announced().rows(state);
+    let planned = find.plan(state)?;
     if rest.is_empty() {
-        return Ok(FindCursor::of_find(rows));
+        return Ok(FindCursor::of_find(planned.announced().rows(state)));
     }
+    let shortcut = demand.shortcut(&planned, state)?;
     let lending = RowLender {
-        rows: SharedRows::new(rows),
+        rows: PipelineInput::start(planned, shortcut, state),
         interrupt: interrupt.clone(),
         lent: None,
         input_failure: Arc::clone(&input_failure),
@@ -80,7 +84,7 @@ pub fn aggregate_of(
     let failure = Arc::clone(&input_failure);
     let stream = pipeline.run(Box::new(input.map(move |row| match row {
         Ok(row) => Ok(row.into_document()),
-        Err(error) => Err(OtherCollections::refused(&failure, error)),
+        Err(error) => Err(stand_in(&failure, error)),
     })));
     let rows = PipelineRows::new(stream, interrupt, input_failure);
     Ok(FindCursor::of_pipeline(rows))
@@ -108,6 +112,7 @@ pub fn check_pipeline(
 pub(crate) struct ParsedPipeline {
     pub find: ParsedFind,
     pub count: Option<CountShape>,
+    pub demand: Demand,
     pub rest: Pipeline,
 }
 
@@ -124,6 +129,8 @@ impl ParsedPipeline {
             limit,
             count,
             needed,
+            group_ends,
+            sample,
         } = leading;
         let find = ParsedFind {
             namespace: request.namespace,
@@ -145,7 +152,13 @@ impl ParsedPipeline {
             resources: request.context.resources().clone(),
             interrupt: request.interrupt,
         };
-        Ok(ParsedPipeline { find, count, rest })
+        let demand = Demand { group_ends, sample };
+        Ok(ParsedPipeline {
+            find,
+            count,
+            demand,
+            rest,
+        })
     }
 }
 
@@ -243,15 +256,37 @@ impl std::fmt::Debug for OtherCollections {
 }
 
 impl OtherCollections {
-    /// The error for the stage; what is no error of documents is kept at the side.
-    fn refused(input_failure: &InputFailure, error: QueryError) -> DocumentError {
-        match error {
-            QueryError::Command(state_machine::CommandError::Document(error)) => error,
-            other => {
-                *input_failure.lock() = Some(other);
-                DocumentError::bad_value("another collection could not be read")
-            }
+    fn request(
+        &self,
+        collection: &str,
+        pipeline: &RawArray,
+        context: &Context,
+    ) -> AggregateRequest {
+        AggregateRequest {
+            namespace: Namespace::new(&self.database, collection),
+            pipeline: pipeline.to_owned(),
+            hint: None,
+            context: context.clone(),
+            interrupt: self.interrupt.clone(),
         }
+    }
+
+    fn join_index(
+        &self,
+        collection: &str,
+        query: &JoinQuery<'_>,
+    ) -> Result<Option<Arc<dyn EqualityIndex>>, QueryError> {
+        let state = &*self.state;
+        let request = self.request(collection, query.pipeline, query.context);
+        if state.catalog().is_view(&request.namespace) {
+            return Ok(None);
+        }
+        let request = with_collections(state, request, &self.input_failure);
+        let parsed = ParsedPipeline::parse(request)?;
+        if parsed.rest.makes_documents() {
+            return Ok(None);
+        }
+        join::equality_index(state, &parsed.find.plan(state)?, query, &self.input_failure)
     }
 }
 
@@ -262,27 +297,30 @@ impl Collections for OtherCollections {
         pipeline: &RawArray,
         context: &Context,
     ) -> Result<DocumentStream, DocumentError> {
-        let request = AggregateRequest {
-            // A pipeline that makes its documents reads nothing of this one.
-            namespace: Namespace::new(&self.database, collection.unwrap_or("$cmd.aggregate")),
-            pipeline: pipeline.to_owned(),
-            hint: None,
-            context: context.clone(),
-            interrupt: self.interrupt.clone(),
-        };
+        // A pipeline that makes its documents reads nothing of this one.
+        let request = self.request(collection.unwrap_or("$cmd.aggregate"), pipeline, context);
         let input_failure = Arc::clone(&self.input_failure);
         let rows = aggregate(&*self.state, request);
-        let rows = rows.map_err(|error| OtherCollections::refused(&input_failure, error))?;
+        let rows = rows.map_err(|error| stand_in(&input_failure, error))?;
         Ok(Box::new(rows.map(move |row| match row {
             Ok(row) => Ok(row.into_document()),
-            Err(error) => Err(OtherCollections::refused(&input_failure, error)),
+            Err(error) => Err(stand_in(&input_failure, error)),
         })))
+    }
+
+    fn equality_index(
+        &self,
+        collection: &str,
+        query: &JoinQuery<'_>,
+    ) -> Result<Option<Arc<dyn EqualityIndex>>, DocumentError> {
+        let index = self.join_index(collection, query);
+        index.map_err(|error| stand_in(&self.input_failure, error))
     }
 }
 
 /// Lends rows to the first stage.
 struct RowLender {
-    rows: SharedRows,
+    rows: PipelineInput,
     interrupt: Interrupt,
     lent: Option<Row>,
     input_failure: InputFailure,

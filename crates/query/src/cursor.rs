@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use query_language::projection::TopLevelFields;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use query_language::spill::SortedDocuments;
@@ -117,6 +118,8 @@ pub(crate) struct FindRows {
     /// Rows still to give.
     remaining: Option<u64>,
     shaping: RowTransform,
+    /// The fields that a sort has to keep; `None` for all.
+    needed: Option<TopLevelFields>,
     used_disk: bool,
 }
 
@@ -143,8 +146,15 @@ impl FindRows {
             skip,
             remaining: limit,
             shaping,
+            needed: None,
             used_disk: false,
         }
+    }
+
+    /// The same for a reader that looks only at the fields `needed`.
+    pub fn needing(mut self, needed: Option<TopLevelFields>) -> FindRows {
+        self.needed = needed;
+        self
     }
 
     /// What has been looked at so far.
@@ -160,7 +170,8 @@ impl FindRows {
     fn next_in_order(&mut self) -> Result<Option<Row>, QueryError> {
         if let Order::Unsorted(sort, resources) = &self.order {
             let keep = self.remaining.map(|limit| limit.saturating_add(self.skip));
-            let (rows, used_disk) = sorting::sort(&mut self.scan, sort, keep, resources)?;
+            let needed = self.needed.as_ref();
+            let (rows, used_disk) = sorting::sort(&mut self.scan, sort, keep, needed, resources)?;
             self.used_disk = used_disk;
             self.order = Order::Sorted(rows);
         }

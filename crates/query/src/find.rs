@@ -7,7 +7,7 @@ use bson::RawDocumentBuf;
 use document::Collation;
 use query_language::Context;
 use query_language::filter::Filter;
-use query_language::projection::Projection;
+use query_language::projection::{Projection, TopLevelFields};
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use state_machine::catalog::CollectionEntry;
@@ -238,7 +238,9 @@ impl PlannedFind {
                 .filter(|_| self.find.shape.show_record_id)
                 .map(|collection| (state.pin(), Arc::clone(collection))),
         };
-        FindRows::new(self.scan(state), sort, skip, limit, shaping)
+        let needed = self.find.needed.as_ref().filter(|_| sort.is_some());
+        let needed = needed.and_then(TopLevelFields::new);
+        FindRows::new(self.scan(state), sort, skip, limit, shaping).needing(needed)
     }
 }
 

@@ -30,13 +30,17 @@ mod cursor;
 mod distinct;
 mod explain;
 mod find;
+mod group_scan;
 mod interrupt;
+mod join;
 pub mod large_rows;
+mod pipeline_input;
 mod pipeline_rows;
 mod planner;
 mod read_source;
 mod request;
 mod row;
+mod sample_scan;
 mod scan;
 mod tailable;
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use document::DocumentError;
 use parking_lot::Mutex;
 use query_language::aggregation::DocumentStream;
 
@@ -11,6 +12,17 @@ use crate::row::Row;
 
 /// What ended the reading of documents, if it was not the documents.
 pub(crate) type InputFailure = Arc<Mutex<Option<QueryError>>>;
+
+/// The error for a stage; what is no error of documents is kept at the side.
+pub(crate) fn stand_in(input_failure: &InputFailure, error: QueryError) -> DocumentError {
+    match error {
+        QueryError::Command(state_machine::CommandError::Document(error)) => error,
+        other => {
+            *input_failure.lock() = Some(other);
+            DocumentError::bad_value("another collection could not be read")
+        }
+    }
+}
 
 /// The rows of a pipeline. Stages know only errors of documents; what stopped their input is kept
 /// at the side and given instead of the stand-in that went through the stages.

@@ -5,6 +5,8 @@
 
 #[path = "growth/limits.rs"]
 mod limits;
+#[path = "growth/pipelines.rs"]
+mod pipelines;
 mod support;
 
 use bson::{Bson, Document, doc};

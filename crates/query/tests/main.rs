@@ -14,6 +14,7 @@ mod long_keys;
 mod many_values;
 mod map_state;
 mod owners;
+mod pipelines;
 mod plan_cache;
 mod plan_golden;
 mod planning_anew;

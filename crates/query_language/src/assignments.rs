@@ -17,6 +17,9 @@ use crate::resources::MEMORY_BYTES_MAX;
 /// No stage passes on a larger document, so writing one can stop early.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
 
+/// Writing this many assignments at one level needs no allocation.
+const INLINE_FIELDS: usize = 32;
+
 /// Paths as a tree, with what is to be assigned at the leaves.
 #[derive(Debug, Clone)]
 pub(crate) struct Assignments<L> {
@@ -44,6 +47,11 @@ impl<L> Assignments<L> {
     pub fn spares(&self, path: &str) -> bool {
         let (name, _) = split_first(path);
         self.fields.position(name).is_none()
+    }
+
+    /// The top-level fields that are assigned to, or below.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.fields.iter().map(|(name, _)| name)
     }
 
     /// The assignments below the field `name`.
@@ -123,7 +131,14 @@ impl<L> Assignments<L> {
         evaluate: &mut dyn FnMut(&'a L) -> Evaluation<'a>,
         out: &mut DocumentWriter,
     ) -> Result<(), DocumentError> {
-        let mut done = vec![false; self.fields.len()];
+        let (mut inline, mut spilled) = ([false; INLINE_FIELDS], Vec::new());
+        let done = match inline.get_mut(..self.fields.len()) {
+            Some(done) => done,
+            None => {
+                spilled.resize(self.fields.len(), false);
+                &mut spilled[..]
+            }
+        };
         for element in elements(document) {
             match self.fields.position(element.name) {
                 None => out.copy(&element),
@@ -135,7 +150,7 @@ impl<L> Assignments<L> {
                 }
             }
         }
-        for ((name, assignment), _) in self.fields.iter().zip(done).filter(|(_, done)| !done) {
+        for ((name, assignment), _) in self.fields.iter().zip(done).filter(|(_, done)| !**done) {
             assignment.write(name, None, evaluate, out)?;
         }
         Ok(())

@@ -29,6 +29,7 @@ mod field_path;
 pub mod filter;
 pub mod interruption;
 mod intervals;
+pub mod key_table;
 mod math;
 pub mod near;
 mod pattern;

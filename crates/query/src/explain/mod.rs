@@ -2,6 +2,7 @@
 //! The caller adds what only it knows: the command, the server, and how long it took.
 
 pub(crate) mod express;
+mod shortcut;
 mod stages;
 mod trial;
 mod write;
@@ -68,7 +69,12 @@ fn explain_aggregate(
 ) -> Result<Document, QueryError> {
     let aggregate = behind_view(state, aggregate)?;
     let written = aggregate.pipeline.clone();
-    let ParsedPipeline { find, count, rest } = {
+    let ParsedPipeline {
+        find,
+        count,
+        demand,
+        rest,
+    } = {
         let aggregate = with_collections(state, aggregate, &InputFailure::default());
         ParsedPipeline::parse(aggregate)?
     };
@@ -76,7 +82,11 @@ fn explain_aggregate(
         Some(_) => ParentStage::Count,
         None => ParentStage::Nothing,
     };
-    let cursor = explain_find(state, find, above, verbosity)?;
+    let planned = find.plan_afresh(state)?;
+    let cursor = match demand.shortcut(&planned, state)? {
+        Some(shortcut) => shortcut::explain(state, planned, shortcut, verbosity)?,
+        None => explain_planned(state, planned, above, verbosity)?,
+    };
     let mut behind = rest.shown(&written);
     behind.extend(writing);
     if behind.is_empty() {
@@ -115,7 +125,15 @@ fn explain_find(
     above: ParentStage,
     verbosity: Verbosity,
 ) -> Result<Document, QueryError> {
-    let mut planned = find.plan_afresh(state)?;
+    explain_planned(state, find.plan_afresh(state)?, above, verbosity)
+}
+
+fn explain_planned(
+    state: &dyn ReadableState,
+    mut planned: PlannedFind,
+    above: ParentStage,
+    verbosity: Verbosity,
+) -> Result<Document, QueryError> {
     let counts_entries = above == ParentStage::Count && planned.plan.covers_filter;
     let express = express::stage(&planned).filter(|_| above == ParentStage::Nothing);
     if express.is_some() {

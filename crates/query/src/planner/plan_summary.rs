@@ -24,6 +24,8 @@ pub enum PlanSummary {
     ExpressIndex(Arc<IndexEntry>),
     /// All documents.
     Collection,
+    /// Documents at random.
+    Sample,
     /// Time ranges of some series, in a time series collection.
     Series,
     /// The collection's counter: no documents at all.
@@ -49,6 +51,7 @@ impl fmt::Display for PlanSummary {
             PlanSummary::ExpressId => formatter.write_str("EXPRESS_IXSCAN { _id: 1 }"),
             PlanSummary::ExpressIndex(index) => write_scan(formatter, "EXPRESS_IXSCAN", index),
             PlanSummary::Collection => formatter.write_str("COLLSCAN"),
+            PlanSummary::Sample => formatter.write_str("MULTI_ITERATOR"),
             PlanSummary::Series => formatter.write_str("CLUSTERED_IXSCAN"),
             PlanSummary::Counter => formatter.write_str("RECORD_STORE_FAST_COUNT"),
             PlanSummary::Index(index) => write_scan(formatter, "IXSCAN", index),

@@ -1,5 +1,6 @@
 //! Sorts the rows of a scan: in memory, then on disk where the request may use it.
 
+use query_language::projection::TopLevelFields;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use query_language::spill::{DocumentSorter, SortedDocuments};
@@ -8,21 +9,26 @@ use super::Scan;
 use crate::request::QueryError;
 
 /// All rows of `scan` in order, only the first `keep` of them when given; and whether the disk was
-/// used.
+/// used. With `needed`, the rows may lack all other fields.
 pub(crate) fn sort(
     scan: &mut Scan,
     sort: &SortSpec,
     keep: Option<u64>,
+    needed: Option<&TopLevelFields>,
     resources: &QueryResources,
 ) -> Result<(SortedDocuments, bool), QueryError> {
     let keep = keep.map(|rows| usize::try_from(rows).unwrap_or(usize::MAX));
     let mut sorter = DocumentSorter::new(keep, resources);
+    let mut key = Vec::new();
     for row in scan {
+        let row = row?;
+        key.clear();
+        sort.encode_key(&row, &mut key)?;
         // A copy: a stored row would keep the whole block it lies in from being freed.
-        let document = row?.into_document();
-        let mut key = Vec::new();
-        sort.encode_key(&document, &mut key)?;
-        sorter.push(key, document)?;
+        sorter.push_with(&key, || match needed {
+            Some(needed) => row.into_narrow_document(needed),
+            None => row.into_document(),
+        })?;
     }
     let used_disk = sorter.has_used_disk();
     Ok((sorter.finish()?, used_disk))

@@ -139,6 +139,11 @@ impl AccumulatedField {
         &self.percentiles
     }
 
+    /// The option `sortBy`.
+    pub fn sort(&self) -> Option<&SortSpec> {
+        self.sort.as_ref()
+    }
+
     /// The key of a document under the option `sortBy`; empty without that option.
     pub fn sort_key(&self, document: &RawDocument) -> Result<Vec<u8>, DocumentError> {
         self.sort

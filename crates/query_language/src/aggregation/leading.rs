@@ -6,9 +6,11 @@ use std::sync::Arc;
 use bson::RawDocumentBuf;
 use document::DocumentError;
 
+use super::group_ends::GroupEnds;
 use super::pipeline::Pipeline;
 use super::pushdown::{self, conjunction};
 use super::stage::{CountShape, Stage};
+use crate::context::RandomSequence;
 use crate::filter::Filter;
 use crate::sort::SortSpec;
 
@@ -32,6 +34,26 @@ pub struct LeadingFind {
     /// The top-level fields that the rest of the pipeline looks at: documents with nothing else do
     /// as well. `None` if that may be anything.
     pub needed: Option<BTreeSet<String>>,
+    /// Set if the rest begins with a `$group` that needs only the ends of each group.
+    pub group_ends: Option<GroupEnds>,
+    /// Set if the rest begins with `$sample`.
+    pub sample: Option<LeadingSample>,
+}
+
+/// A `$sample` stage. Its result stays fair if its input is itself a fair sample of at least
+/// `size` documents.
+#[derive(Debug, Clone)]
+pub struct LeadingSample {
+    /// The number of documents that it returns.
+    pub size: usize,
+    pub(super) draws: Arc<RandomSequence>,
+}
+
+impl LeadingSample {
+    /// A random number below `bound`, from the pipeline's sequence.
+    pub fn draw_below(&self, bound: u64) -> u64 {
+        ((u128::from(self.draws.next()) * u128::from(bound)) >> u64::BITS) as u64
+    }
 }
 
 impl Pipeline {
@@ -39,6 +61,17 @@ impl Pipeline {
     /// stages that they do not depend on; the rest is to be run on what it finds.
     pub fn split_leading(&self) -> Result<(LeadingFind, Pipeline), DocumentError> {
         split(self)
+    }
+
+    /// All stages, in the order in which they run after [`Pipeline::split_leading`].
+    pub(super) fn reordered(self) -> Result<Pipeline, DocumentError> {
+        let placed = pushdown::reorder(&self.stages, &self.context)?;
+        let (stages, written) = placed.into_iter().unzip();
+        Ok(Pipeline {
+            stages,
+            written,
+            context: self.context,
+        })
     }
 }
 
@@ -89,9 +122,15 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
         sort = Some(order);
         *stage = Arc::new(Stage::Other(rest));
     }
-    let needed = match placed.get(taken).map(|(stage, _)| stage.as_ref()) {
-        Some(Stage::Other(next)) => next.needed_fields(),
-        _ => None,
+    let (group_ends, sample) = match placed.get(taken).map(|(stage, _)| stage.as_ref()) {
+        Some(Stage::Other(next)) if count.is_none() => (next.group_ends(), next.sample()),
+        _ => (None, None),
+    };
+    let (stages, written) = placed.into_iter().skip(taken).unzip();
+    let rest = Pipeline {
+        stages,
+        written,
+        context: pipeline.context.clone(),
     };
     let leading = LeadingFind {
         filter: Filter::parse_in(&filter_document, &pipeline.context)?,
@@ -99,14 +138,11 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
         sort,
         skip,
         limit,
+        // The stages after a count read its result, not the documents.
+        needed: rest.needs().filter(|_| count.is_none()),
         count,
-        needed,
-    };
-    let (stages, written) = placed.into_iter().skip(taken).unzip();
-    let rest = Pipeline {
-        stages,
-        written,
-        context: pipeline.context.clone(),
+        group_ends,
+        sample,
     };
     Ok((leading, rest))
 }

@@ -8,7 +8,9 @@
 
 mod accumulated_field;
 mod borrowed;
+mod dependencies;
 mod foreign_reads;
+mod group_ends;
 mod leading;
 mod nested_field;
 mod pipeline;
@@ -20,10 +22,11 @@ mod stages;
 mod tests;
 mod unwinding;
 
-pub use crate::context::{Collections, DocumentStream};
+pub use crate::context::{Collections, DocumentStream, EqualityIndex, JoinQuery};
 pub use borrowed::{BorrowedDocuments, LendDocuments};
 pub use foreign_reads::{foreign_reads, reads_only_input};
-pub use leading::LeadingFind;
+pub use group_ends::{GroupEnd, GroupEnds};
+pub use leading::{LeadingFind, LeadingSample};
 pub use pipeline::{Pipeline, STAGES_MAX};
 pub use stage::CountShape;
 pub use stages::placement::needs_database;

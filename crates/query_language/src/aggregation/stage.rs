@@ -1,6 +1,5 @@
 //! What every stage of a pipeline is, and what most of them are made with.
 
-use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -9,6 +8,9 @@ use bson::{Bson, RawDocumentBuf};
 use document::DocumentError;
 
 use super::borrowed::BorrowedDocuments;
+use super::dependencies::Needs;
+use super::group_ends::GroupEnds;
+use super::leading::LeadingSample;
 use super::unwinding::Unwinding;
 use crate::context::{Context, DocumentStream, NearSource};
 use crate::filter::Filter;
@@ -108,9 +110,19 @@ pub(super) trait RunStage: Debug + Send + Sync {
         None
     }
 
-    /// The top-level fields of its input that its output depends on; `None` if that may be
-    /// anything.
-    fn needed_fields(&self) -> Option<BTreeSet<String>> {
+    /// The fields of its input that it depends on, if only the fields `later` of its output are
+    /// used.
+    fn needs(&self, _later: Needs) -> Needs {
+        None
+    }
+
+    /// Set for a `$group` that needs only the first or last document of each group.
+    fn group_ends(&self) -> Option<GroupEnds> {
+        None
+    }
+
+    /// Set for `$sample`.
+    fn sample(&self) -> Option<LeadingSample> {
         None
     }
 

@@ -1,10 +1,11 @@
 //! The documents that `$unwind` produces, from an array or directly from the matches of a join.
 
-use std::iter::{empty, once};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bson::RawDocumentBuf;
-use bson::raw::{RawBson, RawBsonRef, RawDocument};
+use bson::raw::{RawBsonRef, RawDocument};
+use bson::spec::ElementType;
 use document::path::Path;
 use document::{DocumentError, raw};
 
@@ -22,18 +23,16 @@ pub(super) struct Unwinding {
 }
 
 impl Unwinding {
-    /// One document for each member of the array in `document`, built as they are pulled.
-    pub fn of_array(self: &Arc<Self>, document: RawDocumentBuf) -> DocumentStream {
-        match self.path.get(&document) {
-            Some(RawBsonRef::Array(array)) => {
-                let members: Vec<RawBson> = raw::members(array).map(raw::owned).collect();
-                self.of_members(&document, members.into_iter().map(Ok))
-            }
-            None | Some(RawBsonRef::Null | RawBsonRef::Undefined) if !self.preserve_empty => {
-                Box::new(empty())
-            }
-            _ => Box::new(once(Ok(self.with_index(document, None)))),
-        }
+    /// One document for each member of the array in each input document, built as they are pulled.
+    pub fn of_arrays(self: &Arc<Self>, input: DocumentStream) -> DocumentStream {
+        Box::new(Members {
+            unwinding: Arc::clone(self),
+            input,
+            document: RawDocumentBuf::new(),
+            slot: Slot::default(),
+            remaining: Vec::new(),
+            index: 0,
+        })
     }
 
     /// The same as if the array consisted of `matches`, which are never in memory together.
@@ -42,27 +41,26 @@ impl Unwinding {
         document: &RawDocument,
         matches: DocumentStream,
     ) -> DocumentStream {
-        self.of_members(document, matches.map(|row| row.map(RawBson::Document)))
-    }
-
-    fn of_members(
-        self: &Arc<Self>,
-        document: &RawDocument,
-        members: impl Iterator<Item = Result<RawBson, DocumentError>> + Send + 'static,
-    ) -> DocumentStream {
-        let mut members = members.peekable();
-        if members.peek().is_none() {
+        let mut matches = matches.peekable();
+        if matches.peek().is_none() {
             let preserved = self
                 .preserve_empty
-                .then(|| Ok(self.with_index(with_field(document, &self.path, None), None)));
+                .then(|| Ok(self.without_array(document)));
             return Box::new(preserved.into_iter());
         }
         let unwinding = Arc::clone(self);
         let outer = with_field(document, &self.path, Some(RawBsonRef::Null));
-        Box::new(members.zip(0i64..).map(move |(member, index)| {
-            let row = with_field(&outer, &unwinding.path, Some(member?.as_raw_bson_ref()));
+        let mut slot = Slot::default();
+        slot.locate(&outer, &self.path)
+            .expect("it was just written");
+        Box::new(matches.zip(0i64..).map(move |(member, index)| {
+            let row = slot.filled(&outer, ElementType::EmbeddedDocument, member?.as_bytes());
             Ok(unwinding.with_index(row, Some(index)))
         }))
+    }
+
+    fn without_array(&self, document: &RawDocument) -> RawDocumentBuf {
+        self.with_index(with_field(document, &self.path, None), None)
     }
 
     fn with_index(&self, document: RawDocumentBuf, index: Option<i64>) -> RawDocumentBuf {
@@ -72,4 +70,111 @@ impl Unwinding {
         let index = index.map_or(RawBsonRef::Null, RawBsonRef::Int64);
         with_field(&document, path, Some(index))
     }
+}
+
+/// The output of an `$unwind` stage.
+struct Members {
+    unwinding: Arc<Unwinding>,
+    input: DocumentStream,
+    /// The document that is being unwound.
+    document: RawDocumentBuf,
+    /// The position of its array.
+    slot: Slot,
+    /// The types and positions of the members that are still to come, last first.
+    remaining: Vec<(ElementType, Range<usize>)>,
+    index: i64,
+}
+
+impl Members {
+    /// Begins to unwind `document`. Returns its only row if it has no members and is kept.
+    fn begin(&mut self, document: RawDocumentBuf) -> Option<RawDocumentBuf> {
+        let unwinding = &*self.unwinding;
+        let array = match self.slot.locate(&document, &unwinding.path) {
+            Some(RawBsonRef::Array(array)) => array,
+            None | Some(RawBsonRef::Null | RawBsonRef::Undefined) if !unwinding.preserve_empty => {
+                return None;
+            }
+            _ => return Some(unwinding.with_index(document, None)),
+        };
+        let members = raw::elements(raw::array_as_document(array));
+        let members = members.map(|it| (it.kind(), range_in(&document, it.value_bytes())));
+        self.remaining.extend(members);
+        if self.remaining.is_empty() {
+            return unwinding
+                .preserve_empty
+                .then(|| unwinding.without_array(&document));
+        }
+        self.remaining.reverse();
+        self.document = document;
+        self.index = 0;
+        None
+    }
+}
+
+impl Iterator for Members {
+    type Item = Result<RawDocumentBuf, DocumentError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            if let Some((kind, member)) = self.remaining.pop() {
+                let member = &self.document.as_bytes()[member];
+                let row = self.slot.filled(&self.document, kind, member);
+                self.index += 1;
+                return Some(Ok(self.unwinding.with_index(row, Some(self.index - 1))));
+            }
+            let row = self.input.next()?.map(|document| self.begin(document));
+            if let Some(row) = row.transpose() {
+                return Some(row);
+            }
+        }
+    }
+}
+
+/// The position of a value in a document, so that it can be replaced without parsing again.
+#[derive(Default)]
+struct Slot {
+    /// The offsets of the documents that enclose the value, and their lengths without it.
+    enclosing: Vec<(usize, usize)>,
+    type_offset: usize,
+    value: Range<usize>,
+}
+
+impl Slot {
+    /// Finds the value that [`Path::get`] finds.
+    fn locate<'d>(&mut self, document: &'d RawDocument, path: &Path) -> Option<RawBsonRef<'d>> {
+        self.enclosing.clear();
+        let mut value = RawBsonRef::Document(document);
+        for name in path.components() {
+            let parent = value.as_document()?;
+            let element = raw::elements(parent).find(|element| element.name == name)?;
+            let range = range_in(document, parent.as_bytes());
+            self.enclosing.push((range.start, range.len()));
+            self.type_offset = range_in(document, element.bytes).start;
+            self.value = range_in(document, element.value_bytes());
+            value = element.value();
+        }
+        for (_, length) in &mut self.enclosing {
+            *length -= self.value.len();
+        }
+        Some(value)
+    }
+
+    /// A copy of the located document with another value.
+    fn filled(&self, document: &RawDocument, kind: ElementType, value: &[u8]) -> RawDocumentBuf {
+        let bytes = document.as_bytes();
+        let mut row = [&bytes[..self.value.start], value, &bytes[self.value.end..]].concat();
+        row[self.type_offset] = kind as u8;
+        for &(offset, length) in &self.enclosing {
+            let length = i32::try_from(length + value.len());
+            let length = length.expect("documents between stages are far below 2 GiB");
+            row[offset..offset + size_of::<i32>()].copy_from_slice(&length.to_le_bytes());
+        }
+        RawDocumentBuf::from_bytes(row).expect("the length was just written")
+    }
+}
+
+/// The position of `part`, which borrows from `document`.
+fn range_in(document: &RawDocument, part: &[u8]) -> Range<usize> {
+    let start = part.as_ptr().addr() - document.as_bytes().as_ptr().addr();
+    start..start + part.len()
 }

@@ -71,6 +71,11 @@ impl RandomSequence {
         splitmix::number_at(self.seed, self.drawn.fetch_add(1, Ordering::Relaxed))
     }
 
+    /// How many numbers have been drawn.
+    pub fn drawn(&self) -> u64 {
+        self.drawn.load(Ordering::Relaxed)
+    }
+
     /// The next number in [0, 1).
     pub fn next_fraction(&self) -> f64 {
         (self.next() >> 11) as f64 / (1u64 << 53) as f64

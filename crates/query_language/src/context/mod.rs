@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bson::raw::{RawArray, RawBson, RawBsonRef, RawDocument};
 use bson::{DateTime, RawDocumentBuf, Timestamp};
+use document::path::Path;
 use document::text::TextRules;
 use document::value_order::ValueOrder;
 use document::{Collation, DocumentError, Edition, raw};
@@ -61,6 +62,38 @@ pub trait Collections: std::fmt::Debug + Send + Sync {
         pipeline: &RawArray,
         context: &Context,
     ) -> Result<DocumentStream, DocumentError>;
+
+    /// A faster way to run many queries like `query` on `collection`, if there is one.
+    fn equality_index(
+        &self,
+        _collection: &str,
+        _query: &JoinQuery<'_>,
+    ) -> Result<Option<Arc<dyn EqualityIndex>>, DocumentError> {
+        Ok(None)
+    }
+}
+
+/// The query that a join would run for one of its input documents.
+#[derive(Debug)]
+pub struct JoinQuery<'a> {
+    /// The field that is compared with values of the input document.
+    pub field: &'a Path,
+    /// The whole query.
+    pub pipeline: &'a RawArray,
+    /// Whether that comparison is all that `pipeline` does.
+    pub is_plain: bool,
+    /// The context of `pipeline`.
+    pub context: &'a Context,
+}
+
+/// Finds the documents of one collection by the value of one field.
+pub trait EqualityIndex: std::fmt::Debug + Send + Sync {
+    /// The documents whose field equals one of `values` as in a filter, in the order in which the
+    /// query would read them; `None` if the query has to be run for these values.
+    fn matches(
+        self: Arc<Self>,
+        values: &[RawBsonRef<'_>],
+    ) -> Result<Option<DocumentStream>, DocumentError>;
 }
 
 impl Context {

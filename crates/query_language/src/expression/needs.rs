@@ -29,8 +29,8 @@ impl Expression {
     pub(crate) fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
         match &self.node {
             Node::Constant(_) | Node::Folded(_) | Node::Missing | Node::NotGiven => true,
-            // What binds a variable is prepared, and says so itself if it can be looked into.
-            Node::Variable { .. } => false,
+            // The operator that binds the variable reports what its value depends on.
+            Node::Variable { .. } => true,
             Node::Prepared(prepared) => prepared.add_needs(fields),
             Node::Path(names) | Node::RootPath(names) => match names.first() {
                 Some(name) => {

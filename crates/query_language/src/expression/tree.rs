@@ -18,6 +18,8 @@ use crate::math::Math;
 
 /// What an operator looks at of its operands in one step, in [`interruption`]'s sense.
 const BYTES_PER_STEP: usize = 64;
+/// The values of this many operands need no allocation.
+const INLINE_OPERANDS: usize = 2;
 /// Operators that read only a part of their first operand, and charge the [`work`] meter for it.
 const SHALLOW_OPERATORS: [&str; 7] = [
     "$arrayElemAt",
@@ -125,6 +127,14 @@ impl Expression {
         }
     }
 
+    /// The fields where the expression makes a document.
+    pub(crate) fn as_object(&self) -> Option<&[(String, Expression)]> {
+        match &self.node {
+            Node::Object(fields) => Some(fields),
+            _ => None,
+        }
+    }
+
     /// The operator and its operands.
     pub(crate) fn as_operator(&self) -> Option<(&'static str, &[Expression])> {
         match &self.node {
@@ -208,8 +218,15 @@ impl Expression {
                 Evaluate::Values(function)
                 | Evaluate::UntilNull(function)
                 | Evaluate::Deferring(_, function) => {
-                    let mut values = Vec::with_capacity(operands.len());
-                    let mut bytes = 0;
+                    let (mut inline, mut spilled) = ([const { None }; INLINE_OPERANDS], Vec::new());
+                    let values = match inline.get_mut(..operands.len()) {
+                        Some(values) => values,
+                        None => {
+                            spilled.resize(operands.len(), None);
+                            &mut spilled[..]
+                        }
+                    };
+                    let (mut count, mut bytes) = (0, 0);
                     for (position, operand) in operands.iter().enumerate() {
                         let is_shallow = work::is_metered()
                             && match (*name, position, operands.len()) {
@@ -230,14 +247,16 @@ impl Expression {
                             .map_or(0, |value| budget::bytes_of(value.as_ref()));
                         budget::check_bytes(bytes)?;
                         let is_null = is_nullish(&value) && !operand.is_absent();
-                        values.push(value);
-                        if evaluate.stops(values.len(), is_null, *edition) {
+                        values[position] = value;
+                        count = position + 1;
+                        if evaluate.stops(count, is_null, *edition) {
                             break;
                         }
                     }
                     interruption::count(1 + bytes / BYTES_PER_STEP)?;
+                    let values = &values[..count];
                     let operands =
-                        Operands::new(name, &values, operands, comparer, *edition, environment);
+                        Operands::new(name, values, operands, comparer, *edition, environment);
                     Ok(function(&operands)?.map(|value| Value::Owned(math.canonical(value))))
                 }
                 Evaluate::Lazily(function) => function(operands, environment),

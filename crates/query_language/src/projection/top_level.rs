@@ -6,6 +6,8 @@ use bson::RawDocumentBuf;
 use bson::raw::RawDocument;
 use document::raw;
 
+use super::{Mode, Node, Projection};
+
 /// Names beyond this cost more to look for than the copy of the whole document.
 const NAMES_MAX: usize = 16;
 /// Those found are marked in one word.
@@ -30,6 +32,22 @@ impl TopLevelFields {
     /// read. A damaged document is copied as it is.
     pub fn of(&self, document: &RawDocument) -> RawDocumentBuf {
         raw::first_fields(document, &self.names).unwrap_or_else(|| document.to_owned())
+    }
+}
+
+impl Projection {
+    /// The top-level fields that its inclusions and exclusions read, if only the fields `later` of
+    /// the result are used. `None` stands for all fields.
+    pub(crate) fn needs(&self, later: Option<BTreeSet<String>>) -> Option<BTreeSet<String>> {
+        if self.mode == Mode::Exclusion {
+            return later;
+        }
+        let read = self.root.iter().filter(|(name, node)| match node {
+            Node::Include => later.as_ref().is_none_or(|later| later.contains(*name)),
+            Node::Exclude => false,
+            Node::Below(_) | Node::Operator(_) => true,
+        });
+        Some(read.map(|(name, _)| name.to_owned()).collect())
     }
 }
 

@@ -54,6 +54,13 @@ impl QueryResources {
         self.share_of(self.bytes_max())
     }
 
+    /// A share for memory that only saves time, such as a cache. It leaves room in the pool for
+    /// the stages that cannot do without.
+    pub fn optional_share(&self, bytes_max: usize) -> MemoryShare {
+        let share = self.share_of(bytes_max.min(self.bytes_max()));
+        share.with_need(Need::MaySpill)
+    }
+
     /// A share with a limit of its own.
     pub(crate) fn share_of(&self, bytes_max: usize) -> MemoryShare {
         MemoryShare::new(self.memory.clone(), bytes_max)

@@ -79,6 +79,16 @@ impl<T> Sorter<T> {
         }
     }
 
+    /// False if [`Sorter::push`] would discard an item with this key at once.
+    pub fn admits(&self, key: &[u8]) -> bool {
+        match &self.kept {
+            ItemStore::First(items, count) if items.len() == *count => {
+                items.peek().is_some_and(|last| key < last.key.as_slice())
+            }
+            _ => true,
+        }
+    }
+
     /// Adds an item that takes `item_bytes`; refuses to go over the memory limit.
     pub fn push(&mut self, key: Vec<u8>, item: T, item_bytes: usize) -> Result<(), DocumentError> {
         let keyed = SortItem {

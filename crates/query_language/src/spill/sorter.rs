@@ -73,6 +73,18 @@ impl DocumentSorter {
         }
     }
 
+    /// Like [`DocumentSorter::push`], but makes the document only if it may be in the result.
+    pub fn push_with(
+        &mut self,
+        key: &[u8],
+        document: impl FnOnce() -> RawDocumentBuf,
+    ) -> Result<(), DocumentError> {
+        if !self.memory.admits(key) {
+            return Ok(());
+        }
+        self.push(key.to_vec(), document())
+    }
+
     /// Adds a document.
     pub fn push(&mut self, key: Vec<u8>, document: RawDocumentBuf) -> Result<(), DocumentError> {
         if self.end.as_ref().is_some_and(|end| key >= *end) {

@@ -8,6 +8,7 @@
 //! stage that fails over a document which the condition leaves out does not get to see it any more,
 //! as in MongoDB.
 
+mod slices;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
+use document::path::split_first;
 use document::raw::{self, DocumentWriter, elements};
 
 use super::stage::Stage;
@@ -45,7 +47,7 @@ enum Dependence {
     Anything,
 }
 
-/// The stages with every condition as far forward as it goes.
+/// The stages with every condition, and then every [slice](slices), as far forward as it goes.
 pub(super) fn reorder(
     stages: &[Arc<Stage>],
     context: &Context,
@@ -67,7 +69,23 @@ pub(super) fn reorder(
             _ => placed.push(stays),
         }
     }
+    slices::move_forward(&mut placed);
     Ok(placed)
+}
+
+/// Adds the top-level fields that a filter reads. False if it may read any.
+pub(super) fn add_needs(
+    filter: &RawDocument,
+    context: &Context,
+    fields: &mut BTreeSet<String>,
+) -> bool {
+    match looks_at(filter, context) {
+        Dependence::Paths(paths) | Dependence::Fields(paths) => {
+            fields.extend(paths.iter().map(|path| split_first(path).0.to_owned()));
+            true
+        }
+        Dependence::Anything => filter.is_empty(),
+    }
 }
 
 /// Whether there is anything but filters and orders, which a find takes over as they are.

@@ -170,6 +170,25 @@ fn conditions_stay_behind_what_decides_them() {
     }
 }
 
+#[test]
+fn only_the_fields_that_some_stage_reads_are_needed() {
+    let stages = [
+        doc! { "$set": { "b": { "$map": { "input": "$a.x", "in": "$$this" } } } },
+        doc! { "$unwind": "$b" },
+        doc! { "$match": { "b.y": 1 } },
+        doc! { "$sort": { "c": 1 } },
+        doc! { "$project": { "d": 1, "unused": 1 } },
+        doc! { "$sortByCount": "$d" },
+    ];
+    let (leading, _) = parse(&stages).split_leading().expect("valid");
+    assert_eq!(
+        Vec::from_iter(leading.needed.expect("known")),
+        ["a", "b", "c", "d"]
+    );
+    let (leading, _) = parse(&stages[..4]).split_leading().expect("valid");
+    assert_eq!(leading.needed, None);
+}
+
 fn any_value() -> impl Strategy<Value = Bson> {
     let leaf = prop_oneof![
         Just(Bson::Null),
@@ -243,7 +262,26 @@ fn any_stage() -> impl Strategy<Value = Document> {
         1 => (field(), field()).prop_map(|(to, from)| doc! { "$replaceWith": { to: format!("${from}") } }),
         1 => Just(doc! { "$sort": { "a": 1, "_id": -1 } }),
         1 => Just(doc! { "$limit": 3 }),
+        1 => Just(doc! { "$skip": 1 }),
+        2 => final_stage(),
     ]
+}
+
+/// Stages that read only some fields.
+fn final_stage() -> impl Strategy<Value = Document> {
+    (any_path(), any_path()).prop_flat_map(|(path, other)| {
+        let (value, other) = (format!("${path}"), format!("${other}"));
+        let each = doc! { "$map": { "input": [&value], "in": ["$$this.a", &other] } };
+        prop::sample::select(vec![
+            doc! { "$group": { "_id": &value, "a": { "$push": &other } } },
+            doc! { "$project": { "a": each, "c": 1 } },
+            doc! { "$project": { &path: &other } },
+            doc! { "$sortByCount": &value },
+            doc! { "$bucketAuto": { "groupBy": &value, "buckets": 2, "output": { "a": { "$push": &other } } } },
+            doc! { "$facet": { "a": [{ "$count": "n" }], "b": [{ "$project": { &path: 1 } }, { "$skip": 1 }] } },
+            doc! { "$setWindowFields": { "sortBy": { "c": 1 }, "output": { &path: { "$push": &other } } } },
+        ])
+    })
 }
 
 type Output = Result<Vec<RawDocumentBuf>, DocumentError>;
@@ -264,7 +302,15 @@ fn run_split(pipeline: &Pipeline, documents: &[RawDocumentBuf]) -> Output {
     }
     let limit = leading.limit.map_or(usize::MAX, |limit| limit as usize);
     let found = found.into_iter().skip(leading.skip as usize).take(limit);
-    run(&rest, found.collect())
+    let needed = leading
+        .needed
+        .as_ref()
+        .and_then(crate::projection::TopLevelFields::new);
+    let narrow = |document: RawDocumentBuf| match &needed {
+        Some(needed) => needed.of(&document),
+        None => document,
+    };
+    run(&rest, found.map(narrow).collect())
 }
 
 proptest! {

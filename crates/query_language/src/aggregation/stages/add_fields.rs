@@ -6,6 +6,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display, work};
 
+use crate::aggregation::dependencies::{Needs, with_paths};
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
 use crate::context::{Context, DocumentStream};
@@ -119,6 +120,14 @@ impl RunStage for AddFields {
             )?;
             Ok(out.finish())
         })
+    }
+
+    fn needs(&self, later: Needs) -> Needs {
+        // A field that is assigned to keeps its position, and may be an array to descend into.
+        let mut fields = with_paths(later, self.fields.names())?;
+        let values = self.fields.leaves();
+        let is_known = values.iter().all(|value| value.add_needs(&mut fields));
+        is_known.then_some(fields)
     }
 
     fn origin(&self, path: &str) -> Option<String> {

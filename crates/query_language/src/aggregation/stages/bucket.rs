@@ -7,6 +7,8 @@ use document::{DocumentError, display, order};
 
 use super::group;
 use super::options::Options;
+use crate::aggregation::borrowed::BorrowedDocuments;
+use crate::aggregation::dependencies::Needs;
 use crate::aggregation::stage::{RunStage, Sink, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::expression::Expression;
@@ -185,6 +187,14 @@ pub(super) fn append_output(out: &mut DocumentWriter, output: Option<&RawDocumen
 impl RunStage for Bucket {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         self.group.run(input)
+    }
+
+    fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
+        self.group.run_borrowed(input)
+    }
+
+    fn needs(&self, _: Needs) -> Needs {
+        self.group.needs(None)
     }
 
     fn sink(&self) -> Option<Box<dyn Sink>> {

@@ -1,6 +1,7 @@
 //! `$bucketAuto`: buckets of about the same number of documents; equal values share a bucket. The
 //! documents are sorted first, on disk where they do not fit in memory.
 
+use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ use super::granularity::Granularity;
 use super::options::Options;
 use crate::accumulators::Accumulator;
 use crate::aggregation::accumulated_field::AccumulatedField;
+use crate::aggregation::dependencies::Needs;
 use crate::aggregation::stage::{RunStage, Stage, blocking};
 use crate::context::{Context, DocumentStream};
 use crate::expression::{Expression, Scope, Value};
@@ -83,6 +85,14 @@ impl RunStage for BucketAuto {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         let inner = Arc::clone(&self.inner);
         blocking(input, move |input| Buckets::new(inner, input))
+    }
+
+    fn needs(&self, _: Needs) -> Needs {
+        let mut fields = BTreeSet::new();
+        let mut accumulators = self.inner.fields.iter();
+        let is_known = self.inner.group_by.add_needs(&mut fields)
+            && accumulators.all(|(_, accumulator)| accumulator.add_needs(&mut fields));
+        is_known.then_some(fields)
     }
 }
 

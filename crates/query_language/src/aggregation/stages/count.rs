@@ -1,10 +1,13 @@
 //! `$count`: one document with the number of documents; none when there are none.
 
+use std::collections::BTreeSet;
+
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
 use document::raw::DocumentWriter;
 
+use crate::aggregation::dependencies::Needs;
 use crate::aggregation::stage::{CountShape, RunStage, Sink, Stage, blocking};
 use crate::context::{Context, DocumentStream};
 
@@ -49,6 +52,10 @@ impl RunStage for Count {
             input.try_for_each(|document| counter.push(&document?))?;
             counter.finish()
         })
+    }
+
+    fn needs(&self, _: Needs) -> Needs {
+        Some(BTreeSet::new())
     }
 
     fn sink(&self) -> Option<Box<dyn Sink>> {

@@ -1,12 +1,16 @@
 //! `$facet`: several pipelines over the same input, each result an array of the one output
 //! document. The input is read once and pushed through all pipelines, so it is not kept.
 
+use std::collections::BTreeSet;
+
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawArrayBuf, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
 use super::placement;
+use crate::aggregation::borrowed::BorrowedDocuments;
+use crate::aggregation::dependencies::Needs;
 use crate::aggregation::pipeline::Pipeline;
 use crate::aggregation::pushed::PushedPipeline;
 use crate::aggregation::stage::{RunStage, Stage, blocking, text_not_first};
@@ -47,7 +51,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         if pipeline.begins_with_text() {
             return Err(text_not_first());
         }
-        facets.push((facet.name.to_owned(), pipeline));
+        facets.push((facet.name.to_owned(), pipeline.reordered()?));
     }
     let resources = context.resources().clone();
     Ok(Stage::Other(Box::new(Facet { facets, resources })))
@@ -65,6 +69,10 @@ fn refused(argument: RawBsonRef<'_>) -> Result<Stage, DocumentError> {
 
 impl RunStage for Facet {
     fn run(&self, input: DocumentStream) -> DocumentStream {
+        self.run_borrowed(input.into())
+    }
+
+    fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         let facets = self.facets.clone();
         let resources = self.resources.clone();
         blocking(input, move |input| {
@@ -72,11 +80,19 @@ impl RunStage for Facet {
             Ok(Some(Ok(row)))
         })
     }
+
+    fn needs(&self, _: Needs) -> Needs {
+        let mut fields = BTreeSet::new();
+        for (_, pipeline) in &self.facets {
+            fields.extend(pipeline.needs()?);
+        }
+        Some(fields)
+    }
 }
 
 fn collect(
     facets: &[(String, Pipeline)],
-    mut input: DocumentStream,
+    mut input: BorrowedDocuments,
     share: MemoryShare,
 ) -> Result<RawDocumentBuf, DocumentError> {
     let mut pipelines: Vec<_> = facets.iter().map(|it| it.1.pushed()).collect();
@@ -86,10 +102,10 @@ fn collect(
         share,
     };
     while !pipelines.iter().all(PushedPipeline::is_satisfied)
-        && let Some(document) = input.next().transpose()?
+        && let Some(document) = input.lend().transpose()?
     {
         for (facet, pipeline) in pipelines.iter_mut().enumerate() {
-            pipeline.push(&document, &mut |row| output.append(facet, row))?;
+            pipeline.push(document, &mut |row| output.append(facet, row))?;
         }
     }
     // Frees the memory of the earlier stages.

@@ -1,14 +1,17 @@
 //! `$lookup` and `$unionWith`: documents of other collections.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use bson::{RawArrayBuf, RawDocumentBuf};
-use document::path::Path;
+use document::path::{Path, split_first};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
 use super::join::{self, Matcher};
+use super::join_cache::{self, Cached, JoinCache};
+use super::join_index::{Correlation, JoinIndex};
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
 use crate::aggregation::nested_field::join_values;
@@ -44,7 +47,22 @@ struct Lookup {
     fields: Option<(Path, String)>,
     variables: Vec<(String, Expression)>,
     pipeline: RawArrayBuf,
+    /// The join condition in `pipeline`, if `fields` has none.
+    correlation: Option<Correlation>,
+    /// On the foreign field of either.
+    index: Option<JoinIndex>,
+    cache: JoinCache,
 }
+
+/// The values of an input document that its matches depend on.
+struct Arguments<'d> {
+    /// The values of the local field; null if it has none.
+    local: Vec<RawBsonRef<'d>>,
+    variables: Vec<Option<Value<'d>>>,
+}
+
+/// Matches that stream into `$unwind` are collected for the cache only up to this size.
+const RECORDED_BYTES_MAX: usize = 1 << 20;
 
 pub(super) fn parse_lookup(
     argument: RawBsonRef<'_>,
@@ -117,7 +135,17 @@ pub(super) fn parse_lookup(
         .iter()
         .map(|(name, _)| (name.clone(), RawBson::Null));
     Pipeline::parse(&pipeline, &context.clone().with_variables(names.collect()))?;
+    let names: Vec<&str> = variables.iter().map(|(name, _)| name.as_str()).collect();
+    let correlation = Correlation::find(&pipeline, &names).filter(|_| fields.is_none());
+    let index = match (&fields, &correlation) {
+        (Some((_, foreign)), _) => Some(JoinIndex::new(foreign, pipeline.is_empty())),
+        (None, Some(correlation)) => Some(JoinIndex::new(&correlation.field, false)),
+        (None, None) => None,
+    };
     let lookup = Lookup {
+        correlation,
+        index,
+        cache: JoinCache::new(context.resources()),
         from: ForeignCollection::declare(context, "$lookup", from)?,
         context: context.clone(),
         fields,
@@ -129,34 +157,176 @@ pub(super) fn parse_lookup(
 
 impl Matcher for Lookup {
     fn stream(self: Arc<Self>, document: &RawDocument) -> Result<DocumentStream, DocumentError> {
+        let arguments = self.arguments(document)?;
+        let key = arguments.key();
+        match self.cache.get(key.as_bytes()) {
+            Cached::Hit(matches) => Ok(join_cache::replay(matches)),
+            Cached::Disabled => self.search(arguments),
+            Cached::Miss => {
+                let drawn = self.drawn();
+                let matches = self.search(arguments)?;
+                Ok(self.recording(matches, key, drawn))
+            }
+        }
+    }
+
+    fn array(self: Arc<Self>, document: &RawDocument) -> Result<Arc<RawArrayBuf>, DocumentError> {
+        let arguments = self.arguments(document)?;
+        let key = arguments.key();
+        if let Cached::Hit(matches) = self.cache.get(key.as_bytes()) {
+            return Ok(matches);
+        }
+        let drawn = self.drawn();
+        let matches = self.collect(self.search(arguments)?)?;
+        if self.drawn() == drawn {
+            self.cache.offer(key.as_bytes(), &matches);
+        }
+        Ok(Arc::new(matches))
+    }
+
+    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+        if let Some((local, _)) = &self.fields {
+            fields.insert(split_first(local.as_str()).0.to_owned());
+        }
+        let mut variables = self.variables.iter();
+        variables.all(|(_, value)| value.add_needs(fields))
+    }
+}
+
+impl Arguments<'_> {
+    /// The same bytes for arguments that are identical, not merely equal.
+    fn key(&self) -> RawDocumentBuf {
+        let mut key = DocumentWriter::with_capacity(64);
+        for value in &self.local {
+            key.append("", *value);
+        }
+        for value in &self.variables {
+            match value {
+                Some(value) => key.append("v", value.as_ref()),
+                None => key.append("m", RawBsonRef::Null),
+            }
+        }
+        key.finish()
+    }
+}
+
+impl Lookup {
+    fn arguments<'d>(&'d self, document: &'d RawDocument) -> Result<Arguments<'d>, DocumentError> {
+        let mut local = Vec::new();
+        if let Some((path, _)) = &self.fields {
+            local = join_values(document, path);
+            if local.is_empty() {
+                local.push(RawBsonRef::Null);
+            }
+        }
+        let variables = self.variables.iter().map(|(_, it)| it.evaluate(document));
+        let variables = variables.collect::<Result<_, _>>()?;
+        Ok(Arguments { local, variables })
+    }
+
+    fn search(&self, arguments: Arguments<'_>) -> Result<DocumentStream, DocumentError> {
+        let Arguments { local, variables } = arguments;
+        if variables.is_empty() {
+            return self.search_in(&local, &self.context);
+        }
+        let names = self.variables.iter().map(|(name, _)| name.clone());
+        let values = variables.into_iter().map(|it| it.map(Value::into_owned));
+        let bound = names.zip(values).collect();
+        self.search_in(&local, &self.context.clone().with_optional_variables(bound))
+    }
+
+    fn search_in(
+        &self,
+        local: &[RawBsonRef<'_>],
+        context: &Context,
+    ) -> Result<DocumentStream, DocumentError> {
+        match self.candidates(local, context)? {
+            None => self.from.aggregate(&self.stages(local), context),
+            Some(matches) if self.pipeline.is_empty() => Ok(matches),
+            Some(candidates) => {
+                let pipeline = Pipeline::parse(&self.pipeline, context)?;
+                Ok(pipeline.reordered()?.run(candidates))
+            }
+        }
+    }
+
+    /// The input for the sub-pipeline, if an index can provide it.
+    fn candidates(
+        &self,
+        local: &[RawBsonRef<'_>],
+        context: &Context,
+    ) -> Result<Option<DocumentStream>, DocumentError> {
+        let Some(index) = &self.index else {
+            return Ok(None);
+        };
+        let find = |values: &[RawBsonRef<'_>]| {
+            index.matches(&self.from, values, || self.stages(local), context)
+        };
+        let Some(correlation) = &self.correlation else {
+            return find(local);
+        };
+        let operand = correlation.operand(context)?;
+        correlation
+            .values(&operand)
+            .map_or(Ok(None), |it| find(&it))
+    }
+
+    /// The query for a document with these local values.
+    fn stages(&self, local: &[RawBsonRef<'_>]) -> RawArrayBuf {
         let mut written = raw::members(&self.pipeline).peekable();
         let mut stages = RawArrayBuf::new();
         if let Some(documents) = written.next_if(is_documents_stage) {
             // `$documents` takes the place of the collection, so the join condition follows it.
             stages.push(documents);
         }
-        if let Some((local, foreign)) = &self.fields {
-            stages.push(match_stage(foreign, &join_values(document, local)));
+        if let Some((_, foreign)) = &self.fields {
+            stages.push(match_stage(foreign, local));
         }
         for stage in written {
             stages.push(stage);
         }
-        if self.variables.is_empty() {
-            return self.from.aggregate(&stages, &self.context);
-        }
-        let mut bound = Vec::with_capacity(self.variables.len());
-        for (name, expression) in &self.variables {
-            let value = expression.evaluate(document)?;
-            bound.push((name.clone(), value.map(Value::into_owned)));
-        }
-        let context = self.context.clone().with_optional_variables(bound);
-        self.from.aggregate(&stages, &context)
+        stages
     }
 
-    fn array(self: Arc<Self>, document: &RawDocument) -> Result<RawArrayBuf, DocumentError> {
+    /// Matches are cached only if this did not change while they were computed: `$rand` and
+    /// `$sample`, even inside a view, give every input document a result of its own.
+    fn drawn(&self) -> Option<u64> {
+        self.context.random_numbers().map(|numbers| numbers.drawn())
+    }
+
+    /// The same matches, which are offered to the cache if all of them are pulled.
+    fn recording(
+        self: Arc<Self>,
+        mut matches: DocumentStream,
+        key: RawDocumentBuf,
+        drawn: Option<u64>,
+    ) -> DocumentStream {
+        let mut recorded = Some(RawArrayBuf::new());
+        let mut share = self.context.resources().optional_share(RECORDED_BYTES_MAX);
+        Box::new(std::iter::from_fn(move || {
+            let next = matches.next();
+            match (&next, recorded.take()) {
+                (Some(Ok(row)), Some(mut rows)) => {
+                    if share.hold(rows.as_bytes().len() + row.as_bytes().len()) {
+                        rows.push(RawBsonRef::Document(row));
+                        recorded = Some(rows);
+                    } else {
+                        share.hold(0);
+                    }
+                }
+                (None, Some(rows)) if self.drawn() == drawn => {
+                    self.cache.offer(key.as_bytes(), &rows);
+                }
+                _ => {}
+            }
+            next
+        }))
+    }
+
+    fn collect(&self, matches: DocumentStream) -> Result<RawArrayBuf, DocumentError> {
         let mut found = RawArrayBuf::new();
         let mut share = self.context.resources().share();
-        for row in Arc::clone(&self).stream(document)? {
+        for row in matches {
             found.push(row?);
             let bytes = found.as_bytes().len();
             share.count(bytes);
@@ -179,12 +349,8 @@ fn is_documents_stage(stage: &RawBsonRef<'_>) -> bool {
     stage.is_some_and(|stage| raw::field(stage, "$documents").is_some())
 }
 
-/// `{$match: {field: {$in: values}}}`. A document without local values joins as null does.
+/// `{$match: {field: {$in: values}}}`.
 fn match_stage(field: &str, values: &[RawBsonRef<'_>]) -> RawDocumentBuf {
-    let values = match values {
-        [] => &[RawBsonRef::Null],
-        values => values,
-    };
     let mut out = DocumentWriter::with_capacity(128);
     let stage = out.begin_document("$match");
     write_any_of(&mut out, field, values);

@@ -12,6 +12,8 @@ use document::raw::{self, DocumentWriter};
 use document::{DocumentError, ErrorKind};
 
 use super::join::{self, Matcher};
+use super::join_index::JoinIndex;
+use super::matching;
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
 use crate::aggregation::nested_field::{join_values, with_field};
@@ -31,7 +33,8 @@ struct GraphLookup {
     connect_to: String,
     max_depth: Option<u64>,
     depth_field: Option<Path>,
-    restriction: Option<RawDocumentBuf>,
+    restriction: Option<(RawDocumentBuf, Filter)>,
+    index: JoinIndex,
 }
 
 pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
@@ -72,9 +75,14 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     {
         check_path(path)?;
     }
-    if let Some(restriction) = &restriction {
-        Filter::parse_in(restriction, context)?.check_no_text()?;
-    }
+    let restriction = match restriction {
+        Some(specification) => {
+            let filter = Filter::parse_in(&specification, context)?;
+            filter.check_no_text()?;
+            Some((specification, filter))
+        }
+        None => None,
+    };
     let lookup = GraphLookup {
         from: ForeignCollection::declare(context, "$graphLookup", Some(from.to_owned()))?,
         context: context.clone(),
@@ -83,6 +91,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         connect_to: connect_to.to_owned(),
         max_depth,
         depth_field: depth_field.map(Path::parse),
+        index: JoinIndex::new(connect_to, restriction.is_none()),
         restriction,
     };
     Ok(join::stage(lookup, target_path))
@@ -96,14 +105,18 @@ impl Matcher for GraphLookup {
     }
 
     /// In `_id` order.
-    fn array(self: Arc<Self>, document: &RawDocument) -> Result<RawArrayBuf, DocumentError> {
+    fn array(self: Arc<Self>, document: &RawDocument) -> Result<Arc<RawArrayBuf>, DocumentError> {
         let mut search = Search::new(self, document)?;
         let mut found = BTreeMap::new();
         while let Some((id, row)) = search.next_match()? {
             search.charge(row.as_bytes().len())?;
             found.insert(id, row);
         }
-        Ok(found.into_values().collect())
+        Ok(Arc::new(found.into_values().collect()))
+    }
+
+    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+        self.start_with.add_needs(fields)
     }
 }
 
@@ -178,11 +191,7 @@ impl Search {
             }
             let values: Vec<_> = frontier.iter().map(RawBson::as_raw_bson_ref).collect();
             self.bytes -= values.iter().copied().map(bytes_of).sum::<usize>();
-            let lookup = &self.lookup;
-            let rows = lookup
-                .from
-                .aggregate(&lookup.stages(&values), &lookup.context)?;
-            self.level = Some((depth, rows));
+            self.level = Some((depth, self.lookup.connected_to(&values)?));
         }
     }
 
@@ -215,7 +224,27 @@ impl Search {
     }
 }
 
+fn has_null(values: &[RawBsonRef<'_>]) -> bool {
+    let is_null = |it: &RawBsonRef| matches!(it, RawBsonRef::Null | RawBsonRef::Undefined);
+    values.iter().any(is_null)
+}
+
 impl GraphLookup {
+    fn connected_to(&self, values: &[RawBsonRef<'_>]) -> Result<DocumentStream, DocumentError> {
+        let stages = || self.stages(values);
+        if !has_null(values)
+            && let Some(rows) = self
+                .index
+                .matches(&self.from, values, stages, &self.context)?
+        {
+            return Ok(match &self.restriction {
+                Some((_, filter)) => matching::run(filter.clone(), rows),
+                None => rows,
+            });
+        }
+        self.from.aggregate(&stages(), &self.context)
+    }
+
     fn stages(&self, values: &[RawBsonRef<'_>]) -> RawArrayBuf {
         let mut out = DocumentWriter::with_capacity(256);
         let stage = out.begin_document("$match");
@@ -223,16 +252,13 @@ impl GraphLookup {
         let clause = out.begin_document("0");
         write_any_of(&mut out, &self.connect_to, values);
         out.end(clause);
-        if let Some(restriction) = &self.restriction {
+        if let Some((restriction, _)) = &self.restriction {
             let restriction: &RawDocument = restriction;
             out.append("1", RawBsonRef::Document(restriction));
         }
         out.end(both);
         // Unlike in a filter, null does not match a missing field.
-        if values
-            .iter()
-            .any(|it| matches!(it, RawBsonRef::Null | RawBsonRef::Undefined))
-        {
+        if has_null(values) {
             let condition = out.begin_document(&self.connect_to);
             out.append("$exists", RawBsonRef::Boolean(true));
             out.end(condition);

@@ -1,6 +1,7 @@
 //! The execution that `$lookup` and `$graphLookup` share: the matches of each document become an
 //! array in it, or, if an `$unwind` of that array follows, stream through without being collected.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
 use document::path::{Path, split_first};
 
+use crate::aggregation::dependencies::{Needs, with_paths};
 use crate::aggregation::nested_field::with_field;
 use crate::aggregation::stage::{RunStage, Stage, flat_map, map};
 use crate::aggregation::unwinding::Unwinding;
@@ -20,7 +22,10 @@ pub(super) trait Matcher: Debug + Send + Sync {
     fn stream(self: Arc<Self>, document: &RawDocument) -> Result<DocumentStream, DocumentError>;
 
     /// All matches; fails if they exceed the stage's size limit.
-    fn array(self: Arc<Self>, document: &RawDocument) -> Result<RawArrayBuf, DocumentError>;
+    fn array(self: Arc<Self>, document: &RawDocument) -> Result<Arc<RawArrayBuf>, DocumentError>;
+
+    /// Adds the top-level fields that the matches depend on. False if that may be any.
+    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool;
 }
 
 /// A stage that stores the matches at `target`.
@@ -45,6 +50,11 @@ impl RunStage for Join {
             let found = Some(RawBsonRef::Array(&found));
             Ok(with_field(&document, &target, found))
         })
+    }
+
+    fn needs(&self, later: Needs) -> Needs {
+        let mut fields = with_paths(later, [self.target.as_str()])?;
+        self.matcher.add_needs(&mut fields).then_some(fields)
     }
 
     fn origin(&self, path: &str) -> Option<String> {

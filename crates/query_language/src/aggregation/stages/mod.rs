@@ -14,6 +14,8 @@ mod granularity;
 mod graph_lookup;
 mod group;
 mod join;
+mod join_cache;
+mod join_index;
 mod matching;
 pub(super) mod nesting;
 mod options;

@@ -6,7 +6,7 @@ use bson::raw::{RawArray, RawBson, RawBsonRef};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, ErrorKind};
 
-use crate::context::{Collections, Context, DocumentStream};
+use crate::context::{Collections, Context, DocumentStream, EqualityIndex, JoinQuery};
 
 /// A stage's access to the one collection that it declared during parsing.
 #[derive(Debug, Clone)]
@@ -45,6 +45,15 @@ impl ForeignCollection {
         context: &Context,
     ) -> Result<DocumentStream, DocumentError> {
         self.collections.aggregate(self.name(), pipeline, context)
+    }
+
+    pub(super) fn equality_index(
+        &self,
+        query: &JoinQuery<'_>,
+    ) -> Result<Option<Arc<dyn EqualityIndex>>, DocumentError> {
+        self.name().map_or(Ok(None), |name| {
+            self.collections.equality_index(name, query)
+        })
     }
 }
 

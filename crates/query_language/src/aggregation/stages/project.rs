@@ -1,6 +1,5 @@
 //! `$project`: inclusion, exclusion and computed fields. Computed fields follow the included ones.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::RawDocumentBuf;
@@ -8,6 +7,7 @@ use bson::raw::RawBsonRef;
 use document::raw::DocumentWriter;
 use document::{DocumentError, Edition};
 
+use crate::aggregation::dependencies::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
 use crate::context::{Context, DocumentStream};
@@ -69,9 +69,8 @@ impl RunStage for Project {
         })
     }
 
-    fn needed_fields(&self) -> Option<BTreeSet<String>> {
-        let included = self.projection.included_fields()?;
-        let mut fields: BTreeSet<String> = included.into_iter().map(str::to_owned).collect();
+    fn needs(&self, later: Needs) -> Needs {
+        let mut fields = self.projection.needs(later)?;
         let computed = self.computed.leaves();
         let known = computed.iter().all(|value| value.add_needs(&mut fields));
         known.then_some(fields)

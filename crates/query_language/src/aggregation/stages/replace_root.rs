@@ -1,10 +1,12 @@
 //! `$replaceRoot` and `$replaceWith`: an expression gives the whole new document.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::raw::RawBsonRef;
 use document::{DocumentError, display, raw};
 
+use crate::aggregation::dependencies::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::context::{Context, DocumentStream};
 use crate::expression::{Expression, Value};
@@ -74,6 +76,13 @@ impl RunStage for ReplaceRoot {
                 )),
             }
         })
+    }
+
+    fn needs(&self, _: Needs) -> Needs {
+        // The error for a value that is not a document shows the whole input.
+        self.root.as_object()?;
+        let mut fields = BTreeSet::new();
+        self.root.add_needs(&mut fields).then_some(fields)
     }
 
     fn origin(&self, path: &str) -> Option<String> {

@@ -8,6 +8,9 @@ use document::{DocumentError, ErrorKind};
 
 use super::options::Options;
 use super::sorting;
+use crate::aggregation::borrowed::BorrowedDocuments;
+use crate::aggregation::dependencies::Needs;
+use crate::aggregation::leading::LeadingSample;
 use crate::aggregation::stage::{RunStage, Sink, Stage, blocking};
 use crate::coercion;
 use crate::context::{Context, DocumentStream, RandomSequence};
@@ -61,15 +64,31 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
 
 impl RunStage for Sample {
     fn run(&self, input: DocumentStream) -> DocumentStream {
+        self.run_borrowed(input.into())
+    }
+
+    fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         let (size, draws) = (self.size, Arc::clone(&self.draws));
         let resources = self.resources.clone();
         // The documents with the lowest of as many random keys are a fair choice in a fair order.
-        blocking(input, move |input| {
+        blocking(input, move |mut input| {
             let mut sorter = DocumentSorter::new(Some(size), &resources);
-            for document in input {
-                sorter.push(draws.next().to_be_bytes().to_vec(), document?)?;
+            let keeping = input.keeping();
+            while let Some(document) = input.lend().transpose()? {
+                sorter.push_with(&draws.next().to_be_bytes(), || keeping.copy(document))?;
             }
             sorter.finish()
+        })
+    }
+
+    fn needs(&self, later: Needs) -> Needs {
+        later
+    }
+
+    fn sample(&self) -> Option<LeadingSample> {
+        Some(LeadingSample {
+            size: self.size,
+            draws: Arc::clone(&self.draws),
         })
     }
 

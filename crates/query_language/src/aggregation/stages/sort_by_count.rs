@@ -6,6 +6,7 @@ use document::{DocumentError, raw};
 
 use super::{group, sorting};
 use crate::aggregation::borrowed::BorrowedDocuments;
+use crate::aggregation::dependencies::Needs;
 use crate::aggregation::stage::{RunStage, Sink, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::resources::QueryResources;
@@ -62,6 +63,10 @@ impl RunStage for SortByCount {
     fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         let groups = self.group.run_borrowed(input);
         sorting::run(self.sort.clone(), None, self.resources.clone(), groups)
+    }
+
+    fn needs(&self, _: Needs) -> Needs {
+        self.group.needs(None)
     }
 
     fn sink(&self) -> Option<Box<dyn Sink>> {

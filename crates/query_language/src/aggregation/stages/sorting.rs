@@ -41,9 +41,12 @@ pub(super) fn run(
 ) -> DocumentStream {
     blocking(input, move |input| {
         let mut sorter = DocumentSorter::new(limit, &resources);
+        let mut key = Vec::new();
         for document in input {
             let document = document?;
-            sorter.push(sort.key(&document)?, document)?;
+            key.clear();
+            sort.encode_key(&document, &mut key)?;
+            sorter.push_with(&key, || document)?;
         }
         sorter.finish()
     })
@@ -75,7 +78,8 @@ struct SortSink<Key> {
 
 impl<Key: Fn(&RawDocument) -> Result<Vec<u8>, DocumentError>> Sink for SortSink<Key> {
     fn push(&mut self, document: &RawDocument) -> Result<(), DocumentError> {
-        self.sorter.push((self.key)(document)?, document.to_owned())
+        self.sorter
+            .push_with(&(self.key)(document)?, || document.to_owned())
     }
 
     fn finish(self: Box<Self>) -> Result<DocumentStream, DocumentError> {

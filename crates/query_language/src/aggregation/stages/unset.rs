@@ -3,6 +3,7 @@
 use bson::raw::{RawBson, RawBsonRef};
 use document::{DocumentError, Edition, raw};
 
+use crate::aggregation::dependencies::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::context::{Context, DocumentStream};
 use crate::field_path::check_path_in;
@@ -60,6 +61,10 @@ impl RunStage for Unset {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         let projection = self.projection.clone();
         map(input, move |document| Ok(projection.apply(&document)))
+    }
+
+    fn needs(&self, later: Needs) -> Needs {
+        later
     }
 
     fn origin(&self, path: &str) -> Option<String> {

@@ -6,7 +6,8 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::path::{Path, split_first};
 use document::{DocumentError, display, raw};
 
-use crate::aggregation::stage::{RunStage, Stage, flat_map};
+use crate::aggregation::dependencies::{Needs, with_paths};
+use crate::aggregation::stage::{RunStage, Stage};
 use crate::aggregation::unwinding::Unwinding;
 use crate::context::{Context, DocumentStream};
 use crate::field_path::check_path;
@@ -119,8 +120,12 @@ fn parse_options(specification: &RawDocument) -> Result<Options<'_>, DocumentErr
 
 impl RunStage for Unwind {
     fn run(&self, input: DocumentStream) -> DocumentStream {
-        let unwinding = Arc::clone(&self.0);
-        flat_map(input, move |document| Ok(unwinding.of_array(document)))
+        self.0.of_arrays(input)
+    }
+
+    fn needs(&self, later: Needs) -> Needs {
+        let paths = self.0.index_path.iter().chain([&self.0.path]);
+        with_paths(later, paths.map(Path::as_str))
     }
 
     fn origin(&self, path: &str) -> Option<String> {

@@ -1,5 +1,6 @@
 //! `$map $filter`: an expression for each member of an array, with the member bound to a variable.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::RawArrayBuf;
@@ -108,6 +109,10 @@ impl Compute for Map {
         }
         Ok(Some(RawBson::Array(mapped)))
     }
+
+    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+        self.input.add_needs(fields) && self.body.add_needs(fields)
+    }
 }
 
 #[derive(Debug)]
@@ -188,5 +193,12 @@ impl Compute for Filter {
             }
         }
         Ok(Some(RawBson::Array(kept)))
+    }
+
+    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+        let mut operands = [&self.input, &self.condition]
+            .into_iter()
+            .chain(&self.limit);
+        operands.all(|operand| operand.add_needs(fields))
     }
 }

@@ -1,5 +1,6 @@
 //! `$regexMatch $regexFind $regexFindAll`: regular expressions over a string.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef};
@@ -202,6 +203,11 @@ impl Compute for Search {
                 RawBson::Array(all)
             }
         }))
+    }
+
+    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+        let mut operands = [&self.input, &self.regex].into_iter().chain(&self.options);
+        operands.all(|operand| operand.add_needs(fields))
     }
 }
 

@@ -5,6 +5,7 @@
 //! added. The result, and where an evaluation is refused, are those of evaluating each round by
 //! itself.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::RawArrayBuf;
@@ -82,6 +83,11 @@ impl Compute for Reduce {
             }
         }
         Ok(reduced.settled().value)
+    }
+
+    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+        let operands = [&self.input, &self.initial, &self.body];
+        operands.iter().all(|operand| operand.add_needs(fields))
     }
 }
 

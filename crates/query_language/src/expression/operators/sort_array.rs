@@ -2,6 +2,7 @@
 //! compares an array in a field as a whole.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
@@ -136,6 +137,10 @@ impl Compute for SortArray {
             }
         }
         Ok(Some(RawBson::Array(raw::array_of(members))))
+    }
+
+    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+        self.input.add_needs(fields)
     }
 }
 

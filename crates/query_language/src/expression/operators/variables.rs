@@ -1,5 +1,6 @@
 //! `$let`: expressions bound to names for the length of another one.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::raw::RawBsonRef;
@@ -68,6 +69,11 @@ impl Compute for Let {
             .map(|value| value.evaluate_shallow(environment));
         let values = values.collect::<Result<Vec<_>, _>>()?;
         bind(&values, environment, &self.body)
+    }
+
+    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+        let mut operands = self.values.iter().chain([&self.body]);
+        operands.all(|operand| operand.add_needs(fields))
     }
 }
 

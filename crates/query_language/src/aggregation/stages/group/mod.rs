@@ -11,7 +11,7 @@
 mod fields;
 mod memo;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::sync::Arc;
 
@@ -25,9 +25,12 @@ use document::{DocumentError, ErrorKind};
 use crate::accumulators::Accumulator;
 use crate::aggregation::accumulated_field::{AccumulatedField, check_memory};
 use crate::aggregation::borrowed::{BorrowedDocuments, FieldSelection};
+use crate::aggregation::dependencies::Needs;
+use crate::aggregation::group_ends::GroupEnds;
 use crate::aggregation::stage::{CountShape, RunStage, Sink, Stage, blocking, stoppable};
 use crate::context::{Context, DocumentStream};
 use crate::expression::{Expression, Scope, Value};
+use crate::key_table::KeyTable;
 use crate::resources::{MemoryShare, Need};
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
 use fields::{Field, FieldValues, Input, Names};
@@ -166,12 +169,17 @@ impl RunStage for Group {
         Some(Box::new(Collector::new(inner, FieldSelection::default())))
     }
 
-    fn needed_fields(&self) -> Option<BTreeSet<String>> {
+    fn needs(&self, _: Needs) -> Needs {
         let mut fields = BTreeSet::new();
         let mut accumulators = self.inner.fields.iter().map(|field| &field.specification);
         let known = self.inner.id.expression.add_needs(&mut fields)
             && accumulators.all(|accumulator| accumulator.add_needs(&mut fields));
         known.then_some(fields)
+    }
+
+    fn group_ends(&self) -> Option<GroupEnds> {
+        let fields = self.inner.fields.iter().map(|field| &field.specification);
+        GroupEnds::of(&self.inner.id.expression, fields)
     }
 
     fn count_shape(&self) -> Option<CountShape> {
@@ -328,7 +336,7 @@ fn too_much() -> DocumentError {
 /// Groups that are begun.
 struct OpenGroups {
     /// Where the entry of a key stands.
-    places: BTreeMap<Vec<u8>, usize>,
+    places: KeyTable,
     entries: Vec<Entry>,
     memo: Memo,
     /// The key that was looked up last, unless its group was found.
@@ -338,7 +346,7 @@ struct OpenGroups {
 impl OpenGroups {
     fn new() -> OpenGroups {
         OpenGroups {
-            places: BTreeMap::new(),
+            places: KeyTable::default(),
             entries: Vec::new(),
             memo: Memo::new(),
             key: Vec::new(),
@@ -354,7 +362,7 @@ impl OpenGroups {
             return Some(&mut self.entries[place]);
         }
         self.encode(id, order);
-        let place = *self.places.get(&self.key)?;
+        let place = self.places.find(&self.key)?;
         if let Some(kept) = kept {
             self.memo.keep(kept, place);
         }
@@ -369,7 +377,7 @@ impl OpenGroups {
 
     /// Adds the entry of the key that was looked up last.
     fn insert(&mut self, entry: Entry) -> &mut Entry {
-        self.places.insert(self.key.clone(), self.entries.len());
+        self.places.insert(&self.key);
         self.entries.push(entry);
         self.entries.last_mut().expect("just pushed")
     }
@@ -377,10 +385,10 @@ impl OpenGroups {
     /// In the order of their keys.
     fn into_ordered(self) -> OrderedGroups {
         let mut entries: Vec<Option<Entry>> = self.entries.into_iter().map(Some).collect();
-        let places = self.places.into_iter();
-        Box::new(places.map(move |(key, place)| {
+        let places = self.places;
+        Box::new(places.in_key_order().into_iter().map(move |place| {
             let entry = entries[place].take().expect("each stands under one key");
-            (key, entry)
+            (places.key(place).to_vec(), entry)
         }))
     }
 }

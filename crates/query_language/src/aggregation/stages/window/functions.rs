@@ -1,5 +1,6 @@
 //! The functions of `$setWindowFields`: one value for each document of a partition.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bson::raw::RawBson;
@@ -68,6 +69,21 @@ enum State {
 }
 
 impl Function {
+    /// As [`Expression::add_needs`], not counting the stage's `sortBy`.
+    pub fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+        match self {
+            Function::Accumulated(field, _) => field.add_needs(fields),
+            Function::Rank { .. } | Function::DocumentNumber => true,
+            Function::Shift { output: input, .. }
+            | Function::Derivative(input, ..)
+            | Function::Integral(input, ..)
+            | Function::MovingAverage { input, .. }
+            | Function::CarriedForward(input)
+            | Function::LinearFill(input) => input.add_needs(fields),
+            Function::Covariance { x, y, .. } => x.add_needs(fields) && y.add_needs(fields),
+        }
+    }
+
     /// The column for a new partition.
     pub fn start(&self) -> Result<Column, DocumentError> {
         let state = match self {

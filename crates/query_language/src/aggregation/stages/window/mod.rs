@@ -24,6 +24,7 @@ use document::raw::DocumentWriter;
 use document::value_order::ValueOrder;
 
 use crate::aggregation::accumulated_field::check_memory;
+use crate::aggregation::dependencies::{Needs, with_paths, with_sort};
 use crate::aggregation::stage::{RunStage, blocking};
 use crate::assignments::Assignments;
 use crate::context::DocumentStream;
@@ -74,6 +75,18 @@ impl RunStage for SetWindowFields {
                 inner,
             })
         })
+    }
+
+    fn needs(&self, later: Needs) -> Needs {
+        let inner = &*self.inner;
+        let later = with_paths(later, inner.targets.names());
+        let mut fields = inner.sort.iter().fold(later, with_sort)?;
+        let is_known = inner
+            .partition_by
+            .iter()
+            .all(|it| it.add_needs(&mut fields))
+            && inner.functions.iter().all(|it| it.add_needs(&mut fields));
+        is_known.then_some(fields)
     }
 
     fn without_sort(&self) -> Option<(SortSpec, Box<dyn RunStage>)> {

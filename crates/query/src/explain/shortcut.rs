@@ -1,0 +1,66 @@
+//! `explain` for the accesses that replace the leading find of a pipeline.
+
+use bson::{Document, doc};
+use state_machine::ReadableState;
+
+use super::stages::{ParentStage, index_stage, to_document};
+use super::{ExecutionStats, query_planner};
+use crate::find::PlannedFind;
+use crate::pipeline_input::Shortcut;
+use crate::request::{QueryError, Verbosity};
+use crate::scan::step::ScanCounts;
+
+/// The `$cursor` stage of a pipeline that takes `shortcut` instead of `planned`.
+pub(super) fn explain(
+    state: &dyn ReadableState,
+    planned: PlannedFind,
+    shortcut: Shortcut,
+    verbosity: Verbosity,
+) -> Result<Document, QueryError> {
+    let winning_plan = match &shortcut {
+        Shortcut::Sample(_) => doc! { "stage": "MULTI_ITERATOR" },
+        Shortcut::Groups(groups) => {
+            let mut stage = match planned.plan.covering {
+                Some(_) => doc! { "stage": "PROJECTION_COVERED" },
+                None => doc! { "stage": "FETCH" },
+            };
+            if !planned.plan.covers_filter {
+                stage.insert("filter", to_document(&planned.find.filter_document)?);
+            }
+            stage.insert("inputStage", index_stage(&groups.scan, "DISTINCT_SCAN")?);
+            stage
+        }
+    };
+    let mut explained = query_planner(&planned, &winning_plan, ParentStage::Nothing)?;
+    if verbosity >= Verbosity::ExecutionStats {
+        let counts = execute(state, planned, shortcut)?;
+        let executed = ExecutionStats {
+            returned: counts.matched,
+            counted: None,
+            counts,
+            used_disk: false,
+        };
+        // The other plans return all rows, so they cannot be compared with this one.
+        let trials = (verbosity == Verbosity::AllPlansExecution).then(Vec::new);
+        explained.insert("executionStats", executed.describe(winning_plan, trials));
+    }
+    Ok(explained)
+}
+
+fn execute(
+    state: &dyn ReadableState,
+    planned: PlannedFind,
+    shortcut: Shortcut,
+) -> Result<ScanCounts, QueryError> {
+    Ok(match shortcut {
+        Shortcut::Groups(groups) => {
+            let mut rows = groups.rows(planned, state);
+            while rows.next_row()?.is_some() {}
+            rows.counts()
+        }
+        Shortcut::Sample(mut rows) => {
+            while rows.next_row()?.is_some() {}
+            rows.counts()
+        }
+    })
+}

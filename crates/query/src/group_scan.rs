@@ -1,0 +1,471 @@
+//! Reads only the first or last document of each group from an index (`DISTINCT_SCAN`), for a
+//! `$group` that needs no others ([`GroupEnds`]).
+//!
+//! A *run* is a sequence of entries that agree in the index fields up to the last group key. It
+//! lies within one group, so the ends of all runs include the ends of all groups. The `$group`
+//! stage runs unchanged on these documents. Conditions that the index bounds do not cover are
+//! tested on the documents, from the end of a run inward.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bson::RawBsonRef;
+use document::key_encoding::{self, Direction};
+use query_language::aggregation::{GroupEnd, GroupEnds};
+use state_machine::catalog::IndexEntry;
+use state_machine::{EntryScan, ReadableState, Slice, keyspace};
+
+use crate::cursor::FindRows;
+use crate::find::PlannedFind;
+use crate::planner::bounds::{self, KeyRange};
+use crate::planner::candidate;
+use crate::planner::index_filters::IndexFilters;
+use crate::planner::plan::{Access, IndexScan};
+use crate::request::{QueryError, ScanDirection};
+use crate::row::Row;
+use crate::scan::step::ScanCounts;
+
+/// Stepping over this many entries costs about as much as a seek.
+const STEPS_MAX: u32 = 24;
+/// After a run that was too long to step over, the next runs are skipped by seeking at once. Their
+/// number doubles, up to this, as long as runs stay long.
+const DIRECT_SEEKS_MAX: u32 = 256;
+
+/// Which entries of an index scan a `$group` needs.
+#[derive(Debug, Clone)]
+pub(crate) struct GroupScan {
+    /// Its direction is the one in which runs are visited.
+    pub scan: IndexScan,
+    /// The leading fields that define a run.
+    run_fields: usize,
+    /// Whether the far end of each run is needed too.
+    needs_both_ends: bool,
+    /// Runs with a null key are read whole, because they may span several groups.
+    separates_missing: bool,
+}
+
+impl GroupScan {
+    /// Possible if the plan scans a suitable index in the order that the `$group` sees, or if it
+    /// reads the whole collection and some index begins with the group keys.
+    pub fn of(planned: &PlannedFind, group: &GroupEnds) -> Option<GroupScan> {
+        let find = &planned.find;
+        if planned.plan.must_sort || find.skip > 0 || find.limit.is_some() {
+            return None;
+        }
+        let collection = planned.collection.as_ref()?;
+        let is_suitable = |index: &IndexEntry| {
+            index.kind.is_ordered()
+                && !index.is_id()
+                && !index.multikey
+                && index.collation == find.collation
+                && !index.fields.iter().any(|(path, _)| path.has_positions())
+        };
+        match &planned.plan.access {
+            _ if collection.time_series().is_some() => None,
+            Access::Index(scan) if is_suitable(&scan.index) => GroupScan::over(scan.clone(), group),
+            Access::Collection(_) if find.filter.is_always_true() && find.hint.is_none() => {
+                let allowed = IndexFilters::allowed(collection, find.shape());
+                let uses_input_order = group.ends.iter().any(|end| end.sort_by.is_none());
+                let indexes = collection.ready_indexes().filter(|index| {
+                    is_suitable(index)
+                        && !(index.hidden || index.sparse || index.partial.is_some())
+                        && allowed.as_ref().is_none_or(|ids| ids.contains(&index.id))
+                        // As in MongoDB, only a single key makes an index decide which is first.
+                        && (group.keys.len() == 1 || !uses_input_order)
+                });
+                let scans = indexes
+                    .filter_map(|it| GroupScan::over(candidate::whole(collection, it), group));
+                scans
+                    .filter(|it| it.run_fields <= group.keys.len())
+                    .min_by_key(|it| it.scan.index.fields.len())
+            }
+            _ => None,
+        }
+    }
+
+    fn over(mut scan: IndexScan, group: &GroupEnds) -> Option<GroupScan> {
+        let fields = &scan.index.fields;
+        let mut run_fields = 0;
+        for key in &group.keys {
+            let position = fields.iter().position(|(path, _)| path.as_str() == key)?;
+            run_fields = run_fields.max(position + 1);
+        }
+        let has_runs_of_one = scan.index.unique && run_fields == fields.len();
+        if has_runs_of_one || scan.ranges.iter().any(KeyRange::has_long_end) {
+            return None;
+        }
+        let are_last = group.ends.iter().map(|end| is_last(&scan, run_fields, end));
+        let are_last: Vec<bool> = are_last.collect::<Option<_>>()?;
+        let runs_are_groups = !group.separates_missing
+            && (0..run_fields).all(|field| {
+                is_fixed(&scan, field) || group.keys.iter().any(|it| it == fields[field].0.as_str())
+            });
+        let mut needs_both_ends = are_last.contains(&true);
+        if needs_both_ends && runs_are_groups && !are_last.contains(&false) {
+            scan.direction = reversed(scan.direction);
+            needs_both_ends = false;
+        }
+        Some(GroupScan {
+            scan,
+            run_fields,
+            needs_both_ends,
+            separates_missing: group.separates_missing,
+        })
+    }
+
+    /// Starts the scan in place of `planned`, from which it was derived.
+    pub fn rows(self, planned: PlannedFind, state: &dyn ReadableState) -> GroupRows {
+        let index_end = keyspace::index_prefix(self.scan.index.id);
+        let spans = self.scan.ranges.iter().map(|range| match range {
+            KeyRange::Point(key) => (key.clone(), end_of(key)),
+            KeyRange::Span(from, to) => (
+                from.clone(),
+                to.clone().unwrap_or_else(|| end_of(&index_end)),
+            ),
+        });
+        let whole = (index_end.to_vec(), end_of(&index_end));
+        GroupRows {
+            walk: Walk::new(spans.collect(), whole, self.scan.direction),
+            state: state.pin(),
+            plan: self,
+            planned: Some(planned),
+            all_rows: None,
+            finished_run: None,
+            direct_seeks: 0,
+            backoff: 1,
+            counts: ScanCounts::default(),
+        }
+    }
+}
+
+fn is_fixed(scan: &IndexScan, field: usize) -> bool {
+    !scan.has_key_limits && bounds::is_single_point(&scan.bounds[field])
+}
+
+/// Whether `end` is the last entry of a run in the direction of the scan; `None` if the index does
+/// not have the order that `end` asks for.
+fn is_last(scan: &IndexScan, run_fields: usize, end: &GroupEnd) -> Option<bool> {
+    let Some(sort_by) = &end.sort_by else {
+        return Some(end.is_last);
+    };
+    let fields = scan.index.fields.iter().enumerate();
+    let (constant, varying): (Vec<_>, Vec<_>) =
+        fields.partition(|(field, _)| *field < run_fields || is_fixed(scan, *field));
+    let is_constant = |path: &str| constant.iter().any(|(_, it)| it.0.as_str() == path);
+    let mut varying = varying.into_iter().map(|(_, field)| field);
+    let mut is_reversed = None;
+    for (path, direction) in sort_by.iter().filter(|(path, _)| !is_constant(path)) {
+        let (_, indexed) = varying.next().filter(|(it, _)| it.as_str() == path)?;
+        let opposes = (indexed == direction) != (scan.direction == ScanDirection::Forward);
+        if *is_reversed.get_or_insert(opposes) != opposes {
+            return None;
+        }
+    }
+    Some(end.is_last != is_reversed.unwrap_or(false))
+}
+
+fn reversed(direction: ScanDirection) -> ScanDirection {
+    match direction {
+        ScanDirection::Forward => ScanDirection::Backward,
+        ScanDirection::Backward => ScanDirection::Forward,
+    }
+}
+
+fn end_of(prefix: &[u8]) -> Vec<u8> {
+    bounds::end_of(prefix).expect("the key space byte is not 0xff")
+}
+
+/// A running [`GroupScan`]. It cannot be suspended; `$group` reads all of it at once.
+pub(crate) struct GroupRows {
+    plan: GroupScan,
+    /// Taken to start `all_rows`.
+    planned: Option<PlannedFind>,
+    /// The ordinary plan, which takes over from its beginning when an entry is shortened: the index
+    /// keeps such entries out of order.
+    all_rows: Option<FindRows>,
+    state: Arc<dyn ReadableState>,
+    walk: Walk,
+    /// The key of the entry that was returned last, and the length of its run's prefix.
+    finished_run: Option<(Slice, usize)>,
+    /// Runs that are still to be skipped without stepping.
+    direct_seeks: u32,
+    backoff: u32,
+    counts: ScanCounts,
+}
+
+/// An entry, and its row if that matches.
+enum Visit {
+    Match(Row),
+    Mismatch,
+    Shortened,
+}
+
+impl GroupRows {
+    /// What has been examined so far.
+    pub fn counts(&self) -> ScanCounts {
+        let mut counts = self.counts;
+        if let Some(more) = self.all_rows.as_ref().map(FindRows::counts) {
+            counts.keys += more.keys;
+            counts.documents += more.documents;
+            counts.matched += more.matched;
+        }
+        counts
+    }
+
+    /// The next document that the `$group` needs.
+    pub fn next_row(&mut self) -> Result<Option<Row>, QueryError> {
+        if let Some(planned) = self.planned.take() {
+            let before = self.counts;
+            let visit = self.next_end(&planned);
+            let (keys, documents) = (self.counts.keys, self.counts.documents);
+            let interrupt = &planned.find.interrupt;
+            interrupt.examined(keys - before.keys, documents - before.documents);
+            match visit? {
+                Some(Visit::Match(row)) => {
+                    self.planned = Some(planned);
+                    return Ok(Some(row));
+                }
+                Some(Visit::Shortened) => self.all_rows = Some(planned.rows(&*self.state)),
+                Some(Visit::Mismatch) | None => {}
+            }
+        }
+        self.all_rows.as_mut().map_or(Ok(None), FindRows::next_row)
+    }
+
+    fn next_end(&mut self, planned: &PlannedFind) -> Result<Option<Visit>, QueryError> {
+        if let Some((key, prefix_bytes)) = self.finished_run.take() {
+            let prefix = &key[..prefix_bytes];
+            let last = self.skip_run(prefix, planned)?;
+            if self.plan.needs_both_ends {
+                match self.far_end(&key, prefix, last, planned)? {
+                    Visit::Mismatch => {}
+                    visit => return Ok(Some(visit)),
+                }
+            }
+        }
+        while let Some((key, value)) = self.walk.next(&*self.state)? {
+            self.count_key(planned)?;
+            let visit = self.visit(&key, &value, planned)?;
+            match visit {
+                Visit::Mismatch => continue,
+                Visit::Match(_) => self.finished_run = self.run_prefix(&key).map(|it| (key, it)),
+                Visit::Shortened => {}
+            }
+            return Ok(Some(visit));
+        }
+        Ok(None)
+    }
+
+    /// Moves past the rest of a run, and says how.
+    fn skip_run(&mut self, prefix: &[u8], planned: &PlannedFind) -> Result<Skipped, QueryError> {
+        if self.direct_seeks > 0 {
+            self.direct_seeks -= 1;
+        } else {
+            let mut last = None;
+            for _ in 0..STEPS_MAX {
+                match self.walk.next(&*self.state)? {
+                    Some(entry) if entry.0.starts_with(prefix) => last = Some(entry),
+                    following => {
+                        self.walk.ahead = following;
+                        self.backoff = 1;
+                        return Ok(Skipped::Stepped(last));
+                    }
+                }
+                self.count_key(planned)?;
+            }
+            self.direct_seeks = self.backoff;
+            self.backoff = (4 * self.backoff).min(DIRECT_SEEKS_MAX);
+        }
+        self.walk.seek_past(prefix);
+        Ok(Skipped::Sought)
+    }
+
+    /// The last match in the run whose first match is at `first`, unless that is its only one.
+    fn far_end(
+        &mut self,
+        first: &[u8],
+        prefix: &[u8],
+        skipped: Skipped,
+        planned: &PlannedFind,
+    ) -> Result<Visit, QueryError> {
+        match skipped {
+            Skipped::Stepped(None) => return Ok(Visit::Mismatch),
+            Skipped::Stepped(Some((key, value))) => match self.visit(&key, &value, planned)? {
+                Visit::Mismatch => {}
+                visit => return Ok(visit),
+            },
+            Skipped::Sought => {}
+        }
+        let rest = match self.walk.direction {
+            ScanDirection::Forward => ([first, &[0]].concat(), end_of(prefix)),
+            ScanDirection::Backward => (prefix.to_vec(), first.to_vec()),
+        };
+        let spans = Arc::clone(&self.walk.spans);
+        let mut inward = Walk::new(spans, rest, reversed(self.walk.direction));
+        while let Some((key, value)) = inward.next(&*self.state)? {
+            self.count_key(planned)?;
+            match self.visit(&key, &value, planned)? {
+                Visit::Mismatch => {}
+                visit => return Ok(visit),
+            }
+        }
+        Ok(Visit::Mismatch)
+    }
+
+    fn count_key(&mut self, planned: &PlannedFind) -> Result<(), QueryError> {
+        self.counts.keys += 1;
+        if self.counts.keys.is_multiple_of(64)
+            && let Some(reason) = planned.find.interrupt.reason()
+        {
+            return Err(QueryError::Interrupted(reason));
+        }
+        Ok(())
+    }
+
+    fn visit(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        planned: &PlannedFind,
+    ) -> Result<Visit, QueryError> {
+        let scan = &self.plan.scan;
+        let Some(parts) = keyspace::index_entry_parts(scan.index.unique, key, value) else {
+            return Ok(Visit::Mismatch);
+        };
+        if keyspace::is_long(parts.fields) {
+            return Ok(Visit::Shortened);
+        }
+        if scan
+            .check
+            .as_ref()
+            .is_some_and(|it| !it.accepts(parts.fields))
+        {
+            return Ok(Visit::Mismatch);
+        }
+        let covering = planned.plan.covering.as_ref();
+        if let Some(row) = covering.and_then(|covering| covering.of_entry(key, value)) {
+            self.counts.matched += 1;
+            return Ok(Visit::Match(row.into()));
+        }
+        let document = keyspace::document_key_from_id_part(scan.collection_id, parts.id);
+        let Some(document) = self.state.get_key(&document)? else {
+            return Ok(Visit::Mismatch);
+        };
+        self.counts.documents += 1;
+        let row = Row::stored(document)?;
+        if !planned.find.filter.try_matches(&row)? {
+            return Ok(Visit::Mismatch);
+        }
+        self.counts.matched += 1;
+        Ok(Visit::Match(row))
+    }
+
+    /// The length of the prefix that `key` shares with its run; `None` if the run is read whole.
+    fn run_prefix(&self, key: &[u8]) -> Option<usize> {
+        let mut length = keyspace::PREFIX_BYTES;
+        for (_, direction) in &self.plan.scan.index.fields[..self.plan.run_fields] {
+            let field = &key[length..];
+            if self.plan.separates_missing && is_null(field, *direction) {
+                return None;
+            }
+            length += key_encoding::skip(field, *direction)?;
+        }
+        Some(length)
+    }
+}
+
+fn is_null(field: &[u8], direction: Direction) -> bool {
+    let mut null = Vec::new();
+    key_encoding::encode(RawBsonRef::Null, direction, &mut null);
+    field.starts_with(&null)
+}
+
+/// How the rest of a run was passed.
+enum Skipped {
+    /// Entry by entry; this was the last one.
+    Stepped(Option<(Slice, Slice)>),
+    Sought,
+}
+
+/// Keys from the first up to, but not including, the second.
+type Span = (Vec<u8>, Vec<u8>);
+
+/// The entries that lie in one of several spans and in a window, which shrinks as they are read.
+struct Walk {
+    /// Ascending and disjoint.
+    spans: Arc<[Span]>,
+    window: Span,
+    direction: ScanDirection,
+    /// The open iterator, and which span it reads.
+    current: Option<(EntryScan, usize)>,
+    /// An entry that was read and put back.
+    ahead: Option<(Slice, Slice)>,
+}
+
+impl Walk {
+    fn new(spans: Arc<[Span]>, window: Span, direction: ScanDirection) -> Walk {
+        Walk {
+            spans,
+            window,
+            direction,
+            current: None,
+            ahead: None,
+        }
+    }
+
+    fn next(&mut self, state: &dyn ReadableState) -> Result<Option<(Slice, Slice)>, QueryError> {
+        if self.ahead.is_some() {
+            return Ok(self.ahead.take());
+        }
+        loop {
+            if self.current.is_none() {
+                self.current = self.open(state);
+            }
+            let Some((entries, span)) = &mut self.current else {
+                return Ok(None);
+            };
+            let entry = match self.direction {
+                ScanDirection::Forward => entries.next(),
+                ScanDirection::Backward => entries.next_back(),
+            };
+            if let Some(entry) = entry {
+                return Ok(Some(entry?));
+            }
+            let (from, to) = &self.spans[*span];
+            match self.direction {
+                ScanDirection::Forward => self.window.0.clone_from(to),
+                ScanDirection::Backward => self.window.1.clone_from(from),
+            }
+            self.current = None;
+        }
+    }
+
+    fn open(&self, state: &dyn ReadableState) -> Option<(EntryScan, usize)> {
+        let (lower, upper) = &self.window;
+        let first = self.spans.partition_point(|(_, to)| to <= lower);
+        let end = self.spans.partition_point(|(from, _)| from < upper);
+        let clipped = |span: usize| {
+            let (from, to) = &self.spans[span];
+            let (from, to) = (from.max(lower), to.min(upper));
+            (from < to).then(|| {
+                (
+                    state.range(Bound::Included(from), Bound::Excluded(to)),
+                    span,
+                )
+            })
+        };
+        match self.direction {
+            ScanDirection::Forward => (first..end).find_map(clipped),
+            ScanDirection::Backward => (first..end).rev().find_map(clipped),
+        }
+    }
+
+    /// Skips the keys that begin with `prefix`.
+    fn seek_past(&mut self, prefix: &[u8]) {
+        self.current = None;
+        match self.direction {
+            ScanDirection::Forward => self.window.0 = end_of(prefix),
+            ScanDirection::Backward => prefix.clone_into(&mut self.window.1),
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The indexes by which `$lookup` and `$graphLookup` find their matches without planning a query
+//! for each input document.
+//!
+//! The plan of one such query decides: a collection scan is replaced by a hash table, and a scan of
+//! an index on the join field by direct probes of that index. Either returns the documents in the
+//! order of the plan that it replaces.
+
+mod hash_table;
+mod index_probe;
+
+use std::sync::Arc;
+
+use bson::{RawBsonRef, RawDocumentBuf};
+use document::DocumentError;
+use query_language::aggregation::{DocumentStream, EqualityIndex, JoinQuery};
+use state_machine::{ReadableState, keyspace};
+
+use crate::find::PlannedFind;
+use crate::interrupt::Interrupt;
+use crate::pipeline_rows::{InputFailure, stand_in};
+use crate::planner::plan::Access;
+use crate::request::{QueryError, ScanDirection};
+use crate::row::Row;
+use hash_table::HashTable;
+use index_probe::IndexProbe;
+
+/// The index for queries like `query`, whose plan is `planned`; `None` if they have to be planned
+/// one by one.
+pub(crate) fn equality_index(
+    state: &dyn ReadableState,
+    planned: &PlannedFind,
+    query: &JoinQuery<'_>,
+    input_failure: &InputFailure,
+) -> Result<Option<Arc<dyn EqualityIndex>>, QueryError> {
+    let collection = planned.collection.as_ref();
+    let Some(collection) = collection.filter(|it| it.time_series().is_none()) else {
+        return Ok(None);
+    };
+    let foreign = Foreign {
+        state: state.pin(),
+        collection_id: collection.id,
+        interrupt: planned.find.interrupt.clone(),
+        input_failure: Arc::clone(input_failure),
+    };
+    let index = match &planned.plan.access {
+        Access::Collection(ScanDirection::Forward) => {
+            let table = HashTable::build(foreign, collection, &planned.find, query.field)?;
+            return Ok(table.map(|table| Arc::new(table) as _));
+        }
+        // Other conditions or a sort may narrow the scan of the index further.
+        _ if !query.is_plain => None,
+        Access::Id(_) => collection.indexes.iter().find(|it| it.is_primary_key()),
+        Access::Index(scan) => Some(&scan.index),
+        _ => None,
+    };
+    let collation = planned.find.collation.as_ref();
+    let probe = index.and_then(|index| IndexProbe::new(foreign, index, query.field, collation));
+    Ok(probe.map(|probe| Arc::new(probe) as _))
+}
+
+/// The collection that a join reads.
+struct Foreign {
+    state: Arc<dyn ReadableState>,
+    collection_id: u32,
+    interrupt: Interrupt,
+    input_failure: InputFailure,
+}
+
+impl Foreign {
+    fn check(&self) -> Result<(), QueryError> {
+        let reason = self.interrupt.reason();
+        reason.map_or(Ok(()), |reason| Err(QueryError::Interrupted(reason)))
+    }
+
+    /// The document with this id part.
+    fn fetch(&self, id: &[u8]) -> Result<Option<RawDocumentBuf>, QueryError> {
+        let key = keyspace::document_key_from_id_part(self.collection_id, id);
+        let Some(document) = self.state.get_key(&key)? else {
+            return Ok(None);
+        };
+        self.interrupt.examined(0, 1);
+        Ok(Some(Row::stored(document)?.into_document()))
+    }
+
+    /// The documents that `read` makes of `matches`, as they are pulled.
+    fn stream<T: Send + 'static>(
+        &self,
+        matches: Vec<T>,
+        read: impl Fn(T) -> Result<Option<RawDocumentBuf>, QueryError> + Send + 'static,
+    ) -> DocumentStream {
+        let (interrupt, input_failure) = (self.interrupt.clone(), Arc::clone(&self.input_failure));
+        Box::new(
+            matches
+                .into_iter()
+                .zip(1u32..)
+                .filter_map(move |(found, count)| {
+                    let reason = count
+                        .is_multiple_of(64)
+                        .then(|| interrupt.reason())
+                        .flatten();
+                    let document =
+                        reason.map_or_else(|| read(found), |it| Err(QueryError::Interrupted(it)));
+                    document
+                        .map_err(|error| stand_in(&input_failure, error))
+                        .transpose()
+                }),
+        )
+    }
+
+    fn failed(&self, error: QueryError) -> DocumentError {
+        stand_in(&self.input_failure, error)
+    }
+}
+
+impl std::fmt::Debug for Foreign {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter
+            .debug_struct("Foreign")
+            .field("collection_id", &self.collection_id)
+            .finish_non_exhaustive()
+    }
+}
+
+/// An equality filter does not distinguish null, undefined and a missing field.
+fn or_null(value: Option<RawBsonRef<'_>>) -> RawBsonRef<'_> {
+    match value {
+        None | Some(RawBsonRef::Undefined) => RawBsonRef::Null,
+        Some(value) => value,
+    }
+}

@@ -1,0 +1,81 @@
+//! Chooses how the input of a pipeline is read: as the rows of its leading find, or by an access
+//! that returns only the documents that the first remaining stage needs.
+
+use query_language::aggregation::{GroupEnds, LeadingSample};
+use state_machine::ReadableState;
+
+use crate::cursor::SharedRows;
+use crate::find::PlannedFind;
+use crate::group_scan::{GroupRows, GroupScan};
+use crate::planner::PlanSummary;
+use crate::request::QueryError;
+use crate::row::Row;
+use crate::sample_scan::SampleRows;
+
+/// What the first stage after the leading find needs, where that is less than all rows.
+pub(crate) struct Demand {
+    pub group_ends: Option<GroupEnds>,
+    pub sample: Option<LeadingSample>,
+}
+
+/// An access that takes the place of the find.
+pub(crate) enum Shortcut {
+    Groups(Box<GroupScan>),
+    Sample(Box<SampleRows>),
+}
+
+/// The running input of a pipeline.
+pub(crate) enum PipelineInput {
+    Find(SharedRows),
+    Groups(Box<GroupRows>),
+    Sample(Box<SampleRows>),
+}
+
+impl Demand {
+    /// The shortcut for `planned`, if there is one.
+    pub fn shortcut(
+        self,
+        planned: &PlannedFind,
+        state: &dyn ReadableState,
+    ) -> Result<Option<Shortcut>, QueryError> {
+        Ok(match (self.group_ends, self.sample) {
+            (Some(group), _) => GroupScan::of(planned, &group)
+                .map(Box::new)
+                .map(Shortcut::Groups),
+            (None, Some(sample)) => SampleRows::of(planned, sample, state)?
+                .map(Box::new)
+                .map(Shortcut::Sample),
+            (None, None) => None,
+        })
+    }
+}
+
+impl PipelineInput {
+    /// Announces the access to the operation's owner and starts it.
+    pub fn start(
+        planned: PlannedFind,
+        shortcut: Option<Shortcut>,
+        state: &dyn ReadableState,
+    ) -> PipelineInput {
+        match shortcut {
+            None => PipelineInput::Find(SharedRows::new(planned.announced().rows(state))),
+            Some(Shortcut::Groups(groups)) => {
+                let planned = planned.announced_for_distinct(&groups.scan);
+                PipelineInput::Groups(Box::new(groups.rows(planned, state)))
+            }
+            Some(Shortcut::Sample(rows)) => {
+                planned.find.interrupt.planned(&|| PlanSummary::Sample);
+                PipelineInput::Sample(rows)
+            }
+        }
+    }
+
+    /// The next document.
+    pub fn next_input(&mut self) -> Result<Option<Row>, QueryError> {
+        match self {
+            PipelineInput::Find(rows) => rows.next_input(),
+            PipelineInput::Groups(rows) => rows.next_row(),
+            PipelineInput::Sample(rows) => rows.next_row(),
+        }
+    }
+}

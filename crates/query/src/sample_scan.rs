@@ -1,0 +1,235 @@
+//! Draws the input of a leading `$sample` by random lookups (`MULTI_ITERATOR`).
+//!
+//! This is rejection sampling: a number between the first and the last record id, or integer `_id`
+//! of a clustered collection, is drawn, and drawn again if no document has it. Unlike taking the
+//! next document after a random key, this favors no document that follows a gap. Where the numbers
+//! are too sparse, or the keys are not numbers, the collection is scanned.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bson::{RawBsonRef, RawDocument};
+use document::raw;
+use query_language::aggregation::LeadingSample;
+use query_language::resources::MemoryShare;
+use state_machine::catalog::Layout;
+use state_machine::{EntryScan, ReadableState, Slice, keyspace};
+
+use crate::find::PlannedFind;
+use crate::interrupt::Interrupt;
+use crate::planner::bounds::end_of;
+use crate::planner::plan::Access;
+use crate::request::QueryError;
+use crate::row::Row;
+use crate::scan::step::ScanCounts;
+
+/// A lookup costs about as much as scanning this many documents.
+const DOCUMENTS_PER_LOOKUP: u128 = 10;
+/// The memory for remembering one number that was drawn.
+const BYTES_PER_DRAW: usize = 24;
+
+/// A running sample. It cannot be suspended; `$sample` reads all of it at once.
+pub(crate) struct SampleRows {
+    state: Arc<dyn ReadableState>,
+    interrupt: Interrupt,
+    sample: LeadingSample,
+    numbering: Numbering,
+    /// The numbers that have yielded a document.
+    taken: BTreeSet<i64>,
+    /// The counter of documents may be too high, so the lookups are limited.
+    lookups_left: u64,
+    /// The documents of the last number, or of the whole collection.
+    pending: Option<EntryScan>,
+    /// Set once all documents that were not taken are being returned.
+    is_scanning: bool,
+    counts: ScanCounts,
+    _share: MemoryShare,
+}
+
+/// The numbers that the keys of a collection are made of.
+struct Numbering {
+    collection_id: u32,
+    is_clustered: bool,
+    first: i64,
+    /// How many there are from the first document to the last.
+    span: u64,
+}
+
+impl SampleRows {
+    /// `None` if a scan is needed or cheaper.
+    pub fn of(
+        planned: &PlannedFind,
+        sample: LeadingSample,
+        state: &dyn ReadableState,
+    ) -> Result<Option<SampleRows>, QueryError> {
+        let find = &planned.find;
+        let reads_all = matches!(planned.plan.access, Access::Collection(_))
+            && find.filter.is_always_true()
+            && (find.skip, find.limit) == (0, None)
+            && find.sort.is_none()
+            && find.hint.is_none();
+        let documents = state.counts(&find.namespace).map_or(0, |it| it.documents);
+        let (size, documents) = (sample.size as u128, u128::from(documents));
+        let is_cheap = |lookups: u128| lookups.saturating_mul(DOCUMENTS_PER_LOOKUP) <= documents;
+        let Some(collection) = planned.collection.as_ref() else {
+            return Ok(None);
+        };
+        if !reads_all || !is_cheap(size) || collection.layout == Layout::TimeSeries {
+            return Ok(None);
+        }
+        let is_clustered = collection.layout == Layout::Clustered;
+        let Some(numbering) = Numbering::of(state, collection.id, is_clustered)? else {
+            return Ok(None);
+        };
+        let span = u128::from(numbering.span);
+        let lookups = size * span / documents;
+        let mut share = find.resources.optional_share(usize::MAX);
+        // With more documents than integers, many `_id`s are fractions.
+        if span < documents || !is_cheap(lookups) || !share.hold(sample.size * BYTES_PER_DRAW) {
+            return Ok(None);
+        }
+        Ok(Some(SampleRows {
+            state: state.pin(),
+            interrupt: find.interrupt.clone(),
+            sample,
+            numbering,
+            taken: BTreeSet::new(),
+            lookups_left: u64::try_from(8 * lookups + 16).unwrap_or(u64::MAX),
+            pending: None,
+            is_scanning: false,
+            counts: ScanCounts::default(),
+            _share: share,
+        }))
+    }
+
+    /// What has been examined so far.
+    pub fn counts(&self) -> ScanCounts {
+        self.counts
+    }
+
+    /// The next document of the sample. If the lookups run out, all other documents follow, which
+    /// leaves the choice to the `$sample` stage.
+    pub fn next_row(&mut self) -> Result<Option<Row>, QueryError> {
+        loop {
+            if let Some(reason) = self.interrupt.reason() {
+                return Err(QueryError::Interrupted(reason));
+            }
+            let document = match self.pending.as_mut().and_then(Iterator::next) {
+                Some(entry) => {
+                    let (key, document) = entry?;
+                    (!self.is_scanning || !self.is_taken(&key)).then_some(document)
+                }
+                None if self.is_scanning || self.taken.len() == self.sample.size => {
+                    return Ok(None);
+                }
+                None => self.look_up()?,
+            };
+            if let Some(document) = document {
+                self.counts.documents += 1;
+                self.counts.matched += 1;
+                self.interrupt.examined(0, 1);
+                return Ok(Some(Row::stored(document)?));
+            }
+        }
+    }
+
+    fn look_up(&mut self) -> Result<Option<Slice>, QueryError> {
+        let numbering = &self.numbering;
+        self.pending = None;
+        if self.lookups_left == 0 {
+            self.pending = Some(all_documents(&*self.state, numbering.collection_id));
+            self.is_scanning = true;
+            return Ok(None);
+        }
+        self.lookups_left -= 1;
+        let offset = self.sample.draw_below(numbering.span);
+        let number = numbering.first.wrapping_add_unsigned(offset);
+        if self.taken.contains(&number) {
+            return Ok(None);
+        }
+        let key = numbering.key(number);
+        let document = if numbering.is_clustered {
+            // Fractional `_id`s are drawn together with the integer below them.
+            let next = numbering.key(number + 1);
+            let mut entries = self
+                .state
+                .range(Bound::Included(&key), Bound::Excluded(&next));
+            let first = entries.next().transpose()?;
+            self.pending = Some(entries);
+            first.map(|(_, document)| document)
+        } else {
+            self.state.get_key(&key)?
+        };
+        if document.is_some() {
+            self.taken.insert(number);
+        }
+        Ok(document)
+    }
+
+    /// Whether the document at `key` has been returned by a lookup.
+    fn is_taken(&self, key: &[u8]) -> bool {
+        let numbering = &self.numbering;
+        // The greatest number whose key is not above `key`.
+        let (mut low, mut high) = (0, numbering.span);
+        while high - low > 1 {
+            let middle = low + (high - low) / 2;
+            if *numbering.key(numbering.first.wrapping_add_unsigned(middle)) <= *key {
+                low = middle;
+            } else {
+                high = middle;
+            }
+        }
+        self.taken
+            .contains(&numbering.first.wrapping_add_unsigned(low))
+    }
+}
+
+impl Numbering {
+    fn of(
+        state: &dyn ReadableState,
+        collection_id: u32,
+        is_clustered: bool,
+    ) -> Result<Option<Numbering>, QueryError> {
+        let number = |(key, document): (Slice, Slice)| {
+            if !is_clustered {
+                return i64::try_from(keyspace::record_id(&key)?).ok();
+            }
+            match raw::field(RawDocument::from_bytes(&document[..]).ok()?, "_id")? {
+                RawBsonRef::Int32(id) => Some(i64::from(id)),
+                RawBsonRef::Int64(id) => Some(id),
+                _ => None,
+            }
+        };
+        let first = all_documents(state, collection_id).next().transpose()?;
+        let last = all_documents(state, collection_id)
+            .next_back()
+            .transpose()?;
+        let end = last.and_then(number).and_then(|last| last.checked_add(1));
+        Ok(first
+            .and_then(number)
+            .zip(end)
+            .map(|(first, end)| Numbering {
+                collection_id,
+                is_clustered,
+                first,
+                span: end.abs_diff(first),
+            }))
+    }
+
+    fn key(&self, number: i64) -> Vec<u8> {
+        if self.is_clustered {
+            keyspace::document_key(self.collection_id, RawBsonRef::Int64(number))
+        } else {
+            keyspace::record_key(self.collection_id, number.cast_unsigned())
+        }
+    }
+}
+
+/// The documents of a collection with their keys.
+pub(crate) fn all_documents(state: &dyn ReadableState, collection_id: u32) -> EntryScan {
+    let prefix = keyspace::documents_prefix(collection_id);
+    let end = end_of(&prefix);
+    let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    state.range(Bound::Included(&prefix), end)
+}

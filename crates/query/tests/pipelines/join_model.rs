@@ -1,0 +1,228 @@
+//! Property: a join through a hash table, index probes and the cache of matches gives what one
+//! query for each document gives, in the same order.
+
+use bson::{Bson, Document, bson, doc};
+use proptest::prelude::*;
+use proptest::sample::select;
+use query::{Interrupt, InterruptReason, QueryError};
+use query_language::resources::MemoryPool;
+
+use super::{Work, case_insensitive, create, database, layout, measure, numbered};
+use crate::support::{Database, pipeline, raw, rows};
+
+fn value() -> impl Strategy<Value = Bson> {
+    let pattern = bson::Regex {
+        pattern: "a".try_into().unwrap(),
+        options: "".try_into().unwrap(),
+    };
+    let scalars = vec![
+        bson!(1),
+        bson!(1.0),
+        bson!(2_i64),
+        bson!(f64::NAN),
+        bson!("a"),
+        bson!("A"),
+        bson!(null),
+        Bson::Undefined,
+        Bson::MinKey,
+        Bson::RegularExpression(pattern),
+    ];
+    select(scalars).prop_recursive(2, 6, 3, |inner| {
+        prop_oneof![
+            prop::collection::vec(inner.clone(), 0..3).prop_map(Bson::from),
+            inner.prop_map(|value| bson!({ "x": value })),
+        ]
+    })
+}
+
+fn documents() -> impl Strategy<Value = Vec<Document>> {
+    let document = prop::collection::btree_map(select(vec!["k", "n"]), value(), 0..3);
+    let document = document.prop_map(|it| it.into_iter().map(|(k, v)| (k.to_owned(), v)).collect());
+    prop::collection::vec(document, 0..14)
+}
+
+fn joins(from: &str, field: &str) -> Vec<Vec<Document>> {
+    let lookup = |options: Document| {
+        let mut lookup = doc! { "from": from, "as": "j" };
+        lookup.extend(options);
+        doc! { "$lookup": lookup }
+    };
+    let plain = lookup(doc! { "localField": "k", "foreignField": field });
+    let correlated = |condition: Document| {
+        lookup(
+            doc! { "let": { "v": "$k", "list": ["$k", "$n"] }, "pipeline": [
+                { "$match": { "$expr": condition } }, { "$set": { "v": "$$v" } },
+            ] },
+        )
+    };
+    let path = format!("${field}");
+    let graph = doc! {
+        "from": from, "startWith": "$k", "connectFromField": "n", "connectToField": field,
+        "as": "j", "depthField": "depth",
+    };
+    let mut restricted = graph.clone();
+    restricted.insert("restrictSearchWithMatch", doc! { "n": { "$ne": 1 } });
+    vec![
+        vec![plain.clone()],
+        vec![plain, doc! { "$unwind": "$j" }],
+        vec![lookup(
+            doc! { "localField": "k", "foreignField": field, "pipeline": [
+                { "$sort": { "n": -1 } }, { "$limit": 2 },
+            ] },
+        )],
+        vec![correlated(doc! { "$eq": ["$$v", &path] })],
+        vec![correlated(
+            doc! { "$and": [{ "$in": [&path, "$$list"] }, { "$ne": ["$n", 1] }] },
+        )],
+        vec![doc! { "$graphLookup": graph }],
+        vec![doc! { "$graphLookup": restricted }],
+    ]
+}
+
+/// Bytes, because NaN is not equal to itself.
+fn joined(database: &Database, locals: &[Document], join: &[Document]) -> Vec<Vec<u8>> {
+    // `$documents` would evaluate the values as expressions.
+    let mut stages = vec![doc! { "$documents": { "$literal": locals } }];
+    stages.extend_from_slice(join);
+    let (rows, _) = measure(database, pipeline(&stages));
+    rows.iter().map(|row| raw(row).into_bytes()).collect()
+}
+
+proptest! {
+    #[test]
+    fn a_join_gives_what_a_query_for_each_document_gives(
+        (locals, foreign) in (documents(), documents()),
+        field in select(vec!["k", "k", "k.x", "k.0", "_id"]),
+        index in prop::option::of((select(vec![1, -1]), any::<bool>(), select(vec![
+            doc! {}, doc! {}, doc! { "unique": true }, doc! { "sparse": true },
+        ]))),
+        (is_clustered, ignores_case) in any::<(bool, bool)>(),
+    ) {
+        let mut options = layout(is_clustered);
+        // A join on a view runs a query each time.
+        let mut view = doc! { "viewOn": "things", "pipeline": [] };
+        if ignores_case && !is_clustered {
+            options.insert("collation", case_insensitive());
+            view.insert("collation", case_insensitive());
+        }
+        let mut database = database(&options, numbered(&foreign));
+        create(&mut database, "view", &view);
+        if let Some((sign, is_compound, options)) = index.filter(|_| field != "_id") {
+            let mut key = doc! { field: sign };
+            if is_compound {
+                key.insert("_id", -1);
+            }
+            let mut index = doc! { "key": key, "name": "index" };
+            index.extend(options);
+            // With duplicate keys the case runs without the index.
+            database.create_index(raw(&index)).ok();
+        }
+        let locals = [&locals[..], &locals[..]].concat();
+        for (join, plain) in joins("things", field).iter().zip(joins("view", field)) {
+            let each = locals.chunks(1).flat_map(|local| joined(&database, local, &plain));
+            prop_assert!(joined(&database, &locals, join) == each.collect::<Vec<_>>(), "{:?}", join);
+        }
+    }
+}
+
+const DOCUMENTS: i32 = 300;
+
+fn chain() -> Database {
+    let documents = (0..DOCUMENTS).map(|id| doc! { "_id": id, "k": id, "n": id + 1, "m": id % 3 });
+    database(&doc! {}, documents)
+}
+
+fn work_of(database: &Database, join: Document) -> Work {
+    let (rows, work) = measure(database, pipeline(&[join]));
+    assert_eq!(rows.len(), DOCUMENTS as usize);
+    work
+}
+
+fn lookup(local: &str, foreign: &str) -> Document {
+    doc! { "$lookup": { "from": "things", "localField": local, "foreignField": foreign, "as": "j" } }
+}
+
+#[test]
+fn an_unindexed_join_reads_the_collection_twice() {
+    let correlated = |condition: Document| {
+        doc! { "$lookup": {
+            "from": "things", "let": { "v": "$n", "list": ["$n"] }, "as": "j",
+            "pipeline": [{ "$match": { "$expr": condition } }],
+        } }
+    };
+    for join in [
+        lookup("n", "k"),
+        correlated(doc! { "$eq": ["$k", "$$v"] }),
+        correlated(doc! { "$in": ["$k", "$$list"] }),
+        doc! { "$graphLookup": {
+            "from": "things", "startWith": "$n", "connectFromField": "n", "connectToField": "k",
+            "maxDepth": 3, "as": "j",
+        } },
+    ] {
+        // The third time is the input.
+        assert_eq!(work_of(&chain(), join).documents, 3 * DOCUMENTS as u64);
+    }
+}
+
+#[test]
+fn an_indexed_join_plans_only_its_first_query() {
+    let mut database = chain();
+    database
+        .create_index(raw(&doc! { "key": { "k": 1 }, "name": "k" }))
+        .unwrap();
+    for field in ["_id", "k"] {
+        let work = work_of(&database, lookup("k", field));
+        assert_eq!(
+            (work.plans.len(), work.documents),
+            (2, 2 * DOCUMENTS as u64)
+        );
+    }
+    assert_eq!(
+        work_of(&database, lookup("m", "k")).documents,
+        DOCUMENTS as u64 + 3
+    );
+}
+
+#[test]
+fn an_uncorrelated_pipeline_runs_once_unless_it_is_random() {
+    let join =
+        |stage: Document| doc! { "$lookup": { "from": "things", "pipeline": [stage], "as": "j" } };
+    assert_eq!(work_of(&chain(), join(doc! { "$limit": 2 })).plans.len(), 2);
+    let random = work_of(&chain(), join(doc! { "$sample": { "size": 1 } }));
+    assert_eq!(random.plans.len(), 1 + DOCUMENTS as usize);
+}
+
+#[test]
+fn a_join_without_memory_fetches_by_id_or_scans() {
+    let run = |database: &Database| {
+        let pool = MemoryPool::new(0);
+        let mut request = pipeline(&[doc! { "$limit": 5 }, lookup("_id", "k")]);
+        request.context = request.context.with_memory(pool.clone());
+        let (rows, work) = measure(database, request);
+        assert!(
+            rows.iter()
+                .all(|row| row.get_array("j").unwrap().len() == 1)
+        );
+        assert_eq!(pool.held_bytes(), 0);
+        work.documents
+    };
+    let large = (0..40).map(|id| doc! { "_id": id, "k": id, "text": "x".repeat(50_000) });
+    assert_eq!(run(&database(&doc! {}, large)), 5 + 2 * 40 + 4);
+    let large_keys = (0..40).map(|id| doc! { "_id": id, "k": [id, format!("{id:50000}")] });
+    assert!(run(&database(&doc! {}, large_keys)) > 5 + 5 * 40);
+}
+
+#[test]
+fn a_join_can_be_interrupted_at_any_check() {
+    let database = chain();
+    for checks in 0..30 {
+        let asked = std::sync::atomic::AtomicU32::new(0);
+        let mut request = pipeline(&[lookup("n", "k")]);
+        request.interrupt = Interrupt::new(move || {
+            let asked = asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            (asked >= checks).then_some(InterruptReason::Killed)
+        });
+        let outcome = rows(query::aggregate(&database.reader().snapshot(), request));
+        assert!(matches!(outcome, Err(QueryError::Interrupted(_))));
+    }
+}

@@ -1,0 +1,93 @@
+//! Pipelines that read less than their stages say: the results against the plain execution, and
+//! the work that is saved.
+#![allow(clippy::unwrap_used)]
+
+mod group_model;
+mod join_model;
+mod sampling;
+
+use std::sync::{Arc, Mutex};
+
+use bson::{Document, doc};
+use query::write::{InsertRequest, WriteOptions, WritePlanner};
+use query::{AggregateRequest, Interrupt, InterruptReason, Owner, PlanSummary};
+use state_machine::{Command, Namespace, Reply};
+
+use crate::support::{Database, namespace, raw, rows};
+
+/// What an aggregation reported to its owner.
+#[derive(Debug, Default, Clone)]
+struct Work {
+    plans: Vec<String>,
+    keys: u64,
+    documents: u64,
+}
+
+#[derive(Default)]
+struct Meter(Mutex<Work>);
+
+impl Owner for Meter {
+    fn reason(&self) -> Option<InterruptReason> {
+        None
+    }
+
+    fn planned(&self, plan: &dyn Fn() -> PlanSummary) {
+        self.0.lock().unwrap().plans.push(plan().to_string());
+    }
+
+    fn examined(&self, keys: u64, documents: u64) {
+        let mut work = self.0.lock().unwrap();
+        work.keys += keys;
+        work.documents += documents;
+    }
+}
+
+fn measure(database: &Database, mut request: AggregateRequest) -> (Vec<Document>, Work) {
+    let meter = Arc::new(Meter::default());
+    request.interrupt = Interrupt::of(Arc::clone(&meter));
+    let rows = rows(query::aggregate(&database.reader().snapshot(), request)).unwrap();
+    let work = meter.0.lock().unwrap().clone();
+    (rows, work)
+}
+
+fn create(database: &mut Database, name: &str, options: &Document) {
+    let reply = database.apply(Command::CreateCollection {
+        namespace: Namespace::new(&namespace().database, name),
+        options: raw(options),
+    });
+    assert!(!matches!(reply, Reply::Failed(_)), "{reply:?}");
+}
+
+/// A database whose test collection has these options and documents.
+fn database(options: &Document, documents: impl IntoIterator<Item = Document>) -> Database {
+    let mut database = Database::new();
+    create(&mut database, &namespace().collection, options);
+    let documents: Vec<_> = documents.into_iter().map(|it| raw(&it)).collect();
+    if !documents.is_empty() {
+        let insert = InsertRequest { documents };
+        let planner = WritePlanner::insert(WriteOptions::new(namespace()), insert);
+        database.write(planner).unwrap();
+    }
+    database
+}
+
+fn layout(is_clustered: bool) -> Document {
+    if is_clustered {
+        doc! { "clusteredIndex": { "key": { "_id": 1 }, "unique": true } }
+    } else {
+        doc! {}
+    }
+}
+
+fn case_insensitive() -> Document {
+    doc! { "locale": "en", "strength": 2 }
+}
+
+/// Documents with these fields, numbered by `_id`.
+fn numbered(fields: &[Document]) -> impl Iterator<Item = Document> {
+    fields.iter().zip(0..).map(|(fields, id)| {
+        let mut document = doc! { "_id": id };
+        document.extend(fields.clone());
+        document
+    })
+}

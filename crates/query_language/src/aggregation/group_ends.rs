@@ -1,0 +1,64 @@
+//! Describes a `$group` whose result depends only on the first and last document of each group, so
+//! that a planner can skip the documents in between.
+
+use document::key_encoding::Direction;
+
+use super::accumulated_field::AccumulatedField;
+use crate::accumulators::{Kind, Which};
+use crate::expression::Expression;
+
+/// What such a `$group` needs. It gives the same result if documents that it does not need are
+/// left out, or if it gets the needed ones and then all of its input again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupEnds {
+    /// Documents with equal values at these paths are in the same group.
+    pub keys: Vec<String>,
+    /// Whether a missing key and a null key are in different groups, as in a compound `_id`.
+    pub separates_missing: bool,
+    /// The document that each accumulator needs.
+    pub ends: Vec<GroupEnd>,
+}
+
+/// One end of a group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupEnd {
+    /// `$last` or `$bottom`, as opposed to `$first` or `$top`.
+    pub is_last: bool,
+    /// The option `sortBy`; `None` for the order of the input.
+    pub sort_by: Option<Vec<(String, Direction)>>,
+}
+
+impl GroupEnds {
+    /// `None` if the `$group` needs more.
+    pub(super) fn of<'f>(
+        id: &Expression,
+        fields: impl Iterator<Item = &'f AccumulatedField>,
+    ) -> Option<GroupEnds> {
+        let parts = match id.as_object() {
+            Some(members) => members.iter().map(|(_, value)| value).collect(),
+            None => vec![id],
+        };
+        let variable = parts.iter().filter(|part| part.as_constant().is_none());
+        let keys = variable.map(|part| Some(part.as_path()?.join(".")));
+        Some(GroupEnds {
+            keys: keys.collect::<Option<_>>()?,
+            separates_missing: parts.len() > 1,
+            ends: fields.map(GroupEnd::of).collect::<Option<_>>()?,
+        })
+    }
+}
+
+impl GroupEnd {
+    fn of(field: &AccumulatedField) -> Option<GroupEnd> {
+        let is_last = match (field.name(), field.kind()) {
+            ("$first", _) | (_, Kind::Top(Which::Least)) => false,
+            ("$last", _) | (_, Kind::Top(Which::Greatest)) => true,
+            _ => return None,
+        };
+        let sort_by = field.sort().map(|sort| {
+            let fields = sort.fields().iter();
+            fields.map(|it| (it.path.clone(), it.direction)).collect()
+        });
+        Some(GroupEnd { is_last, sort_by })
+    }
+}

@@ -1,0 +1,102 @@
+//! Remembers the matches of a `$lookup` by the values that they depend on, so that a repeated local
+//! value, or a sub-pipeline without variables, is searched for once.
+//!
+//! The cache takes only memory that the pool can spare and evicts nothing. If it fills up without
+//! being useful, it frees its memory and stays empty.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bson::RawArrayBuf;
+use bson::raw::RawDocument;
+
+use crate::context::DocumentStream;
+use crate::key_table::KeyTable;
+use crate::resources::{MemoryShare, QueryResources};
+
+/// The size of one stage's cache at most.
+const CACHE_BYTES_MAX: usize = 16 << 20;
+/// The memory of an entry besides its key and its matches.
+const ENTRY_BYTES: usize = 64;
+/// A full cache is kept if it has had a hit for every so many entries.
+const ENTRIES_PER_HIT_MAX: usize = 16;
+
+/// See the module documentation. `None` once it has given up.
+#[derive(Debug)]
+pub(super) struct JoinCache(Mutex<Option<Entries>>);
+
+#[derive(Debug)]
+struct Entries {
+    keys: KeyTable,
+    matches: Vec<Arc<RawArrayBuf>>,
+    matches_bytes: usize,
+    hits: usize,
+    share: MemoryShare,
+}
+
+/// The answer of the cache.
+pub(super) enum Cached {
+    Hit(Arc<RawArrayBuf>),
+    /// The caller should offer the matches.
+    Miss,
+    Disabled,
+}
+
+impl JoinCache {
+    pub fn new(resources: &QueryResources) -> JoinCache {
+        JoinCache(Mutex::new(Some(Entries {
+            keys: KeyTable::default(),
+            matches: Vec::new(),
+            matches_bytes: 0,
+            hits: 0,
+            share: resources.optional_share(CACHE_BYTES_MAX),
+        })))
+    }
+
+    pub fn get(&self, key: &[u8]) -> Cached {
+        let mut entries = self.lock();
+        let Some(entries) = entries.as_mut() else {
+            return Cached::Disabled;
+        };
+        entries.keys.find(key).map_or(Cached::Miss, |number| {
+            entries.hits += 1;
+            Cached::Hit(Arc::clone(&entries.matches[number]))
+        })
+    }
+
+    /// Stores a copy of the matches for a key that missed, if there is room.
+    pub fn offer(&self, key: &[u8], matches: &RawArrayBuf) {
+        let mut guard = self.lock();
+        let Some(entries) = guard.as_mut() else {
+            return;
+        };
+        let held = entries.matches_bytes + entries.keys.bytes();
+        let added = matches.as_bytes().len() + ENTRY_BYTES;
+        if entries.share.hold(held + added + key.len()) {
+            entries.keys.insert(key);
+            entries.matches.push(Arc::new(matches.clone()));
+            entries.matches_bytes += added;
+        } else if entries.hits * ENTRIES_PER_HIT_MAX <= entries.matches.len() {
+            *guard = None;
+        } else {
+            entries.share.hold(held);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Entries>> {
+        self.0.lock().expect("a panic ends the pipeline")
+    }
+}
+
+/// Copies of cached matches, made as they are pulled.
+pub(super) fn replay(matches: Arc<RawArrayBuf>) -> DocumentStream {
+    let mut offset = size_of::<i32>();
+    Box::new(std::iter::from_fn(move || {
+        // An element is a type byte, a name that ends with a zero, and the document.
+        let element = matches.as_bytes().get(offset + 1..)?;
+        let start = element.iter().position(|byte| *byte == 0)? + 1;
+        let length = u32::from_le_bytes(*element[start..].first_chunk()?) as usize;
+        offset += 1 + start + length;
+        let document = RawDocument::from_bytes(&element[start..start + length]);
+        Some(document.map(RawDocument::to_owned).map_err(Into::into))
+    }))
+}

@@ -1,0 +1,156 @@
+//! Finds the matches of a join without parsing and planning a query for each input document.
+//!
+//! The first search is an ordinary query, because a join of one document gains nothing from a hash
+//! table. The second one asks for an [`EqualityIndex`], which serves all later ones that it can.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bson::RawArrayBuf;
+use bson::raw::{RawArray, RawBsonRef, RawDocument};
+use document::path::Path;
+use document::{DocumentError, raw};
+
+use super::other_collections::ForeignCollection;
+use crate::context::{Context, DocumentStream, EqualityIndex, JoinQuery};
+use crate::expression::Expression;
+
+/// The index of one join stage on one field of the foreign collection.
+#[derive(Debug)]
+pub(super) struct JoinIndex {
+    field: Path,
+    /// See [`JoinQuery::is_plain`].
+    is_plain: bool,
+    has_searched: AtomicBool,
+    index: OnceLock<Option<Arc<dyn EqualityIndex>>>,
+}
+
+impl JoinIndex {
+    pub fn new(field: &str, is_plain: bool) -> JoinIndex {
+        JoinIndex {
+            field: Path::parse(field),
+            is_plain,
+            has_searched: AtomicBool::new(false),
+            index: OnceLock::new(),
+        }
+    }
+
+    /// The documents whose field equals one of `values`, or `None` if the caller has to run its
+    /// query, which `pipeline` builds.
+    pub fn matches(
+        &self,
+        from: &ForeignCollection,
+        values: &[RawBsonRef<'_>],
+        pipeline: impl FnOnce() -> RawArrayBuf,
+        context: &Context,
+    ) -> Result<Option<DocumentStream>, DocumentError> {
+        if values.iter().any(has_operator) {
+            return Ok(None);
+        }
+        if self.index.get().is_none() {
+            // The plan for null, or for no value, says little about the plans for other values.
+            let is_null = |it: &RawBsonRef| matches!(it, RawBsonRef::Null | RawBsonRef::Undefined);
+            if values.is_empty()
+                || values.iter().all(is_null)
+                || !self.has_searched.swap(true, Ordering::Relaxed)
+            {
+                return Ok(None);
+            }
+            let index = from.equality_index(&JoinQuery {
+                field: &self.field,
+                pipeline: &pipeline(),
+                is_plain: self.is_plain,
+                context,
+            })?;
+            self.index.get_or_init(|| index);
+        }
+        match self.index.get() {
+            Some(Some(index)) => Arc::clone(index).matches(values),
+            _ => Ok(None),
+        }
+    }
+}
+
+/// A query rejects such a value.
+fn has_operator(value: &RawBsonRef<'_>) -> bool {
+    let first = value.as_document().and_then(|it| raw::elements(it).next());
+    first.is_some_and(|field| field.name.starts_with('$'))
+}
+
+/// A join condition in a leading `$match` of a sub-pipeline: `{$expr: {$eq: ["$field",
+/// "$$variable"]}}` or the same with `$in`, possibly inside `$and`.
+#[derive(Debug)]
+pub(super) struct Correlation {
+    pub field: String,
+    /// The operand that names the variable.
+    operand: String,
+    is_list: bool,
+}
+
+impl Correlation {
+    /// The first such condition on one of `variables`.
+    pub fn find(pipeline: &RawArray, variables: &[&str]) -> Option<Correlation> {
+        let stages = raw::members(pipeline);
+        let mut filters =
+            stages.map_while(|stage| raw::field(stage.as_document()?, "$match")?.as_document());
+        filters.find_map(|filter| Correlation::in_conjunction(filter, false, variables))
+    }
+
+    /// The value of the variable, for [`Correlation::values`].
+    pub fn operand(&self, context: &Context) -> Result<Expression, DocumentError> {
+        Expression::parse(RawBsonRef::String(&self.operand), context)
+    }
+
+    /// Values such that every document that satisfies the condition also matches `{field: {$in:
+    /// values}}`. `None` where expressions and filters disagree: about arrays and missing fields.
+    pub fn values<'v>(&self, operand: &'v Expression) -> Option<Vec<RawBsonRef<'v>>> {
+        let value = operand.as_constant()?.as_raw_bson_ref();
+        let values = if self.is_list {
+            raw::members(value.as_array()?).collect()
+        } else {
+            vec![value]
+        };
+        let differs = |value: &RawBsonRef| {
+            matches!(
+                value,
+                RawBsonRef::Array(_) | RawBsonRef::Null | RawBsonRef::Undefined
+            )
+        };
+        (!values.iter().any(differs)).then_some(values)
+    }
+
+    fn in_conjunction(
+        conditions: &RawDocument,
+        is_expression: bool,
+        variables: &[&str],
+    ) -> Option<Correlation> {
+        raw::elements(conditions).find_map(|it| match (it.name, it.value()) {
+            ("$and", RawBsonRef::Array(clauses)) => raw::members(clauses).find_map(|clause| {
+                Correlation::in_conjunction(clause.as_document()?, is_expression, variables)
+            }),
+            ("$expr", RawBsonRef::Document(expression)) if !is_expression => {
+                Correlation::in_conjunction(expression, true, variables)
+            }
+            (name @ ("$eq" | "$in"), RawBsonRef::Array(operands)) if is_expression => {
+                let mut operands = raw::members(operands).map(|operand| operand.as_str());
+                let (left, right) = (operands.next()??, operands.next()??);
+                let is_list = name == "$in";
+                let swapped = || Correlation::of(right, left, false, variables);
+                Correlation::of(left, right, is_list, variables)
+                    .or_else(|| swapped().filter(|_| !is_list))
+            }
+            _ => None,
+        })
+    }
+
+    fn of(path: &str, operand: &str, is_list: bool, variables: &[&str]) -> Option<Correlation> {
+        let field = path.strip_prefix('$').filter(|it| !it.starts_with('$'))?;
+        let variable = operand.strip_prefix("$$")?.split('.').next()?;
+        let is_usable = variables.contains(&variable) && !Path::parse(field).has_positions();
+        is_usable.then(|| Correlation {
+            field: field.to_owned(),
+            operand: operand.to_owned(),
+            is_list,
+        })
+    }
+}

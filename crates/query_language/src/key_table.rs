@@ -1,0 +1,177 @@
+//! A hash table that numbers byte strings in the order of their insertion.
+//!
+//! The hash function is fixed, so that nothing depends on chance. Keys that collide too often go to
+//! an ordered map instead, which keeps every operation logarithmic whatever the keys are.
+
+use std::collections::BTreeMap;
+
+/// Slots that are tried for a key before it goes to the ordered map.
+const PROBES_MAX: usize = 24;
+/// A power of two.
+const SLOTS_MIN: usize = 32;
+
+/// See the module documentation.
+#[derive(Debug, Default)]
+pub struct KeyTable {
+    /// All keys, concatenated.
+    bytes: Vec<u8>,
+    /// Where each key ends in `bytes`.
+    ends: Vec<usize>,
+    /// Open addressing with linear probing; at most half are in use.
+    slots: Vec<Slot>,
+    overflow: BTreeMap<Vec<u8>, usize>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Slot {
+    hash: u32,
+    number: u32,
+}
+
+const VACANT: Slot = Slot {
+    hash: 0,
+    number: u32::MAX,
+};
+
+impl KeyTable {
+    /// The number of `key`, if it was inserted.
+    #[inline]
+    pub fn find(&self, key: &[u8]) -> Option<usize> {
+        let hash = hash(key);
+        let mask = self.slots.len().checked_sub(1)?;
+        for probe in 0..PROBES_MAX {
+            let slot = self.slots[(hash as usize).wrapping_add(probe) & mask];
+            if slot.number == VACANT.number {
+                return None;
+            }
+            if slot.hash == hash && self.key(slot.number as usize) == key {
+                return Some(slot.number as usize);
+            }
+        }
+        self.overflow.get(key).copied()
+    }
+
+    /// Adds a key that is not in the table, and returns its number.
+    pub fn insert(&mut self, key: &[u8]) -> usize {
+        let number = self.ends.len();
+        if 2 * number >= self.slots.len() {
+            self.grow();
+        }
+        self.bytes.extend_from_slice(key);
+        self.ends.push(self.bytes.len());
+        self.place(hash(key), number);
+        number
+    }
+
+    /// The key with this number.
+    #[inline]
+    pub fn key(&self, number: usize) -> &[u8] {
+        let start = number.checked_sub(1).map_or(0, |before| self.ends[before]);
+        &self.bytes[start..self.ends[number]]
+    }
+
+    /// The numbers of all keys, in the byte order of the keys.
+    pub fn in_key_order(&self) -> Vec<usize> {
+        // Most comparisons are decided by the first bytes, without a cache miss.
+        let head = |number: usize| {
+            let key = self.key(number);
+            let mut head = [0; 8];
+            let length = key.len().min(head.len());
+            head[..length].copy_from_slice(&key[..length]);
+            (u64::from_be_bytes(head), number)
+        };
+        let mut heads: Vec<(u64, usize)> = (0..self.ends.len()).map(head).collect();
+        heads.sort_unstable_by(|left, right| {
+            let by_key = || self.key(left.1).cmp(self.key(right.1));
+            left.0.cmp(&right.0).then_with(by_key)
+        });
+        heads.into_iter().map(|(_, number)| number).collect()
+    }
+
+    /// An estimate of the memory in use.
+    pub fn bytes(&self) -> usize {
+        let average_key = self.bytes.len() / self.ends.len().max(1);
+        self.bytes.capacity()
+            + self.ends.capacity() * size_of::<usize>()
+            + self.slots.len() * size_of::<Slot>()
+            + self.overflow.len() * (64 + average_key)
+    }
+
+    fn place(&mut self, hash: u32, number: usize) {
+        let mask = self.slots.len() - 1;
+        let mut places = (0..PROBES_MAX).map(|probe| (hash as usize).wrapping_add(probe) & mask);
+        match places.find(|place| self.slots[*place].number == VACANT.number) {
+            Some(place) => {
+                let number = u32::try_from(number).expect("memory limits allow far fewer keys");
+                self.slots[place] = Slot { hash, number };
+            }
+            None => {
+                self.overflow.insert(self.key(number).to_vec(), number);
+            }
+        }
+    }
+
+    fn grow(&mut self) {
+        let larger = vec![VACANT; (2 * self.slots.len()).max(SLOTS_MIN)];
+        let slots = std::mem::replace(&mut self.slots, larger);
+        let overflow = std::mem::take(&mut self.overflow);
+        for slot in slots.iter().filter(|slot| slot.number != VACANT.number) {
+            self.place(slot.hash, slot.number as usize);
+        }
+        for (key, number) in overflow {
+            self.place(hash(&key), number);
+        }
+    }
+}
+
+#[inline]
+fn hash(key: &[u8]) -> u32 {
+    let (words, rest) = key.as_chunks::<8>();
+    let mut hash = key.len() as u64;
+    for word in words {
+        hash = splitmix::mix64(hash ^ u64::from_le_bytes(*word));
+    }
+    let rest = rest
+        .iter()
+        .fold(0, |word, byte| word << 8 | u64::from(*byte));
+    splitmix::mix64(hash ^ rest) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn check(keys: impl IntoIterator<Item = Vec<u8>>) -> KeyTable {
+        let (mut table, mut model) = (KeyTable::default(), BTreeMap::new());
+        for key in keys {
+            assert_eq!(table.find(&key), model.get(&key).copied());
+            model.entry(key).or_insert_with_key(|key| table.insert(key));
+        }
+        for (key, number) in &model {
+            assert_eq!(
+                (table.find(key), table.key(*number)),
+                (Some(*number), &key[..])
+            );
+        }
+        assert_eq!(table.in_key_order(), Vec::from_iter(model.into_values()));
+        table
+    }
+
+    proptest! {
+        #[test]
+        fn it_behaves_like_an_ordered_map(
+            keys in prop::collection::vec(prop::collection::vec(0..2u8, 0..12), 0..300),
+        ) {
+            check(keys);
+        }
+    }
+
+    #[test]
+    fn colliding_keys_are_found() {
+        let keys = (0u32..).map(|number| number.to_be_bytes().to_vec());
+        let table = check(keys.filter(|key| hash(key).is_multiple_of(512)).take(200));
+        assert_eq!(table.overflow.len(), 200 - PROBES_MAX);
+    }
+}

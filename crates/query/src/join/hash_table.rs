@@ -1,9 +1,9 @@
 //! The build side of a hash join: every value that an equality filter would see at one path of a
 //! collection's documents, mapped to those documents.
 //!
-//! The table holds copies of the first documents and only the ids of the rest, so a collection of
-//! any size needs some 60 bytes for each document and distinct value. If even that is refused by the
-//! memory pool, there is no table and the join scans for each input value.
+//! The table holds copies of the first documents and only the ids of the rest, which take a few
+//! dozen bytes for each document and distinct value. If the memory pool refuses even that, there is
+//! no table and the join scans for each input value.
 
 use std::sync::Arc;
 

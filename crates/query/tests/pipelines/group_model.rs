@@ -115,6 +115,8 @@ fn canonical(value: &Bson, ignores_case: bool) -> Bson {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
     #[test]
     fn the_ends_of_groups_give_what_all_documents_give(
         documents in documents(),

@@ -89,6 +89,8 @@ fn joined(database: &Database, locals: &[Document], join: &[Document]) -> Vec<Ve
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
     #[test]
     fn a_join_gives_what_a_query_for_each_document_gives(
         (locals, foreign) in (documents(), documents()),

@@ -9,7 +9,6 @@ use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
 use super::placement;
-use crate::aggregation::borrowed::BorrowedDocuments;
 use crate::aggregation::dependencies::Needs;
 use crate::aggregation::pipeline::Pipeline;
 use crate::aggregation::pushed::PushedPipeline;
@@ -69,10 +68,6 @@ fn refused(argument: RawBsonRef<'_>) -> Result<Stage, DocumentError> {
 
 impl RunStage for Facet {
     fn run(&self, input: DocumentStream) -> DocumentStream {
-        self.run_borrowed(input.into())
-    }
-
-    fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         let facets = self.facets.clone();
         let resources = self.resources.clone();
         blocking(input, move |input| {
@@ -92,7 +87,7 @@ impl RunStage for Facet {
 
 fn collect(
     facets: &[(String, Pipeline)],
-    mut input: BorrowedDocuments,
+    mut input: DocumentStream,
     share: MemoryShare,
 ) -> Result<RawDocumentBuf, DocumentError> {
     let mut pipelines: Vec<_> = facets.iter().map(|it| it.1.pushed()).collect();
@@ -102,10 +97,10 @@ fn collect(
         share,
     };
     while !pipelines.iter().all(PushedPipeline::is_satisfied)
-        && let Some(document) = input.lend().transpose()?
+        && let Some(document) = input.next().transpose()?
     {
         for (facet, pipeline) in pipelines.iter_mut().enumerate() {
-            pipeline.push(document, &mut |row| output.append(facet, row))?;
+            pipeline.push(&document, &mut |row| output.append(facet, row))?;
         }
     }
     // Frees the memory of the earlier stages.

@@ -7,7 +7,7 @@ use bson::RawDocumentBuf;
 use document::Collation;
 use query_language::Context;
 use query_language::filter::Filter;
-use query_language::projection::Projection;
+use query_language::projection::{Projection, TopLevelFields};
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use state_machine::catalog::CollectionEntry;
@@ -238,11 +238,13 @@ impl PlannedFind {
                 .filter(|_| self.find.shape.show_record_id)
                 .map(|collection| (state.pin(), Arc::clone(collection))),
         };
+        let needed = self.find.needed.as_ref().filter(|_| sort.is_some());
+        let needed = needed.and_then(TopLevelFields::new);
         // The search of a write stays open while its entries commit, and is never suspended.
         let is_for_workers =
             matches!(self.plan.access, Access::Collection(_)) && !self.find.is_of_write;
         let resources = is_for_workers.then(|| self.find.resources.clone());
-        let rows = FindRows::new(self.scan(state), sort, skip, limit, shaping);
+        let rows = FindRows::new(self.scan(state), sort, skip, limit, shaping).needing(needed);
         match resources {
             Some(resources) => rows.with_workers(resources),
             None => rows,

@@ -16,6 +16,7 @@ mod many_values;
 mod map_state;
 mod owners;
 mod parallel_model;
+mod pipelines;
 mod plan_cache;
 mod plan_golden;
 mod planning_anew;

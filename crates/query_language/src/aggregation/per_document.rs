@@ -49,25 +49,26 @@ impl Pipeline {
     pub fn split_per_document(&self, per_document: usize) -> Option<PerDocumentSplit> {
         let is_listed = |written: &Option<usize>| written.is_some_and(|at| at < per_document);
         let mut position = 0;
-        let needed = loop {
+        loop {
             // Stages that run fused stay together.
             let (stage, next) = self.step(position)?;
             match stage.as_ref() {
                 Stage::Match { .. } => {}
                 Stage::Other(it)
                     if it.is_stateless() && self.written[position..next].iter().all(is_listed) => {}
-                Stage::Other(it) if it.sink().is_some() || it.count_shape().is_some() => {
-                    break it.needed_fields();
-                }
-                Stage::Sort(_) => break None,
+                Stage::Other(it) if it.sink().is_some() || it.count_shape().is_some() => break,
+                Stage::Sort(_) => break,
                 _ => return None,
             }
             position = next;
-        };
-        (position > 0).then(|| PerDocumentSplit {
-            leading: self.part(0..position),
-            needed,
-            rest: self.part(position..self.stages.len()),
+        }
+        (position > 0).then(|| {
+            let rest = self.part(position..self.stages.len());
+            PerDocumentSplit {
+                leading: self.part(0..position),
+                needed: rest.needs(),
+                rest,
+            }
         })
     }
 

@@ -1,12 +1,15 @@
 //! `$facet`: several pipelines over the same input, each result an array of the one output
 //! document. The input is read once and pushed through all pipelines, so it is not kept.
 
+use std::collections::BTreeSet;
+
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawArrayBuf, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
 use super::placement;
+use crate::aggregation::dependencies::Needs;
 use crate::aggregation::pipeline::Pipeline;
 use crate::aggregation::pushed::PushedPipeline;
 use crate::aggregation::stage::{RunStage, Stage, blocking, text_not_first};
@@ -47,7 +50,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         if pipeline.begins_with_text() {
             return Err(text_not_first());
         }
-        facets.push((facet.name.to_owned(), pipeline));
+        facets.push((facet.name.to_owned(), pipeline.reordered()?));
     }
     let resources = context.resources().clone();
     Ok(Stage::Other(Box::new(Facet { facets, resources })))
@@ -71,6 +74,14 @@ impl RunStage for Facet {
             let row = collect(&facets, input, resources.share())?;
             Ok(Some(Ok(row)))
         })
+    }
+
+    fn needs(&self, _: Needs) -> Needs {
+        let mut fields = BTreeSet::new();
+        for (_, pipeline) in &self.facets {
+            fields.extend(pipeline.needs()?);
+        }
+        Some(fields)
     }
 }
 

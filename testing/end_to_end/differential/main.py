@@ -1,4 +1,4 @@
-"""Compares cstore with mongod on generated cases. Fails on a wrong result or on agreement below the floor."""
+"""Compares cstore with mongod on generated cases. Fails on a wrong result, an excessive plan or agreement below the floor."""
 
 import argparse
 import signal
@@ -11,6 +11,7 @@ from pathlib import Path
 from random import Random
 
 import intended
+import plans
 import report
 import servers
 from case import Case, Family
@@ -33,7 +34,8 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--cstore", required=True, help="path of cstore")
     parser.add_argument("--seeds", type=seed_range, metavar="A..B", help="seeds from A to B - 1 (default: 0..20)")
     parser.add_argument("--seconds", type=float, help="start no seed after this time; without --seeds, use fresh seeds")
-    parser.add_argument("--family", action="append", choices=[it.name for it in FAMILIES], help="repeatable (default: all)")
+    names = [*(it.name for it in FAMILIES), plans.NAME]
+    parser.add_argument("--family", action="append", choices=names, help="repeatable (default: all)")
     parser.add_argument("--floor", type=float, default=99.5, help="lowest passing agreement in percent (default: 99.5)")
     parser.add_argument("--shrink", type=int, default=50, metavar="N", help="shrink and print N differences per family and kind")
     arguments = parser.parse_args()
@@ -83,6 +85,10 @@ def main() -> int:
         servers.cstore(arguments.cstore, Path(directory)) as cstore,
     ):
         print(f"MongoDB {mongod.require({'buildInfo': 1})['version']}, first seed {arguments.seeds.start}\n", flush=True)
+        compares_plans = not arguments.family or plans.NAME in arguments.family
+        are_plans_good = not compares_plans or plans.compare(mongod, cstore, arguments.seeds.start)
+        if not families:
+            return 0 if are_plans_good else 1
         run = Run(Comparison(mongod, cstore), arguments.shrink)
         began = time.monotonic()
         for seed in arguments.seeds:
@@ -94,8 +100,8 @@ def main() -> int:
                 break
     run.report.print_summary()
     total = run.report.total()
-    passed = total[Kind.WRONG_RESULT.value] == 0 and report.agreement(total) >= arguments.floor
-    print("passed" if passed else f"FAILED: requires no wrong result and {arguments.floor}% agreement")
+    passed = are_plans_good and total[Kind.WRONG_RESULT.value] == 0 and report.agreement(total) >= arguments.floor
+    print("passed" if passed else f"FAILED: requires no wrong result, no excessive plan and {arguments.floor}% agreement")
     return 0 if passed else 1
 
 

@@ -1,0 +1,144 @@
+"""Compares the work of plans on a large collection: keys and documents examined, and blocking sorts."""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from random import Random
+from typing import Any
+
+from generators import large
+from servers import Server
+from values import Document
+
+NAME = "plans"
+_QUERIES_PER_INDEX_SET = 150
+# Relative to one key. A document costs less in a collection scan than when it is fetched.
+_FETCH_COST = 10
+_SCAN_COST = 3
+# Work is excessive above this multiple of MongoDB's, plus an allowance for choices between short scans.
+_FACTOR_MAX = 2
+_ALLOWANCE = 1_500
+# The multiple for a blocking sort that MongoDB avoids, which also delays the first row.
+_BLOCKING_FACTOR_MAX = 1.5
+
+
+@dataclass(frozen=True)
+class Work:
+    keys: int
+    documents: int
+    stages: tuple[str, ...]
+    indexes: tuple[str, ...]
+    has_multikey_index: bool
+
+    @property
+    def cost(self) -> int:
+        return self.keys + self.documents * (_SCAN_COST if "COLLSCAN" in self.stages else _FETCH_COST)
+
+    def exceeds(self, other: "Work") -> bool:
+        is_blocking = "SORT" in self.stages and "SORT" not in other.stages
+        return self.cost > (_BLOCKING_FACTOR_MAX if is_blocking else _FACTOR_MAX) * other.cost + _ALLOWANCE
+
+    def __str__(self) -> str:
+        return f"{self.keys} keys, {self.documents} documents: {' '.join(self.stages + self.indexes)}"
+
+
+@dataclass(frozen=True)
+class KnownExcess:
+    reason: str
+    # Takes the command and MongoDB's work.
+    applies: Callable[[Document, Work], bool]
+
+
+def _mentions(value: Any, field: str) -> bool:
+    if isinstance(value, dict):
+        return field in value or any(_mentions(it, field) for it in value.values())
+    return value == f"${field}" or isinstance(value, list) and any(_mentions(it, field) for it in value)
+
+
+def _bounds_scalar_of_multikey_index(command: Document, theirs: Work) -> bool:
+    wanted = command.get("filter", command.get("query"))
+    fields = [it for it in ("time", "kind") if any(it in name for name in theirs.indexes)]
+    return theirs.has_multikey_index and any(_mentions(wanted, it) for it in fields)
+
+
+KNOWN_EXCESSES = [
+    KnownExcess(
+        "an index does not record which of its fields have held arrays, so bounds on its other fields are looser",
+        _bounds_scalar_of_multikey_index,
+    ),
+    KnownExcess(
+        "a key does not tell the type of a number, so `distinct` reads a document for each",
+        lambda command, theirs: "DISTINCT_SCAN" in theirs.stages and command["key"] not in ("name", "state"),
+    ),
+]
+
+
+def _stages(stage: Document) -> Iterator[Document]:
+    yield stage
+    for below in stage.get("inputStages", [stage["inputStage"]] if "inputStage" in stage else []):
+        yield from _stages(below)
+
+
+def _work(server: Server, command: Document) -> Work:
+    explained = server.require({"explain": command, "verbosity": "executionStats"})
+    plan, statistics = explained["queryPlanner"]["winningPlan"], explained["executionStats"]
+    stages = list(_stages(plan.get("queryPlan", plan)))
+    return Work(
+        statistics["totalKeysExamined"],
+        statistics["totalDocsExamined"],
+        tuple(dict.fromkeys(it["stage"] for it in stages)),
+        tuple(dict.fromkeys(it["indexName"] for it in stages if "indexName" in it)),
+        any(it.get("isMultiKey") for it in stages),
+    )
+
+
+def _answer(server: Server, command: Document) -> Any:
+    """The part of the result that no plan may change. A write is only explained."""
+    if "count" in command:
+        return server.require(command)["n"]
+    if "distinct" in command:
+        # Whether a missing field counts as null depends on MongoDB's plan.
+        return sorted(it for it in server.require(command)["values"] if it is not None)
+    if "find" not in command:
+        return None
+    field = next(iter(command["sort"])) if "limit" in command else "_id"
+    rows = server.rows({**command, "projection": {field: 1}})
+    assert isinstance(rows, list), f"{command}: {rows}"
+    values = [row.get(field) for row in rows]
+    return values if "limit" in command else sorted(values)
+
+
+def _load(server: Server, collection: str, index_set: str, documents: list[Document]) -> None:
+    server.require({"insert": collection, "documents": documents})
+    indexes = [{"key": key, "name": "_".join(key)} for key in large.INDEX_SETS[index_set]]
+    server.require({"createIndexes": collection, "indexes": indexes})
+
+
+def compare(mongod: Server, cstore: Server, seed: int) -> bool:
+    """Prints every different answer and every excess that is not known. Returns whether there was none."""
+    documents = large.documents()
+    known: Counter[str] = Counter()
+    failures = cheaper = 0
+    for index_set in large.INDEX_SETS:
+        collection, random = f"large_{index_set}", Random(f"{index_set} {seed}")
+        for server in (mongod, cstore):
+            _load(server, collection, index_set, documents)
+        for _ in range(_QUERIES_PER_INDEX_SET):
+            command = large.query(random, collection, index_set)
+            theirs, ours = _work(mongod, command), _work(cstore, command)
+            cheaper += theirs.exceeds(ours)
+            reason = next((it.reason for it in KNOWN_EXCESSES if it.applies(command, theirs)), None)
+            is_wrong = _answer(mongod, command) != _answer(cstore, command)
+            if is_wrong or ours.exceeds(theirs) and reason is None:
+                failures += 1
+                print(f"{'wrong result' if is_wrong else 'excess'}: {command}\n  MongoDB: {theirs}\n  cstore:  {ours}\n")
+            elif reason and ours.exceeds(theirs):
+                known[reason] += 1
+        for server in (mongod, cstore):
+            server.require({"drop": collection})
+    queries = _QUERIES_PER_INDEX_SET * len(large.INDEX_SETS)
+    print(f"{NAME}: {queries} queries, {failures} failed, {cheaper} with much less work than in MongoDB")
+    for reason, count in known.items():
+        print(f"  {count} with a known excess: {reason}")
+    print(flush=True)
+    return failures == 0

@@ -21,7 +21,9 @@ pub fn count(state: &dyn ReadableState, request: CountRequest) -> Result<u64, Qu
         let left = documents.saturating_sub(skip);
         return Ok(limit.map_or(left, |limit| left.min(limit)));
     }
-    let planned = parse_find(state, request.into_find())?.plan(state)?;
+    let planned = parse_find(state, request.into_find())?
+        .needing([])
+        .plan(state)?;
     let planned = planned.announced_for_count();
     Ok(count_matches(planned, state)?.0)
 }

@@ -154,7 +154,7 @@ impl FindRows {
 
     /// Whether the sort did not fit in memory.
     pub fn has_used_disk(&self) -> bool {
-        self.used_disk
+        self.used_disk || self.scan.has_used_disk()
     }
 
     fn next_in_order(&mut self) -> Result<Option<Row>, QueryError> {

@@ -37,13 +37,19 @@ pub fn distinct(
         let key = request.key.clone();
         return distinct_of(find(state, request.into_find())?, &key, &context);
     }
-    let planned = parse_find(state, request.into_find())?.plan(state)?;
+    let planned = parse_find(state, request.into_find())?;
+    let planned = planned.needing(first_name(&path)).plan(state)?;
     let scan = DistinctScan::of(&planned, &path);
     let planned = match &scan {
         Some(scan) => planned.announced_for_distinct(&scan.0),
         None => planned.announced_for_values(),
     };
     Ok(distinct_values(state, planned, scan, &path)?.0.in_order())
+}
+
+/// The top-level field that holds the values.
+pub(crate) fn first_name(path: &Path) -> Option<String> {
+    path.components().next().map(str::to_owned)
 }
 
 /// [`distinct`] over rows that are already filtered.
@@ -98,7 +104,7 @@ fn reads_hinted_keys(planned: &PlannedFind, path: &Path) -> bool {
         return false;
     };
     let index = &scan.index;
-    let Some(position) = index.fields.iter().position(|(field, _)| field == path) else {
+    let Some(position) = position_of(index, path) else {
         return false;
     };
     let is_covered = if planned.find.filter.is_always_true() {
@@ -107,6 +113,7 @@ fn reads_hinted_keys(planned: &PlannedFind, path: &Path) -> bool {
         // MongoDB reads the documents to test for null.
         let mut intervals = scan.bounds.iter().flatten();
         planned.plan.covers_filter
+            && !index.multikey
             && scan.bounds[0] != bounds::everything()
             && !intervals.any(|it| it.as_point() == Some(RawBsonRef::Null))
     };
@@ -117,25 +124,26 @@ fn reads_hinted_keys(planned: &PlannedFind, path: &Path) -> bool {
 pub(crate) struct DistinctScan(pub(crate) IndexScan);
 
 impl DistinctScan {
-    /// Possible where the plan already scans an index that begins with the path and bounds nothing
-    /// else, or where there is no filter and some index begins with it.
+    /// Possible where the plan already scans an index that has the path and checks no keys,
+    /// or where there is no filter and some index begins with it.
     pub(crate) fn of(planned: &PlannedFind, path: &Path) -> Option<DistinctScan> {
-        let begins_with_path = |index: &IndexEntry| {
-            !index.is_id()
+        let position_in = |index: &IndexEntry| {
+            let has_values = !index.is_id()
                 && index.kind.is_ordered()
-                && index.fields[0].0.as_str() == path.as_str()
                 && !path.has_positions()
-                && index.collation == planned.find.collation
+                && index.collation == planned.find.collation;
+            position_of(index, path).filter(|_| has_values)
         };
+        let begins_with_path = |index: &IndexEntry| position_in(index) == Some(0);
         match &planned.plan.access {
-            Access::Index(scan)
-                if begins_with_path(&scan.index)
-                    && planned.plan.covers_filter
-                    && scan.seeking_fields == 1
+            Access::Index(scan) => {
+                // A match in a multikey index has values outside the bounds too.
+                let is_possible = planned.plan.covers_filter
+                    && !scan.index.multikey
+                    && position_in(&scan.index).is_some()
                     && scan.check.is_none()
-                    && !scan.ranges.iter().any(KeyRange::has_long_end) =>
-            {
-                Some(DistinctScan(scan.clone()))
+                    && !scan.ranges.iter().any(KeyRange::has_long_end);
+                is_possible.then(|| DistinctScan(scan.clone()))
             }
             Access::Collection(_)
                 if planned.find.filter.is_always_true() && planned.find.hint.is_none() =>
@@ -149,6 +157,10 @@ impl DistinctScan {
             _ => None,
         }
     }
+}
+
+fn position_of(index: &IndexEntry, path: &Path) -> Option<usize> {
+    index.fields.iter().position(|(field, _)| field == path)
 }
 
 /// Entries of one value that are passed over one by one before the scan seeks behind all of them.
@@ -190,7 +202,8 @@ impl SkippingScan<'_> {
         path: &Path,
         values: &mut Values,
     ) -> Result<Option<Vec<u8>>, QueryError> {
-        let direction = scan.index.fields[0].1;
+        let position = position_of(&scan.index, path).expect("the index was chosen for the path");
+        let direction = scan.index.fields[position].1;
         let end = to.map_or(Bound::Unbounded, Bound::Excluded);
         let mut passed_over = 0;
         for entry in self.state.range(Bound::Included(from), end) {
@@ -204,16 +217,25 @@ impl SkippingScan<'_> {
             let fields = key.get(keyspace::PREFIX_BYTES..).unwrap_or_default();
             // Of a long value, only the document has the end.
             let stored = &fields[..fields.len().min(KEY_BYTES_MAX)];
-            let first = key_encoding::skip(stored, direction).map(|length| &fields[..length]);
-            if let Some(first) = first.filter(|first| values.has(first, direction)) {
+            let mut before = scan.index.fields[..position].iter();
+            let start = before.try_fold(0, |start, (_, direction)| {
+                Some(start + key_encoding::skip(&stored[start..], *direction)?)
+            });
+            let field = start.and_then(|start| {
+                let end = start + key_encoding::skip(&stored[start..], direction)?;
+                Some((&stored[start..end], end))
+            });
+            if let Some((_, end)) = field.filter(|(field, _)| values.has(field, direction)) {
                 passed_over += 1;
                 if passed_over > PASSED_OVER_MAX {
-                    return Ok(bounds::end_of(&key[..keyspace::PREFIX_BYTES + first.len()]));
+                    return Ok(bounds::end_of(&key[..keyspace::PREFIX_BYTES + end]));
                 }
                 continue;
             }
             passed_over = 0;
-            if let Some(value) = first.and_then(|first| whole_value(&scan.index, first)) {
+            if let Some(value) =
+                field.and_then(|(field, _)| whole_value(&scan.index, field, direction))
+            {
                 values.add(value.as_raw_bson_ref())?;
                 continue;
             }
@@ -231,13 +253,12 @@ impl SkippingScan<'_> {
     }
 }
 
-/// The value that an encoded first field of an index stands for, if it tells.
-fn whole_value(index: &IndexEntry, field: &[u8]) -> Option<RawBson> {
-    let (_, direction) = index.fields.first()?;
+/// The value that an encoded field of an index stands for, if it tells.
+fn whole_value(index: &IndexEntry, field: &[u8], direction: Direction) -> Option<RawBson> {
     if index.multikey || index.collation.is_some() {
         return None;
     }
-    key_encoding::exact(field, *direction)
+    key_encoding::exact(field, direction)
 }
 
 impl DistinctRequest {

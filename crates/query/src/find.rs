@@ -25,6 +25,7 @@ use crate::planner::query_shape::QueryShape;
 use crate::planner::requirements::Requirements;
 use crate::request::{FindRequest, Hint, QueryError};
 use crate::scan::Scan;
+use crate::scan::key_sort::{self, KeySort};
 use crate::scan::row_transform::{ReturnedKey, RowOptions, RowTransform};
 
 /// Starts a find. A missing collection is an empty one. Errors of the request come at once, errors
@@ -126,6 +127,12 @@ impl ParsedFind {
         }
     }
 
+    /// The same find, of whose rows only these top-level fields are read.
+    pub fn needing(mut self, fields: impl IntoIterator<Item = String>) -> ParsedFind {
+        self.needed = Some(fields.into_iter().collect());
+        self
+    }
+
     /// What it is without its values.
     pub fn shape(&self) -> QueryShape<'_> {
         QueryShape {
@@ -163,7 +170,9 @@ impl ParsedFind {
             sort: self.sort.as_ref(),
             needed: self.needed_fields(),
             collation: self.collation.as_ref(),
-            limited: self.limit.is_some(),
+            rows_max: self.limit.map(|limit| limit.saturating_add(self.skip)),
+            resources: &self.resources,
+            interrupt: &self.interrupt,
             hint: self.hint.as_ref(),
             allowed_indexes: IndexFilters::allowed(collection, self.shape()),
             limits: (self.min.is_some() || self.max.is_some()).then_some(KeyLimits {
@@ -193,6 +202,28 @@ impl ParsedFind {
 }
 
 impl PlannedFind {
+    /// Whether rows are sorted and skipped as index entries, before their documents are read.
+    pub fn selects_entries(&self) -> bool {
+        let is_series = self
+            .collection
+            .as_ref()
+            .is_some_and(|it| it.time_series().is_some());
+        let sorts_entries = |scan| {
+            let sort = self
+                .find
+                .sort
+                .as_ref()
+                .filter(|_| self.find.limit.is_some());
+            sort.is_some_and(|sort| key_sort::is_possible(scan, sort, self.find.collation.as_ref()))
+        };
+        self.plan.covers_filter
+            && match &self.plan.access {
+                Access::Index(scan) => !self.plan.must_sort || !is_series && sorts_entries(scan),
+                Access::Union(_) => !self.plan.must_sort,
+                _ => false,
+            }
+    }
+
     /// The scan alone: matches in the order of the access.
     pub fn scan(self, state: &dyn ReadableState) -> Scan {
         let series = self.collection.as_ref().and_then(|it| it.time_series());
@@ -202,6 +233,8 @@ impl PlannedFind {
             None => (Access::Nothing, 0),
         };
         let find = self.find;
+        let is_exact =
+            self.plan.covers_filter && matches!(access, Access::Index(_) | Access::Union(_));
         Scan::new(
             state,
             collection_id,
@@ -211,6 +244,7 @@ impl PlannedFind {
             find.filter,
             find.interrupt,
         )
+        .without_filter(is_exact)
         .covered_by(self.plan.covering)
         .naming_measurements(names_measurements)
     }
@@ -219,6 +253,7 @@ impl PlannedFind {
     pub fn rows(mut self, state: &dyn ReadableState) -> FindRows {
         let sort = self.find.sort.clone().filter(|_| self.plan.must_sort);
         let (skip, limit) = (self.find.skip, self.find.limit);
+        let selects_entries = self.selects_entries();
         // Rows that have nothing else need not be projected.
         let is_all = |covering: &Covering| covering.is_all();
         let projected = self.plan.covering.as_ref().is_some_and(is_all);
@@ -238,7 +273,18 @@ impl PlannedFind {
                 .filter(|_| self.find.shape.show_record_id)
                 .map(|collection| (state.pin(), Arc::clone(collection))),
         };
-        FindRows::new(self.scan(state), sort, skip, limit, shaping)
+        if !selects_entries {
+            return FindRows::new(self.scan(state), sort, skip, limit, shaping);
+        }
+        let sorted = match (&self.plan.access, sort, limit) {
+            (Access::Index(scan), Some((sort, resources)), Some(limit)) => {
+                let keep = limit.saturating_add(skip);
+                Some(KeySort::new(scan.clone(), sort, keep, &resources))
+            }
+            _ => None,
+        };
+        let scan = self.scan(state).sorted_by(sorted).skipping(skip);
+        FindRows::new(scan, None, 0, limit, shaping)
     }
 }
 

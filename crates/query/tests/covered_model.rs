@@ -378,7 +378,10 @@ fn exact_values_are_read_off_the_entries() {
         (false, 10),
         "not in the index"
     );
-    let tested = of(doc! { "a": { "$regex": "2" } }, query.projection.clone());
+    let on_keys = of(doc! { "a": { "$regex": "2" } }, query.projection.clone());
+    assert_eq!(covered(&database.reader(), &on_keys), (true, 0));
+    let typed = doc! { "a": { "$gte": "2", "$type": "string" } };
+    let tested = of(typed, query.projection.clone());
     assert!(
         !covered(&database.reader(), &tested).0,
         "the index does not tell what matches"

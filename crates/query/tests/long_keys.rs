@@ -49,6 +49,21 @@ fn a_covered_query_returns_whole_values_in_order() {
 }
 
 #[test]
+fn a_wildcard_prefix_finds_a_long_key_in_its_second_range() {
+    let mut database = database(6, &[]);
+    let index = doc! { "key": { "a": 1, "m.$**": 1 }, "name": "wildcard" };
+    database.create_index(raw(&index)).unwrap();
+    let filter = doc! { "$or": [{ "a": long(1) }, { "a": { "$gte": long(5) } }] };
+    let request = FindRequest {
+        hint: Some(Hint::Name("wildcard".to_owned())),
+        sort: Some(raw(&doc! { "_id": 1 })),
+        ..FindRequest::new(namespace(), raw(&filter))
+    };
+    let found = rows(query::find(&database.reader().snapshot(), request));
+    assert!(found.unwrap() == [1, 5].map(document));
+}
+
+#[test]
 fn min_and_max_are_exact() {
     let snapshot = database(20, &["a", "m"]).reader().snapshot();
     for (index, field) in [("_id_", "_id"), ("a", "a"), ("m", "m")] {

@@ -1,5 +1,6 @@
 //! The crate's integration tests, in one executable: they are linked once and run in parallel.
 
+mod access_model;
 mod bulk_model;
 mod claims;
 mod covered_model;

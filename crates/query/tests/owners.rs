@@ -80,7 +80,7 @@ fn finds_say_their_plan_and_what_they_looked_at() {
             doc! {"$or": [{"a": 3, "c": 1}, {"b": 2}, {"a": 4, "c": 2}]},
             "IXSCAN { a: 1 }, IXSCAN { b: -1, c: 1 }",
             18,
-            18,
+            16,
         ),
     ] {
         let expected = (plan.to_owned(), keys, documents);

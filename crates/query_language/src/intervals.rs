@@ -123,27 +123,39 @@ pub(crate) fn outside(bounds: IndexBounds, below_arrays: bool) -> Option<IndexBo
     if has_null && below_arrays {
         return None;
     }
-    let mut intervals = Vec::with_capacity(bounds.intervals.len() + 1);
+    let mut intervals = complement(bounds.intervals);
+    if has_null {
+        // An empty array stands as undefined, and is not null.
+        intervals.push(Interval::point(RawBson::Undefined));
+    }
+    Some(union(intervals, !has_null))
+}
+
+/// All values outside of ascending, disjoint intervals.
+pub(crate) fn complement(inside: Vec<Interval>) -> Vec<Interval> {
+    let mut intervals = Vec::with_capacity(inside.len() + 1);
     let mut lower = Bound::Unbounded;
-    for interval in bounds.intervals {
+    for interval in inside {
         let upper = flip(interval.lower);
         if !is_void(&lower, &upper) {
             intervals.push(Interval { lower, upper });
         }
         lower = flip(interval.upper);
         if lower == Bound::Unbounded {
-            return Some(union(intervals, false));
+            return intervals;
         }
     }
     intervals.push(Interval {
         lower,
         upper: Bound::Unbounded,
     });
-    if has_null {
-        // An empty array stands as undefined, and is not null.
-        intervals.push(Interval::point(RawBson::Undefined));
-    }
-    Some(union(intervals, !has_null))
+    intervals
+}
+
+/// The values that lie in every one of the lists, each ascending and disjoint.
+pub(crate) fn intersection(lists: impl IntoIterator<Item = Vec<Interval>>) -> Vec<Interval> {
+    let outside = lists.into_iter().flat_map(complement).collect();
+    complement(union(outside, true).intervals)
 }
 
 fn flip(end: Bound<RawBson>) -> Bound<RawBson> {

@@ -14,7 +14,7 @@ use state_machine::ReadableState;
 
 use crate::aggregate::{ParsedPipeline, behind_view, with_collections};
 use crate::count::count_matches;
-use crate::distinct::{DistinctScan, distinct_values};
+use crate::distinct::{DistinctScan, distinct_values, first_name};
 use crate::find::{ParsedFind, PlannedFind, parse_find};
 use crate::pipeline_rows::InputFailure;
 use crate::planner::index_filters::IndexFilters;
@@ -115,6 +115,10 @@ fn explain_find(
     above: ParentStage,
     verbosity: Verbosity,
 ) -> Result<Document, QueryError> {
+    let find = match above {
+        ParentStage::Count => find.needing([]),
+        ParentStage::Nothing => find,
+    };
     let mut planned = find.plan_afresh(state)?;
     let counts_entries = above == ParentStage::Count && planned.plan.covers_filter;
     let express = express::stage(&planned).filter(|_| above == ParentStage::Nothing);
@@ -151,7 +155,7 @@ fn explain_distinct(
     path: &Path,
     verbosity: Verbosity,
 ) -> Result<Document, QueryError> {
-    let planned = find.plan_afresh(state)?;
+    let planned = find.needing(first_name(path)).plan_afresh(state)?;
     let scan = DistinctScan::of(&planned, path);
     let winning_plan = match &scan {
         Some(scan) => doc! {

@@ -65,12 +65,25 @@ pub(super) fn winning_plan(
         true => None,
         false => Some(to_document(&find.filter_document)?),
     };
-    if let (Access::Index(scan), Some(_)) = (&planned.plan.access, &planned.plan.covering) {
-        let stage = index_stage(scan, "IXSCAN")?;
-        return Ok(stages_above(find, planned.plan.must_sort, true, stage));
+    let must_sort = planned.plan.must_sort;
+    let entries = |access: &Access| match access {
+        Access::Index(scan) => index_stage(scan, "IXSCAN").map(Some),
+        Access::Union(scan) => union_stage(find, scan).map(Some),
+        _ => Ok(None),
+    };
+    if !counts_entries
+        && (planned.plan.covering.is_some() || planned.selects_entries())
+        && let Some(stage) = entries(&planned.plan.access)?
+    {
+        if planned.plan.covering.is_some() {
+            return Ok(stages_above(find, must_sort, true, stage));
+        }
+        let selected = sorted_and_skipped(find, must_sort, stage);
+        let fetched = doc! { "stage": "FETCH", "inputStage": selected };
+        return Ok(projected_and_limited(find, must_sort, false, fetched));
     }
     let stage = access_stage(find, &planned.plan.access, filter, counts_entries)?;
-    Ok(stages_above(find, planned.plan.must_sort, false, stage))
+    Ok(stages_above(find, must_sort, false, stage))
 }
 
 fn sort_pattern(find: &ParsedFind) -> Document {
@@ -89,12 +102,12 @@ fn sort_pattern(find: &ParsedFind) -> Document {
 
 /// Sorting, skipping, projecting and limiting, as far as `find` asks for it; `covered` says that
 /// rows are made of entries.
-fn stages_above(
-    find: &ParsedFind,
-    must_sort: bool,
-    covered: bool,
-    mut stage: Document,
-) -> Document {
+fn stages_above(find: &ParsedFind, must_sort: bool, covered: bool, stage: Document) -> Document {
+    let selected = sorted_and_skipped(find, must_sort, stage);
+    projected_and_limited(find, must_sort, covered, selected)
+}
+
+fn sorted_and_skipped(find: &ParsedFind, must_sort: bool, mut stage: Document) -> Document {
     if must_sort {
         let mut sorted = doc! { "stage": "SORT", "sortPattern": sort_pattern(find) };
         if let Some(limit) = find.limit {
@@ -106,6 +119,15 @@ fn stages_above(
     if find.skip > 0 {
         stage = doc! { "stage": "SKIP", "skipAmount": count(find.skip), "inputStage": stage };
     }
+    stage
+}
+
+fn projected_and_limited(
+    find: &ParsedFind,
+    must_sort: bool,
+    covered: bool,
+    mut stage: Document,
+) -> Document {
     if covered || find.projection.is_some() {
         let is_plain = find.projection.as_ref().is_none_or(Projection::is_plain);
         let name = match (covered, is_plain) {
@@ -194,6 +216,7 @@ fn access_stage(
             stage.insert("inputStage", both);
             stage
         }
+        Access::Union(scan) if counts_entries => union_stage(find, scan)?,
         Access::Union(scan) => {
             let mut stage = filtered(doc! { "stage": "FETCH" });
             stage.insert("inputStage", union_stage(find, scan)?);

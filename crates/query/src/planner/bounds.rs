@@ -45,6 +45,11 @@ pub(crate) fn everything() -> Vec<Interval> {
     }]
 }
 
+/// Whether the intervals are [`everything`].
+pub(crate) fn is_everything(intervals: &[Interval]) -> bool {
+    matches!(intervals, [only] if only.lower == Bound::Unbounded && only.upper == Bound::Unbounded)
+}
+
 /// The value of an interval that holds only one.
 fn point(interval: &Interval) -> Option<&RawBson> {
     match (&interval.lower, &interval.upper) {

@@ -1,27 +1,24 @@
 //! One index and what it can do for a conjunction of conditions.
-//!
-//! Bounds of several conjuncts on one field are intersected only where no document ever had an
-//! array along a field of the index; with arrays each conjunct may be satisfied by another element.
-//! For the same reason two fields of such an index that share the beginning of their paths are not
-//! bounded together.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use document::key_encoding::Direction;
-use document::path::Path;
-use query_language::filter::{Interval, PathBounds};
+use query_language::filter::{Interval, KeyPattern};
 use query_language::sort::SortSpec;
 use state_machine::catalog::{CollectionEntry, IndexEntry, Layout};
 use state_machine::keyspace;
 
-use super::bounds;
+use super::bounds::{self, KeyRange};
 use super::conjunction::Conjunction;
 use super::covering::Covering;
+use super::field_bounds::FieldBounds;
 use super::geo_bounds;
 use super::index_kind;
-use super::plan::{Access, IndexScan, UnionScan};
+use super::index_order::{self, IndexOrder, index_order};
+use super::plan::{Access, IndexScan, Plan, UnionScan};
+use super::requirements::Requirements;
 use crate::request::ScanDirection;
 use crate::scan::key_check::KeyCheck;
 
@@ -29,6 +26,7 @@ use crate::scan::key_check::KeyCheck;
 const EXPLODED_SCANS_MAX: usize = 200;
 
 /// One index and what it can do.
+#[derive(Clone)]
 pub(crate) struct Candidate {
     pub scan: IndexScan,
     /// Fields fixed to one value or a list of values, from the first on.
@@ -46,8 +44,12 @@ pub(crate) struct Candidate {
     exploded: Option<Vec<IndexScan>>,
     /// Whether no other document can match than those its entries lead to.
     sound: bool,
-    /// Whether the bounds of every conjunct with bounds are exact and in use.
-    pub bounds_all: bool,
+    /// Whether its entries lead to matches only.
+    pub covers_filter: bool,
+    /// Whether it reads more keys than the filter requires, to give the order.
+    pub is_widened: bool,
+    /// Whether another candidate is known to be at least as good.
+    pub is_dominated: bool,
     /// How its entries alone give the rows, if they do.
     pub covering: Option<Covering>,
 }
@@ -59,17 +61,53 @@ impl Candidate {
         conjunction: &Conjunction<'_>,
         sort: Option<&SortSpec>,
     ) -> Candidate {
-        let suitable: Vec<&PathBounds<'_>> = conjunction
-            .bounds
-            .iter()
-            .filter(|bounds| conjunction.suits(bounds, index) && index_kind::holds(index, bounds))
-            .collect();
-        let mut bounds = field_bounds(index, &suitable);
-        index_kind::adapt(index, &mut bounds);
-        let has_region = geo_bounds::narrow(index, conjunction, &mut bounds);
+        let mut bounds = FieldBounds::new(index, conjunction);
+        index_kind::adapt(index, &mut bounds.intervals);
+        let has_region = geo_bounds::narrow(index, conjunction, &mut bounds.intervals);
+        let keeps_order = |sort: &&SortSpec| {
+            !index.multikey
+                || index_order::multikey_bounds(index, &bounds.intervals, sort)
+                    .is_some_and(|needed| needed == bounds.intervals)
+        };
+        let sort = sort.filter(keeps_order);
+        let mut candidate = Candidate::within(collection, index, conjunction, bounds, sort);
+        candidate.sound &= has_region || geo_bounds::geo(index).is_none();
+        candidate
+    }
+
+    /// A scan of the same multikey index that starts early enough to give `sort`.
+    pub fn widened(
+        &self,
+        collection: &CollectionEntry,
+        conjunction: &Conjunction<'_>,
+        sort: &SortSpec,
+    ) -> Option<Candidate> {
+        let index = &self.scan.index;
+        if !index.multikey || self.gives_order {
+            return None;
+        }
+        let bounds = FieldBounds {
+            intervals: index_order::multikey_bounds(index, &self.scan.bounds, sort)?,
+            patterns: Vec::new(),
+            is_exact: false,
+        };
+        let candidate = Candidate::within(collection, index, conjunction, bounds, Some(sort));
+        candidate.gives_order.then_some(Candidate {
+            is_widened: true,
+            ..candidate
+        })
+    }
+
+    fn within(
+        collection: &CollectionEntry,
+        index: &Arc<IndexEntry>,
+        conjunction: &Conjunction<'_>,
+        bounds: FieldBounds,
+        sort: Option<&SortSpec>,
+    ) -> Candidate {
         let in_order = index.collation.as_ref() == conjunction.collation;
         let sort = sort.filter(|sort| in_order && !sort.is_by_score());
-        let mut scan = index_scan(collection, index, bounds);
+        let mut scan = checked_scan(collection, index, bounds.intervals, &bounds.patterns);
         let used = &scan.bounds[..scan.seeking_fields];
         let point_fields = used
             .iter()
@@ -86,14 +124,16 @@ impl Candidate {
             sort.and_then(|sort| index_order(&scan, single_point_fields, point_fields, sort));
         let exploded = order
             .filter(|order| order.exploded_fields > 0)
-            .and_then(|order| explode(collection, &scan, order));
+            .and_then(|order| explode(collection, &scan, order, &bounds.patterns));
         let order = order.filter(|order| order.exploded_fields == 0 || exploded.is_some());
         if let Some(order) = order {
             scan.direction = order.direction;
         }
-        let on_index = |conjunct: &PathBounds<'_>| {
-            conjunct.exact
-                && index_kind::value_fields(index).any(|(_, field)| field == conjunct.path)
+        scan.gives_order = order.is_some() && exploded.is_none();
+        // A multikey scan leaves keys that are stored shortened to the filter.
+        let decides_long_keys = || {
+            scan.has_whole_keys()
+                || scan.check.is_none() && !scan.ranges.iter().any(KeyRange::has_long_end)
         };
         // What is the same in all entries does not make the search any shorter.
         let searched = |fields| fields - index_kind::given_fields(index, fields);
@@ -101,11 +141,12 @@ impl Candidate {
             unique_key: index.unique && point_fields == index.fields.len(),
             leaves_out: index.sparse && conjunction.needs(index.fields[0].0.as_str())
                 || index_kind::narrows_prefix(index) && (point_fields > 0 || has_range),
-            sound: is_sound(index, conjunction) && (has_region || geo_bounds::geo(index).is_none()),
-            bounds_all: !index.multikey
+            sound: is_sound(index, conjunction),
+            covers_filter: bounds.is_exact
                 && !index_kind::repeats_documents(index)
-                && suitable.len() == conjunction.bounds.len()
-                && conjunction.bounds.iter().all(on_index),
+                && (!index.multikey || index.kind.is_ordered() && decides_long_keys()),
+            is_widened: false,
+            is_dominated: false,
             scan,
             point_fields: searched(point_fields),
             single_point_fields: searched(single_point_fields),
@@ -124,6 +165,15 @@ impl Candidate {
     /// Whether it looks at a part of the index only.
     pub fn is_bounded(&self) -> bool {
         self.point_fields > 0 || self.has_range
+    }
+
+    /// Whether it only leaves out some values, as for `$ne`. That pays if most documents have them.
+    pub fn is_exclusion(&self) -> bool {
+        let index = &self.scan.index;
+        self.sound
+            && index.kind.is_ordered()
+            && !(index.unique && index.fields.len() == 1)
+            && !bounds::is_everything(&self.scan.bounds[0])
     }
 
     /// Greater is better; equal ones keep the order of creation.
@@ -153,11 +203,26 @@ impl Candidate {
         needed: &BTreeSet<String>,
         sort: Option<&SortSpec>,
     ) -> Candidate {
-        if self.bounds_all && self.exploded.is_none() {
+        if self.covers_filter && self.exploded.is_none() {
             let sort = sort.filter(|_| !self.gives_order);
             self.covering = Covering::new(layout, &self.scan.index, needed, sort);
         }
         self
+    }
+
+    pub fn into_plan(mut self, wanted: &Requirements<'_>) -> Plan {
+        let (covers_filter, covering) = (self.covers_filter, self.covering.take());
+        let must_sort = wanted.wants_order() && !self.gives_order;
+        match self.into_access() {
+            Access::Nothing => Plan::nothing(),
+            access => Plan {
+                access,
+                must_sort,
+                covers_filter,
+                covering,
+                rejected: Vec::new(),
+            },
+        }
     }
 
     pub fn into_access(self) -> Access {
@@ -180,14 +245,17 @@ pub(crate) fn may_be_eligible(
     conjunction: &Conjunction<'_>,
     sort: Option<&SortSpec>,
 ) -> bool {
-    let is_bounded = |(path, _): &(Path, Direction)| {
-        let mut bounds = conjunction.bounds.iter();
-        bounds.any(|bounds| bounds.path == path.as_str())
+    let Some((first, _)) = index.fields.first() else {
+        return true;
     };
-    sort.is_some()
-        || index.sparse
+    let mut sorted = sort.iter().flat_map(|sort| sort.fields());
+    index.sparse
         || !index.kind.is_ordered()
-        || index.fields.first().is_none_or(is_bounded)
+        || conjunction
+            .bounds
+            .iter()
+            .any(|it| it.path == first.as_str())
+        || sorted.any(|field| field.path == first.as_str())
 }
 
 /// A sparse or partial index may be used only where documents that are not in it cannot match.
@@ -227,6 +295,7 @@ pub(crate) fn index_scan(
     IndexScan {
         collection_id: collection.id,
         has_key_limits: false,
+        gives_order: false,
         index: Arc::clone(index),
         check: KeyCheck::new(&fields, seeking_fields),
         bounds,
@@ -237,105 +306,24 @@ pub(crate) fn index_scan(
     }
 }
 
-/// Intervals for every field of the index; everything where the filter says nothing usable.
-fn field_bounds(index: &IndexEntry, conjuncts: &[&PathBounds<'_>]) -> Vec<Vec<Interval>> {
-    let mut all: Vec<Vec<Interval>> = Vec::with_capacity(index.fields.len());
-    let mut arrays_bounded: Vec<&str> = Vec::new();
-    for (position, (field, _)) in index.fields.iter().enumerate() {
-        let on_field = conjuncts
-            .iter()
-            .filter(|conjunct| conjunct.path == field.as_str());
-        let mut on_field = on_field.peekable();
-        if on_field.peek().is_none() {
-            all.push(bounds::everything());
-            continue;
-        }
-        if !index_kind::is_multikey(index, position) {
-            let everything = bounds::everything();
-            all.push(on_field.fold(everything, |common, conjunct| {
-                bounds::intersect(&common, &conjunct.intervals)
-            }));
-            continue;
-        }
-        let root = field.components().next().unwrap_or_default();
-        if arrays_bounded.contains(&root) {
-            all.push(bounds::everything());
-            continue;
-        }
-        arrays_bounded.push(root);
-        let best = on_field.min_by_key(|conjunct| {
-            let intervals = &conjunct.intervals;
-            (
-                !bounds::is_single_point(intervals),
-                !bounds::are_points(intervals),
-                !bounds::is_selective(intervals),
-            )
-        });
-        all.push(best.map_or_else(bounds::everything, |conjunct| conjunct.intervals.clone()));
+fn checked_scan(
+    collection: &CollectionEntry,
+    index: &Arc<IndexEntry>,
+    bounds: Vec<Vec<Interval>>,
+    patterns: &[(usize, KeyPattern)],
+) -> IndexScan {
+    let mut scan = index_scan(collection, index, bounds);
+    for (position, pattern) in patterns {
+        let check = scan.check.get_or_insert_with(KeyCheck::default);
+        check.add_pattern(index, *position, pattern.clone());
     }
-    all
-}
-
-/// How an index gives an order.
-#[derive(Debug, Clone, Copy)]
-struct IndexOrder {
-    direction: ScanDirection,
-    /// This many leading fields have to be fixed to one value each, by a scan for every
-    /// combination; 0 when they are.
-    exploded_fields: usize,
+    scan
 }
 
 /// In which direction a scan gives `sort`, whatever its bounds; `None` if it does not.
 pub(crate) fn order_of(scan: &IndexScan, sort: &SortSpec) -> Option<ScanDirection> {
-    index_order(scan, 0, 0, sort).map(|order| order.direction)
-}
-
-/// How the index has to be scanned to give `sort`; `None` if it cannot. `fixed` leading fields hold
-/// one value each in every entry scanned, `points` hold a few.
-fn index_order(
-    scan: &IndexScan,
-    fixed: usize,
-    points: usize,
-    sort: &SortSpec,
-) -> Option<IndexOrder> {
-    let index = &scan.index;
-    let mut direction = None;
-    let mut exploded_fields = 0;
-    let mut next = 0;
-    for wanted in sort.fields() {
-        let fixed_field = (0..fixed)
-            .find(|&position| index.fields[position].0.as_str() == wanted.path && !index.multikey);
-        if fixed_field.is_some() {
-            continue;
-        }
-        if index.is_primary_key() && next == index.fields.len() {
-            break; // the order by `_id` has no ties
-        }
-        while next < points && index.fields[next].0.as_str() != wanted.path {
-            if next >= fixed {
-                exploded_fields = next + 1;
-            }
-            next += 1;
-        }
-        let (field, direction_of_field) = index.fields.get(next)?;
-        let is_derived = index_kind::is_derived(index, next);
-        if field.as_str() != wanted.path || index.multikey || is_derived {
-            return None;
-        }
-        let needed = if *direction_of_field == wanted.direction {
-            ScanDirection::Forward
-        } else {
-            ScanDirection::Backward
-        };
-        if *direction.get_or_insert(needed) != needed {
-            return None;
-        }
-        next += 1;
-    }
-    Some(IndexOrder {
-        direction: direction.unwrap_or(ScanDirection::Forward),
-        exploded_fields,
-    })
+    let order = index_order(scan, 0, 0, sort).filter(|_| !scan.index.multikey);
+    order.map(|order| order.direction)
 }
 
 /// A scan for every combination of the values of the leading fields; `None` if that would be too
@@ -344,6 +332,7 @@ fn explode(
     collection: &CollectionEntry,
     scan: &IndexScan,
     order: IndexOrder,
+    patterns: &[(usize, KeyPattern)],
 ) -> Option<Vec<IndexScan>> {
     let mut combinations: Vec<Vec<Interval>> = vec![Vec::new()];
     for intervals in &scan.bounds[..order.exploded_fields] {
@@ -365,7 +354,8 @@ fn explode(
         bounds.extend_from_slice(rest);
         IndexScan {
             direction: order.direction,
-            ..index_scan(collection, &scan.index, bounds)
+            gives_order: true,
+            ..checked_scan(collection, &scan.index, bounds, patterns)
         }
     });
     Some(scans.collect())

@@ -5,12 +5,18 @@ use std::ops::Bound;
 use bson::RawBson;
 use document::Collation;
 use document::collation::holds_strings;
-use query_language::filter::{Disjunct, Filter, GeoCondition, Interval, PathBounds};
-use state_machine::catalog::{IndexEntry, PartialFilter};
+use query_language::filter::{Disjunct, Filter, GeoCondition, Interval, OnArrays, PathBounds};
+use state_machine::catalog::{IndexEntry, IndexKind, PartialFilter};
 
 /// Conditions that all have to hold.
 pub(crate) struct Conjunction<'a> {
     pub bounds: Vec<PathBounds<'a>>,
+    /// How many of the first `bounds` come from the branch of a disjunction, and not from beside it.
+    pub own_count: usize,
+    /// Whether every condition has bounds.
+    pub is_complete: bool,
+    /// Whether a condition is a disjunction over several paths.
+    pub has_disjunction: bool,
     source: Source<'a>,
     /// How strings are compared.
     pub collation: Option<&'a Collation>,
@@ -23,8 +29,12 @@ enum Source<'a> {
 
 impl<'a> Conjunction<'a> {
     pub fn of_filter(filter: &'a Filter, collation: Option<&'a Collation>) -> Conjunction<'a> {
+        let all = filter.bounds(collation);
         Conjunction {
-            bounds: filter.conjunct_bounds(),
+            own_count: all.paths.len(),
+            bounds: all.paths,
+            is_complete: all.is_complete,
+            has_disjunction: all.has_disjunction,
             source: Source::Filter(filter),
             collation,
         }
@@ -34,8 +44,12 @@ impl<'a> Conjunction<'a> {
         disjunct: Disjunct<'a>,
         collation: Option<&'a Collation>,
     ) -> Conjunction<'a> {
+        let (all, own_count) = disjunct.bounds(collation);
         Conjunction {
-            bounds: disjunct.conjunct_bounds(),
+            own_count,
+            bounds: all.paths,
+            is_complete: all.is_complete,
+            has_disjunction: all.has_disjunction,
             source: Source::Disjunct(disjunct),
             collation,
         }
@@ -46,8 +60,13 @@ impl<'a> Conjunction<'a> {
         self.bounds.iter().any(|bounds| bounds.intervals.is_empty())
     }
 
-    /// Whether an index knows where these bounds lie: strings stand in it by its own collation.
+    /// Whether an index knows where these bounds lie: strings stand in it by its own collation,
+    /// and some bounds hold only without arrays.
     pub fn suits(&self, bounds: &PathBounds<'_>, index: &IndexEntry) -> bool {
+        let is_scalar = matches!(index.kind, IndexKind::Ordered | IndexKind::Hashed { .. });
+        if matches!(bounds.on_arrays, OnArrays::Invalid) && (index.multikey || !is_scalar) {
+            return false;
+        }
         let end_has_strings = |end: &Bound<RawBson>| match end {
             Bound::Unbounded => false,
             Bound::Included(value) | Bound::Excluded(value) => {
@@ -69,10 +88,15 @@ impl<'a> Conjunction<'a> {
     }
 
     pub fn needs(&self, path: &str) -> bool {
-        match &self.source {
-            Source::Filter(filter) => filter.needs(path),
-            Source::Disjunct(disjunct) => disjunct.needs(path),
-        }
+        // A field below `$elemMatch` has bounds only if it must exist.
+        let is_in_member = |bounds: &PathBounds<'_>| {
+            matches!(bounds.on_arrays, OnArrays::Member(_)) && bounds.path == path
+        };
+        self.bounds.iter().any(is_in_member)
+            || match &self.source {
+                Source::Filter(filter) => filter.needs(path),
+                Source::Disjunct(disjunct) => disjunct.needs(path),
+            }
     }
 
     pub fn lies_in(&self, partial: &PartialFilter) -> bool {

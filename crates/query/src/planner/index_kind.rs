@@ -58,9 +58,9 @@ pub(crate) fn forms(
         if forms.len() == WILDCARD_PATHS_MAX {
             break;
         }
-        let is_there = |form: &Arc<IndexEntry>| wildcard_path(form) == Some(bounds.path);
+        let is_there = |form: &Arc<IndexEntry>| wildcard_path(form) == Some(&*bounds.path);
         if !forms.iter().any(is_there) {
-            forms.extend(index.over_path(bounds.path));
+            forms.extend(index.over_path(&bounds.path));
         }
     }
     forms.extend(prefix);
@@ -87,7 +87,7 @@ pub(crate) fn no_plan() -> QueryError {
 /// Whether these bounds can be looked for in `index`, or in the one that it is a view of.
 pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
     match &index.kind {
-        IndexKind::WildcardPath { path, .. } if path == bounds.path => {
+        IndexKind::WildcardPath { path, .. } if *path == bounds.path => {
             bounds.intervals.iter().all(is_of_one_class)
         }
         IndexKind::WildcardPrefix { position } => {
@@ -177,13 +177,6 @@ pub(crate) fn is_derived(index: &IndexEntry, position: usize) -> bool {
 /// Whether the cells of locations stand in this field.
 pub(crate) fn is_cells(index: &IndexEntry, position: usize) -> bool {
     matches!(&index.kind, IndexKind::Geo(geo) if geo.positions().contains(&position))
-}
-
-/// The fields whose values the index holds: positions and paths.
-pub(crate) fn value_fields(index: &IndexEntry) -> impl Iterator<Item = (usize, &str)> {
-    let fields = index.fields.iter().enumerate();
-    let fields = fields.map(|(position, (path, _))| (position, path.as_str()));
-    fields.filter(|(position, _)| !is_derived(index, *position))
 }
 
 /// Whether the interval stays within one class of values, and not one that a wildcard index leaves

@@ -108,6 +108,7 @@ impl KeyLimits<'_> {
             near: None,
             collection_id: collection.id,
             has_key_limits: true,
+            gives_order: false,
             index: std::sync::Arc::clone(index),
             bounds: index.fields.iter().map(|_| bounds::everything()).collect(),
             ranges: vec![KeyRange::Span(from, to)],

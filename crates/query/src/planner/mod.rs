@@ -1,22 +1,22 @@
 //! Chooses how the documents of a find are reached.
 //!
-//! Candidates are the exact `_id`, every ready index, a union of index scans for the branches of a
-//! disjunction, and the scan of the collection. They are ranked by what they are sure to save: the
-//! whole key of a unique index, then more leading fields fixed to points, then a range, then an
-//! order that makes sorting unnecessary (which goes before a range when the number of rows is
-//! limited), then the scan. Where several indexes narrow the search, a few keys of each are counted
-//! first, and one that is sure to be short wins: see `probe`, and `cached_choice` for when not all
-//! are.
+//! The exact `_id`, a hint, `$text` and `$near` each leave one plan. Otherwise `choice` decides
+//! among the ready indexes (`candidate`), unions of index scans for the branches of a disjunction
+//! (`union`), and the scan of the collection.
 
 mod announcement;
 pub(crate) mod bounds;
 mod cached_choice;
 pub(crate) mod candidate;
+mod choice;
 mod conjunction;
+mod contest;
 pub(crate) mod covering;
+mod field_bounds;
 pub(crate) mod geo_bounds;
 pub(crate) mod index_filters;
 pub(crate) mod index_kind;
+mod index_order;
 mod intersection;
 pub(crate) mod key_limits;
 pub(crate) mod near_search;
@@ -30,6 +30,7 @@ pub(crate) mod requirements;
 pub(crate) mod series_scan;
 mod text_search;
 pub(crate) mod time_series;
+mod union;
 
 pub use index_filters::AllowedIndexes;
 pub use plan_cache::{PLAN_CACHE_BYTES_MAX, PLAN_CACHE_ENTRIES_MAX};
@@ -40,7 +41,6 @@ use std::sync::Arc;
 
 use document::key_encoding::Direction;
 use document::{DocumentError, order};
-use query_language::interruption;
 use query_language::sort::SortSpec;
 use state_machine::catalog::{CollectionEntry, IndexEntry};
 use state_machine::{CommandError, ReadableState};
@@ -49,11 +49,8 @@ use crate::request::{Hint, QueryError, ScanDirection};
 use candidate::{self as one_index, Candidate};
 use conjunction::Conjunction;
 use key_limits::KeyLimits;
-use plan::{Access, IndexScan, IntersectionScan, Plan, UnionScan};
+use plan::{Access, Plan};
 use requirements::Requirements;
-
-/// What it takes to plan one branch of a disjunction, in [`interruption`]'s sense.
-const STEPS_PER_BRANCH: usize = 100;
 
 /// The plan for `wanted`. Fails for a hint that names no usable index.
 pub(crate) fn choose(
@@ -85,7 +82,7 @@ pub(crate) fn choose(
             let forms = index_kind::forms(hinted_index(collection, hint)?, &conjunction);
             let index = forms.first().ok_or_else(index_kind::no_plan)?;
             let candidate = candidate(collection, index, &conjunction, wanted);
-            return Ok(plan_of(candidate, &conjunction, wanted));
+            return Ok(candidate.into_plan(wanted));
         }
         _ if conjunction.is_void() => return Ok(Plan::nothing()),
         _ => {}
@@ -97,52 +94,7 @@ pub(crate) fn choose(
         };
         return Ok(collection_scan(wanted, direction));
     }
-    let mut candidates = candidates(collection, &conjunction, wanted);
-    // A stable sort: equal ones keep the order of creation.
-    candidates.sort_by(|left, right| right.compare(left, wanted.limited));
-    if probe::is_a_choice(&candidates) && !candidates[0].unique_key {
-        let is_short = cached_choice::prefer_best(state, collection, wanted, &mut candidates)?;
-        if !is_short && let Some(scan) = intersection::worthwhile(state, &candidates)? {
-            return Ok(Plan {
-                rejected: rejected(candidates, wanted),
-                ..plan_of_intersection(scan, wanted)
-            });
-        }
-    }
-    if !candidates.iter().any(Candidate::is_bounded)
-        && let Some(plan) = union(collection, wanted)
-    {
-        return Ok(plan);
-    }
-    let mut candidates = candidates.into_iter();
-    let Some(best) = candidates.next() else {
-        return Ok(collection_scan(wanted, ScanDirection::Forward));
-    };
-    let mut plan = plan_of(best, &conjunction, wanted);
-    plan.rejected = rejected(candidates, wanted);
-    Ok(plan)
-}
-
-/// What would have done, too.
-fn rejected(
-    candidates: impl IntoIterator<Item = Candidate>,
-    wanted: &Requirements<'_>,
-) -> Vec<(Access, bool)> {
-    let others = candidates.into_iter().map(|other| {
-        let sorts = wants_order(wanted.sort) && !other.gives_order;
-        (other.into_access(), sorts)
-    });
-    others.collect()
-}
-
-fn plan_of_intersection(scan: IntersectionScan, wanted: &Requirements<'_>) -> Plan {
-    Plan {
-        access: Access::Intersection(scan),
-        must_sort: wants_order(wanted.sort),
-        covers_filter: false,
-        covering: None,
-        rejected: Vec::new(),
-    }
+    choice::best_plan(state, collection, &conjunction, wanted)
 }
 
 /// The keys between `min` and `max` of the hinted index.
@@ -169,13 +121,14 @@ fn plan_between(
     }
     Ok(Plan {
         access: Access::Index(scan),
-        must_sort: wants_order(wanted.sort) && order.is_none(),
+        must_sort: wanted.wants_order() && order.is_none(),
         covers_filter: false,
         covering: None,
         rejected: Vec::new(),
     })
 }
 
+/// The scans that are of some use, or are exclusions, best first by [`Candidate::compare`].
 fn candidates(
     collection: &CollectionEntry,
     conjunction: &Conjunction<'_>,
@@ -186,14 +139,20 @@ fn candidates(
         if !wanted.allows(&index) {
             continue;
         }
-        if one_index::may_be_eligible(&index, conjunction, wanted.sort) {
-            candidates.push(candidate(collection, &index, conjunction, wanted));
-        } else {
-            let made = || candidate(collection, &index, conjunction, wanted);
+        let made = || candidate(collection, &index, conjunction, wanted);
+        if !one_index::may_be_eligible(&index, conjunction, wanted.sort) {
             debug_assert!(!made().is_eligible(), "an index was left out");
+            continue;
         }
+        let candidate = made();
+        let sort = wanted.sort.filter(|_| wanted.rows_max.is_some());
+        let widened = sort.and_then(|sort| candidate.widened(collection, conjunction, sort));
+        candidates.push(candidate);
+        candidates.extend(widened);
     }
-    candidates.retain(Candidate::is_eligible);
+    candidates.retain(|candidate| candidate.is_eligible() || candidate.is_exclusion());
+    // A stable sort: equal ones keep the order of creation.
+    candidates.sort_by(|left, right| right.compare(left, wanted.rows_max.is_some()));
     candidates
 }
 
@@ -205,83 +164,8 @@ fn candidate(
 ) -> Candidate {
     let candidate = Candidate::new(collection, index, conjunction, wanted.sort);
     match &wanted.needed {
-        Some(needed) if tests_all(conjunction, wanted) => {
-            candidate.covering(collection.layout, needed, wanted.sort)
-        }
-        _ => candidate,
-    }
-}
-
-/// Whether every condition of the filter has bounds.
-fn tests_all(conjunction: &Conjunction<'_>, wanted: &Requirements<'_>) -> bool {
-    wanted.filter.conjunct_count() == conjunction.bounds.len()
-}
-
-/// A scan for each branch of a disjunction, if every branch has an index that narrows it.
-fn union(collection: &CollectionEntry, wanted: &Requirements<'_>) -> Option<Plan> {
-    let conjunctions: Vec<Conjunction<'_>> = wanted
-        .filter
-        .disjuncts()?
-        .into_iter()
-        .map(|disjunct| Conjunction::of_disjunct(disjunct, wanted.collation))
-        .filter(|conjunction| !conjunction.is_void())
-        .collect();
-    let best_of = |conjunction: &Conjunction<'_>, ordered: bool| {
-        let bounded = candidates(collection, conjunction, wanted).into_iter();
-        bounded
-            .filter(|candidate| candidate.is_bounded() && (candidate.gives_order || !ordered))
-            .reduce(|best, next| match next.compare(&best, wanted.limited) {
-                Ordering::Greater => next,
-                _ => best,
-            })
-    };
-    let all = |ordered: bool| -> Option<Vec<IndexScan>> {
-        let mut branches = Vec::new();
-        for conjunction in &conjunctions {
-            // Without a plan the search begins, which learns at once that nobody waits for it.
-            interruption::count(STEPS_PER_BRANCH).ok()?;
-            match best_of(conjunction, ordered)?.into_access() {
-                Access::Index(scan) => branches.push(scan),
-                Access::Union(scans) if ordered => branches.extend(scans.branches),
-                Access::Union(_) => return None,
-                _ => {}
-            }
-        }
-        Some(branches)
-    };
-    let ordered = wants_order(wanted.sort).then(|| all(true)).flatten();
-    let merge = ordered.is_some();
-    let branches = match ordered {
-        Some(branches) => branches,
-        None => all(false)?,
-    };
-    Some(Plan {
-        access: Access::Union(UnionScan { branches, merge }),
-        must_sort: wants_order(wanted.sort) && !merge,
-        covers_filter: false,
-        covering: None,
-        rejected: Vec::new(),
-    })
-}
-
-fn plan_of(
-    mut candidate: Candidate,
-    conjunction: &Conjunction<'_>,
-    wanted: &Requirements<'_>,
-) -> Plan {
-    let covers_filter = candidate.bounds_all && tests_all(conjunction, wanted);
-    let covering = candidate.covering.take();
-    let must_sort = wants_order(wanted.sort) && !candidate.gives_order;
-    let access = candidate.into_access();
-    if matches!(access, Access::Nothing) {
-        return Plan::nothing();
-    }
-    Plan {
-        must_sort,
-        covers_filter,
-        covering,
-        access,
-        rejected: Vec::new(),
+        Some(needed) => candidate.covering(collection.layout, needed, wanted.sort),
+        None => candidate,
     }
 }
 
@@ -302,15 +186,11 @@ fn plan_by_id(wanted: &Requirements<'_>) -> Option<Plan> {
 fn collection_scan(wanted: &Requirements<'_>, direction: ScanDirection) -> Plan {
     Plan {
         access: Access::Collection(direction),
-        must_sort: wants_order(wanted.sort),
+        must_sort: wanted.wants_order(),
         covers_filter: wanted.filter.is_always_true(),
         covering: None,
         rejected: Vec::new(),
     }
-}
-
-fn wants_order(sort: Option<&SortSpec>) -> bool {
-    sort.is_some_and(|sort| !sort.is_empty())
 }
 
 /// What the order by `_id` is called in a collection that was created as a clustered one.

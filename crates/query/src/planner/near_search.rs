@@ -54,7 +54,7 @@ pub(super) fn plan(
     })?;
     geo_bounds::check_center(&scan.index, near)?;
     Ok(Plan {
-        must_sort: scan.near.is_none() || super::wants_order(wanted.sort),
+        must_sort: scan.near.is_none() || wanted.wants_order(),
         access: Access::Index(scan),
         covers_filter: false,
         covering: None,

@@ -91,6 +91,8 @@ pub(crate) struct IndexScan {
     pub ranges: Vec<KeyRange>,
     /// The ranges come from `min` and `max`, which no filter tests again.
     pub has_key_limits: bool,
+    /// The plan relies on the order of the entries.
+    pub gives_order: bool,
     pub direction: ScanDirection,
     /// Fields the ranges take into account.
     pub seeking_fields: usize,
@@ -111,7 +113,10 @@ impl IndexScan {
 
     /// Whether one document may come up more than once.
     pub fn may_repeat(&self) -> bool {
-        self.index.multikey || index_kind::repeats_documents(&self.index)
+        // A document has each key once.
+        let is_one_key =
+            || self.index.kind.is_ordered() && self.ranges.len() == 1 && self.has_whole_keys();
+        self.index.multikey && !is_one_key() || index_kind::repeats_documents(&self.index)
     }
 }
 

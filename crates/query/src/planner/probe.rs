@@ -22,7 +22,7 @@ pub(crate) fn prefer_shortest(
 ) -> Result<Option<u64>, QueryError> {
     let mut shortest: Option<(u64, usize)> = None;
     for (position, candidate) in candidates.iter().enumerate().take(PROBED_CANDIDATES_MAX) {
-        if !candidate.is_bounded() {
+        if !is_probed(candidate) {
             continue;
         }
         let most = shortest.map_or(PROBED_KEYS_MAX, |(keys, _)| keys / 2);
@@ -49,7 +49,11 @@ pub(crate) fn ends_within(
 
 /// Whether counting can change anything: the first one is not the only one that narrows the search.
 pub(crate) fn is_a_choice(candidates: &[Candidate]) -> bool {
-    candidates.iter().skip(1).any(Candidate::is_bounded)
+    candidates.iter().skip(1).any(is_probed)
+}
+
+fn is_probed(candidate: &Candidate) -> bool {
+    candidate.is_bounded() && !candidate.is_dominated
 }
 
 /// The keys of the candidate, at most `most`.

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use document::Collation;
 use query_language::filter::Filter;
+use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use state_machine::catalog::IndexEntry;
 
 use super::key_limits::KeyLimits;
 use super::query_shape::QueryShape;
+use crate::interrupt::Interrupt;
 use crate::request::Hint;
 
 /// What a find wants, as far as choosing a plan is concerned.
@@ -19,7 +21,11 @@ pub(crate) struct Requirements<'a> {
     pub needed: Option<BTreeSet<String>>,
     /// How strings are compared.
     pub collation: Option<&'a Collation>,
-    pub limited: bool,
+    /// The skip and the limit together; `None` without a limit.
+    pub rows_max: Option<u64>,
+    /// What trial runs may use, and what ends them.
+    pub resources: &'a QueryResources,
+    pub interrupt: &'a Interrupt,
     pub hint: Option<&'a Hint>,
     /// The ids of the indexes that an index filter allows, if one applies.
     pub allowed_indexes: Option<Vec<u32>>,
@@ -30,6 +36,10 @@ pub(crate) struct Requirements<'a> {
 }
 
 impl Requirements<'_> {
+    pub fn wants_order(&self) -> bool {
+        self.sort.is_some_and(|sort| !sort.is_empty())
+    }
+
     /// Whether no index filter excludes `index`.
     pub fn allows(&self, index: &IndexEntry) -> bool {
         let allowed = self.allowed_indexes.as_ref();

@@ -6,7 +6,7 @@ use bson::{DateTime, RawArrayBuf, RawBson, RawBsonRef, RawDocument};
 use document::Collation;
 use document::key_encoding::{self, Direction};
 use document::path::{Path, index_keys_in};
-use query_language::filter::{Interval, PathBounds};
+use query_language::filter::{Interval, OnArrays, PathBounds};
 use state_machine::catalog::time_series::{SERIES_BYTES_MAX, TimeSeries};
 use state_machine::keyspace;
 
@@ -50,7 +50,9 @@ impl SeriesScan {
         for conjunct in &conjunction.bounds {
             if conjunct.path == series.time_field {
                 times = bounds::intersect(&times, &conjunct.intervals);
-            } else if series.is_meta_path(conjunct.path) {
+            } else if series.is_meta_path(&conjunct.path)
+                && !matches!(conjunct.on_arrays, OnArrays::Invalid)
+            {
                 let collation = conjunction.collation.filter(|_| conjunct.collated);
                 scan.add_condition(conjunct, collation);
                 if !scan.names_series
@@ -89,7 +91,7 @@ impl SeriesScan {
     fn add_condition(&mut self, conjunct: &PathBounds<'_>, collation: Option<&Collation>) {
         if let Some(check) = KeyCheck::new(&[(Direction::Ascending, &conjunct.intervals)], 0) {
             self.conditions.push(MetaCondition {
-                field: [(Path::parse(conjunct.path), Direction::Ascending)],
+                field: [(Path::parse(&*conjunct.path), Direction::Ascending)],
                 collation: collation.cloned(),
                 check,
             });

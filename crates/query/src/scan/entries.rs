@@ -6,6 +6,7 @@ use query_language::resources::QueryResources;
 use state_machine::keyspace::{self, IndexEntryParts};
 use state_machine::{ReadableState, Slice};
 
+use super::gaps::Gap;
 use super::key_check::KeyCheck;
 use super::long_keys::{self, RunSorter, Span};
 use super::range::RangeScan;
@@ -35,6 +36,7 @@ pub(crate) struct Entries {
     index_id: u32,
     direction: ScanDirection,
     check: Option<KeyCheck>,
+    gap: Gap,
     /// Entries are the documents themselves.
     is_id: bool,
     unique: bool,
@@ -55,8 +57,8 @@ impl Entries {
     /// With `sort_resources`, long keys come in order too.
     pub fn new(scan: IndexScan, sort_resources: Option<&QueryResources>) -> Entries {
         let has_whole_keys = scan.has_whole_keys();
-        // A multikey index gives no order, and the filter tests its documents again.
-        let is_rechecked = scan.index.multikey && !scan.has_key_limits;
+        // The filter tests the documents of a multikey index again where long keys are in doubt.
+        let is_rechecked = scan.index.multikey && !scan.has_key_limits && !scan.gives_order;
         let needs_full_keys = !has_whole_keys && !is_rechecked;
         Entries {
             seen: scan.may_repeat().then(BTreeSet::new),
@@ -72,6 +74,7 @@ impl Entries {
             needs_full_keys,
             direction: scan.direction,
             check: scan.check,
+            gap: Gap::default(),
             collection_id: scan.collection_id,
             index_id: scan.index.id,
             is_id: scan.index.is_id(),
@@ -122,6 +125,8 @@ impl Entries {
                 Some(KeyRange::Span(key, _)) if self.has_whole_keys => long_keys::entries_of(key),
                 Some(KeyRange::Span(from, to)) => {
                     self.span = (from, to);
+                    // A key outside the last span may lie in this one.
+                    self.checked_long.iter_mut().for_each(BTreeSet::clear);
                     long_keys::widened(&self.span)
                 }
             };
@@ -144,7 +149,7 @@ impl Entries {
         state: &dyn ReadableState,
     ) -> Result<ScanStep<Entry>, QueryError> {
         let is_taken = match self.long_parts(&entry) {
-            None => self.accepts(keyspace::id_part(&entry.0)),
+            None => self.check_short(&entry.0, state)?,
             Some(parts) => !self.needs_full_keys || self.check_long(&entry, parts, state)?,
         };
         Ok(if is_taken {
@@ -154,10 +159,28 @@ impl Entries {
         })
     }
 
-    fn accepts(&self, fields: &[u8]) -> bool {
-        self.check
-            .as_ref()
-            .is_none_or(|check| check.accepts(fields))
+    /// Whether an entry passes the check. Seeks if it lies in a long stretch that cannot.
+    fn check_short(&mut self, key: &[u8], state: &dyn ReadableState) -> Result<bool, QueryError> {
+        let Some(check) = &self.check else {
+            return Ok(true);
+        };
+        if check.passes(keyspace::id_part(key))? {
+            self.gap = Gap::default();
+            return Ok(true);
+        }
+        if let Some((from, to)) = self.gap.rest_after(key, check, &self.span, self.direction) {
+            let is_left = to.as_ref().is_none_or(|to| from < *to);
+            self.current = is_left.then(|| RangeScan::new(state, from, to, self.direction));
+        }
+        Ok(false)
+    }
+
+    /// Whether no earlier entry led to the same document; for an entry that is not fetched.
+    pub fn is_first_of_document(&mut self, (key, value): &Entry) -> bool {
+        self.seen.as_mut().is_none_or(|seen| {
+            let parts = keyspace::index_entry_parts(self.unique, key, value);
+            parts.is_some_and(|parts| seen.insert(parts.id.to_vec()))
+        })
     }
 
     /// The parts of an entry whose fields are shortened.
@@ -187,9 +210,14 @@ impl Entries {
         } else {
             long_keys::full_fields(state, self.collection_id, self.index_id, parts)?
         };
-        let Some(fields) = fields.filter(|fields| self.accepts(fields)) else {
+        let Some(fields) = fields else {
             return Ok(false);
         };
+        if let Some(check) = &self.check
+            && !check.passes(&fields)?
+        {
+            return Ok(false);
+        }
         let full = [&key[..keyspace::PREFIX_BYTES], &fields].concat();
         let (from, to) = &self.span;
         if full < *from || to.as_ref().is_some_and(|to| full >= *to) {

@@ -3,27 +3,32 @@
 
 use std::ops::Bound;
 
+use document::DocumentError;
 use document::key_encoding::{self, Direction};
-use query_language::filter::Interval;
+use query_language::filter::{Interval, KeyPattern};
+use state_machine::catalog::IndexEntry;
+use state_machine::keyspace::PREFIX_BYTES;
 
 use crate::planner::bounds;
+use crate::request::ScanDirection;
 
 /// Encoded values from one end to the other, in the order of keys.
 type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 /// What the fields of a key have to lie in.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct KeyCheck {
     /// Per field: its direction and, if it is checked, its ranges, ascending and disjoint.
     fields: Vec<(Direction, Option<Vec<Range>>)>,
+    /// Regular expressions, each with the position of its field.
+    patterns: Vec<(usize, KeyPattern)>,
 }
 
 impl KeyCheck {
     /// For all fields from `first` on; `None` when there is nothing to check.
     pub fn new(fields: &[(Direction, &[Interval])], first: usize) -> Option<KeyCheck> {
-        let everything = bounds::everything();
         let is_checked =
-            |position: usize| position >= first && fields[position].1 != everything.as_slice();
+            |position: usize| position >= first && !bounds::is_everything(fields[position].1);
         let last = (0..fields.len()).rev().find(|at| is_checked(*at))?;
         let checked = fields[..=last].iter().enumerate();
         Some(KeyCheck {
@@ -40,7 +45,67 @@ impl KeyCheck {
                     (*direction, is_checked(position).then(ranges))
                 })
                 .collect(),
+            patterns: Vec::new(),
         })
+    }
+
+    /// Adds a regular expression for a field whose bounds hold only strings and that expression.
+    pub fn add_pattern(&mut self, index: &IndexEntry, position: usize, pattern: KeyPattern) {
+        let missing = index.fields[..=position].iter().skip(self.fields.len());
+        self.fields
+            .extend(missing.map(|(_, direction)| (*direction, None)));
+        self.patterns.push((position, pattern));
+    }
+
+    /// Whether the encoded fields of an entry lie inside and match the regular expressions.
+    pub fn passes(&self, key: &[u8]) -> Result<bool, DocumentError> {
+        if !self.accepts(key) {
+            return Ok(false);
+        }
+        for (position, pattern) in &self.patterns {
+            let directions = self.fields.iter().map(|(direction, _)| *direction);
+            let field = field_at(key, directions, *position);
+            let direction = self.fields[*position].0;
+            if let Some(text) = field.and_then(|field| key_encoding::exact(field, direction))
+                && !pattern.matches(text.as_raw_bson_ref())?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Where the keys end that fail for the same reason as the whole key `key`: the first key that
+    /// could lie inside going forward, the first key behind those that could going backward. `None`
+    /// if `key` lies inside.
+    pub fn end_of_gap(&self, key: &[u8], scan: ScanDirection) -> Option<Vec<u8>> {
+        let mut start = PREFIX_BYTES;
+        for (direction, ranges) in &self.fields {
+            let (before, rest) = key.split_at_checked(start)?;
+            let field = &rest[..key_encoding::skip(rest, *direction)?];
+            start += field.len();
+            let Some(ranges) = ranges.as_ref().filter(|ranges| !hold(ranges, field)) else {
+                continue;
+            };
+            let (lower, higher) = ranges.split_at(count_before(ranges, field));
+            let at = |value: &[u8]| Some([before, value].concat());
+            let behind = |value: &[u8]| bounds::end_of(&[before, value].concat());
+            return match scan {
+                ScanDirection::Forward => match higher.first() {
+                    Some((Bound::Included(from), _)) => at(from),
+                    Some((Bound::Excluded(from), _)) => behind(from),
+                    Some((Bound::Unbounded, _)) => None,
+                    None => behind(&[]),
+                },
+                ScanDirection::Backward => match lower.last() {
+                    Some((_, Bound::Included(to))) => behind(to),
+                    Some((_, Bound::Excluded(to))) => at(to),
+                    Some((_, Bound::Unbounded)) => None,
+                    None => at(&[]),
+                },
+            };
+        }
+        None
     }
 
     /// Whether the encoded fields of an entry lie inside.
@@ -59,6 +124,20 @@ impl KeyCheck {
     }
 }
 
+/// The encoding of one of the encoded `fields`.
+pub(super) fn field_at(
+    mut fields: &[u8],
+    directions: impl Iterator<Item = Direction>,
+    position: usize,
+) -> Option<&[u8]> {
+    let mut field = None;
+    for direction in directions.take(position + 1) {
+        let (first, rest) = fields.split_at_checked(key_encoding::skip(fields, direction)?)?;
+        (field, fields) = (Some(first), rest);
+    }
+    field
+}
+
 fn range(interval: &Interval, direction: Direction) -> Range {
     let encoded = |end: &Bound<bson::RawBson>| {
         end.as_ref().map(|value| {
@@ -73,14 +152,18 @@ fn range(interval: &Interval, direction: Direction) -> Range {
     }
 }
 
-/// Whether one of the ranges has the field in it: the first that does not end before it.
-fn hold(ranges: &[Range], field: &[u8]) -> bool {
-    let ends_before = |(_, to): &Range| match to {
+/// How many of the ranges end before the field.
+fn count_before(ranges: &[Range], field: &[u8]) -> usize {
+    ranges.partition_point(|(_, to)| match to {
         Bound::Unbounded => false,
         Bound::Included(to) => to.as_slice() < field,
         Bound::Excluded(to) => to.as_slice() <= field,
-    };
-    let first = ranges.partition_point(ends_before);
+    })
+}
+
+/// Whether one of the ranges has the field in it: the first that does not end before it.
+fn hold(ranges: &[Range], field: &[u8]) -> bool {
+    let first = count_before(ranges, field);
     ranges.get(first).is_some_and(|(from, _)| match from {
         Bound::Unbounded => true,
         Bound::Included(from) => field >= from.as_slice(),

@@ -2,8 +2,11 @@
 //! a time.
 
 pub(crate) mod entries;
+mod entry_order;
+mod gaps;
 pub(crate) mod intersection;
 pub(crate) mod key_check;
+pub(crate) mod key_sort;
 mod long_keys;
 pub(crate) mod measurements;
 mod nearest;
@@ -29,6 +32,7 @@ use crate::request::{QueryError, ScanDirection};
 use crate::row::Row;
 use entries::Entries;
 use intersection::Intersection;
+use key_sort::KeySort;
 use measurements::Measurements;
 use nearest::Nearest;
 use range::RangeScan;
@@ -48,6 +52,8 @@ pub(crate) struct Scan {
     /// Set where entries give rows, which then match.
     covering: Option<Covering>,
     source: Source,
+    /// Entries that are still to be passed over.
+    skip: u64,
     /// Set where rows are the keys of measurements: the id part of the last one that was read.
     measurement_key: Option<Vec<u8>>,
     pub interrupt: Interrupt,
@@ -63,6 +69,7 @@ enum Source {
     Documents(RangeScan),
     Measurements(Box<Measurements>),
     Entries(Box<Entries>),
+    SortedEntries(Box<KeySort>),
     Nearest(Box<Nearest>),
     Union(Union),
     Intersection(Box<Intersection>),
@@ -111,6 +118,7 @@ impl Scan {
             filter: (!filter.is_always_true()).then_some(filter),
             covering: None,
             source,
+            skip: 0,
             measurement_key: None,
             interrupt,
             steps: 0,
@@ -124,6 +132,32 @@ impl Scan {
     pub fn covered_by(mut self, covering: Option<Covering>) -> Scan {
         self.covering = covering;
         self
+    }
+
+    /// The same without testing documents, if the access finds matches only.
+    pub fn without_filter(mut self, is_exact: bool) -> Scan {
+        self.filter.take_if(|_| is_exact);
+        self
+    }
+
+    /// The same with the entries of its index in another order.
+    pub fn sorted_by(mut self, sort: Option<KeySort>) -> Scan {
+        if let Some(sort) = sort {
+            self.source = Source::SortedEntries(Box::new(sort));
+        }
+        self
+    }
+
+    /// The same without its first rows, whose documents are not read. Right only for an access that
+    /// covers its filter.
+    pub fn skipping(mut self, rows: u64) -> Scan {
+        self.skip = rows;
+        self
+    }
+
+    /// Whether a sort of entries did not fit in memory.
+    pub fn has_used_disk(&self) -> bool {
+        matches!(&self.source, Source::SortedEntries(sort) if sort.has_used_disk())
     }
 
     /// The same with rows that only name measurements, for the search of a write.
@@ -143,35 +177,45 @@ impl Scan {
     fn count_up_to(&mut self, limit: u64) -> Result<u64, QueryError> {
         let mut count = 0;
         while count < limit {
-            self.check()?;
-            let more = match &mut self.source {
-                Source::Finished
-                | Source::Nearest(_)
-                | Source::Union(_)
-                | Source::Intersection(_) => false,
-                Source::Measurements(_) => unreachable!("a series scan never covers its filter"),
-                Source::Id(collection, id) => {
-                    let found = self.state.get_key(&collection.lookup_key(id))?.is_some();
-                    self.source = Source::Finished;
-                    found
-                }
-                Source::Documents(documents) => documents.next_value(&*self.state)?.is_some(),
-                Source::Entries(entries) => match entries.next(&*self.state)? {
-                    ScanStep::Item(_) => true,
-                    ScanStep::Skipped => {
-                        self.counts.keys += 1;
-                        continue;
-                    }
-                    ScanStep::End => false,
-                },
-            };
-            if !more {
-                break;
+            match self.pass_entry()? {
+                ScanStep::Item(()) => count += 1,
+                ScanStep::Skipped => {}
+                ScanStep::End => break,
             }
-            self.counts.keys += 1;
-            count += 1;
         }
         Ok(count)
+    }
+
+    /// Looks at one key, but not at its document. An item is a document that was not met before.
+    pub fn pass_entry(&mut self) -> Result<ScanStep<()>, QueryError> {
+        self.check()?;
+        let state = &*self.state;
+        let item_or_end = |found| match found {
+            true => ScanStep::Item(()),
+            false => ScanStep::End,
+        };
+        let step = match &mut self.source {
+            Source::Finished => ScanStep::End,
+            Source::Measurements(_) | Source::Nearest(_) | Source::Intersection(_) => {
+                unreachable!("these accesses never cover their filter and are never tried out")
+            }
+            Source::Id(collection, id) => {
+                let found = state.get_key(&collection.lookup_key(id))?.is_some();
+                self.source = Source::Finished;
+                item_or_end(found)
+            }
+            Source::Documents(documents) => item_or_end(documents.next_value(state)?.is_some()),
+            Source::Entries(entries) => match entries.next(state)? {
+                ScanStep::Item(entry) if !entries.is_first_of_document(&entry) => ScanStep::Skipped,
+                step => step.map(drop),
+            },
+            Source::SortedEntries(sort) => {
+                return Ok(sort.next(state, &mut self.counts)?.map(drop));
+            }
+            Source::Union(union) => return Ok(union.next(state, &mut self.counts)?.map(drop)),
+        };
+        self.counts.keys += u64::from(!matches!(step, ScanStep::End));
+        Ok(step)
     }
 
     /// See [`crate::Suspend`].
@@ -182,6 +226,7 @@ impl Scan {
             Source::Documents(documents) => documents.suspend(),
             Source::Intersection(intersection) => intersection.suspend(),
             Source::Entries(entries) => return entries.suspend(),
+            Source::SortedEntries(sort) => return sort.suspend(),
             Source::Measurements(measurements) => return measurements.suspend(),
             Source::Union(union) => return union.suspend(),
         }
@@ -223,6 +268,14 @@ impl Scan {
     }
 
     fn try_advance(&mut self) -> Result<ScanStep<Row>, QueryError> {
+        if self.skip > 0 {
+            match self.pass_entry()? {
+                ScanStep::Item(()) => self.skip -= 1,
+                ScanStep::Skipped => {}
+                ScanStep::End => return Ok(ScanStep::End),
+            }
+            return Ok(ScanStep::Skipped);
+        }
         if self.covering.is_none() {
             // Reading a block already allocates, before the document's size is known.
             crate::large_rows::admit(self.average_document_bytes)?;
@@ -303,6 +356,18 @@ impl Scan {
                 }
                 ScanStep::End => ScanStep::End,
             },
+            Source::SortedEntries(sort) => match sort.next(state, &mut self.counts)? {
+                ScanStep::Item(entry) => {
+                    let covering = self.covering.as_ref();
+                    if let Some(row) = covering.and_then(|it| it.of_entry(&entry.0, &entry.1)) {
+                        return Ok(ScanStep::Item(RowContent::OfEntry(row)));
+                    }
+                    let document = sort.document(&entry, state)?;
+                    document.map_or(ScanStep::Skipped, ScanStep::Item)
+                }
+                ScanStep::Skipped => ScanStep::Skipped,
+                ScanStep::End => ScanStep::End,
+            },
             Source::Measurements(measurements) => {
                 self.counts.keys += 1;
                 measurements.next(state)?.map(|(key, document)| {
@@ -333,11 +398,7 @@ impl Scan {
                     RowContent::Document(fetched.document)
                 }));
             }
-            Source::Union(union) => {
-                // It counts documents when it fetches them, which may be long before their turn.
-                let step = union.step(state, self.collection_id, &mut self.counts)?;
-                return Ok(step.map(RowContent::Document));
-            }
+            Source::Union(union) => union.next_document(state, &mut self.counts)?,
         };
         if let ScanStep::Item(_) = document {
             self.counts.documents += 1;

@@ -1,25 +1,23 @@
 //! Several index scans as one: one after the other, or merged where each is in the wanted order. A
-//! document that more than one of them leads to comes once.
+//! document that more than one of them leads to comes once, and is read only when its turn comes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bson::RawDocument;
-use document::DocumentError;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
-use state_machine::ReadableState;
-use state_machine::Slice;
+use state_machine::{ReadableState, Slice};
 
-use super::entries::{Entries, FetchedDocument, id_set_bytes};
+use super::entries::{Entries, Entry, id_set_bytes};
+use super::entry_order::EntryOrder;
 use super::step::{ScanCounts, ScanStep};
-use crate::planner::plan::UnionScan;
+use crate::planner::plan::{IndexScan, UnionScan};
 use crate::request::QueryError;
 
 /// A running union.
 pub(crate) struct Union {
-    branches: Vec<Entries>,
-    /// Branches that are to be asked for their next document, the next one last; those that ended
-    /// are in none of the lists.
+    branches: Vec<(EntryOrder, Entries)>,
+    /// Branches that are to be asked for their next entry, the next one last; those that ended are
+    /// in none of the lists.
     waiting: Vec<usize>,
     /// `None` takes the branches one after the other.
     merge: Option<Merge>,
@@ -29,82 +27,94 @@ pub(crate) struct Union {
 
 struct Merge {
     order: SortSpec,
-    /// The next document of each branch that is not waiting, by its sort key.
-    heads: BTreeMap<(Vec<u8>, usize), FetchedDocument>,
+    /// The next entry of each branch that is not waiting, by its sort key.
+    heads: BTreeMap<(Vec<u8>, usize), Entry>,
 }
 
 impl Union {
     pub fn new(scan: UnionScan, sort: Option<&SortSpec>, resources: &QueryResources) -> Union {
-        let merge = sort.filter(|_| scan.merge).map(|sort| Merge {
-            order: sort.clone(),
-            heads: BTreeMap::new(),
-        });
-        let entries = |branch| Entries::new(branch, merge.is_some().then_some(resources));
+        let sort = sort.filter(|_| scan.merge);
+        let branch = |scan: IndexScan| {
+            let order = EntryOrder::new(&scan, sort);
+            (order, Entries::new(scan, sort.map(|_| resources)))
+        };
         Union {
             waiting: (0..scan.branches.len()).rev().collect(),
-            branches: scan.branches.into_iter().map(entries).collect(),
-            merge,
+            branches: scan.branches.into_iter().map(branch).collect(),
+            merge: sort.map(|sort| Merge {
+                order: sort.clone(),
+                heads: BTreeMap::new(),
+            }),
             seen: BTreeSet::new(),
         }
     }
 
-    /// Looks at one key at most.
-    pub fn step(
+    /// Like [`Union::next`], with the document. The caller counts it.
+    pub fn next_document(
         &mut self,
         state: &dyn ReadableState,
-        collection_id: u32,
         counts: &mut ScanCounts,
     ) -> Result<ScanStep<Slice>, QueryError> {
-        if let Some(position) = self.waiting.last().copied() {
-            let entries = &mut self.branches[position];
-            let fetched = match entries.next(state)? {
-                ScanStep::End => {
-                    self.waiting.pop();
-                    return Ok(ScanStep::Skipped);
-                }
-                ScanStep::Skipped => None,
-                ScanStep::Item(entry) => entries.document(entry, state, collection_id)?,
+        Ok(match self.next(state, counts)? {
+            ScanStep::Item((position, entry)) => {
+                let document = self.branches[position].0.document(&entry, state)?;
+                document.map_or(ScanStep::Skipped, ScanStep::Item)
+            }
+            ScanStep::Skipped => ScanStep::Skipped,
+            ScanStep::End => ScanStep::End,
+        })
+    }
+
+    /// Looks at one key at most. An item is an entry and the position of its branch.
+    pub fn next(
+        &mut self,
+        state: &dyn ReadableState,
+        counts: &mut ScanCounts,
+    ) -> Result<ScanStep<(usize, Entry)>, QueryError> {
+        let Some(position) = self.waiting.last().copied() else {
+            // Every branch shows its next entry, or has none.
+            let least = self.merge.as_mut().and_then(|it| it.heads.pop_first());
+            let Some(((_, position), entry)) = least else {
+                return Ok(ScanStep::End);
             };
-            counts.keys += 1;
-            let Some(fetched) = fetched else {
-                return Ok(ScanStep::Skipped);
-            };
-            counts.documents += 1;
-            let Some(merge) = &mut self.merge else {
-                return Ok(self.give(fetched));
-            };
-            let document =
-                RawDocument::from_bytes(&fetched.document).map_err(DocumentError::from)?;
-            let key = merge.order.key(document)?;
-            merge.heads.insert((key, position), fetched);
+            self.waiting.push(position);
+            return Ok(self.give(position, entry));
+        };
+        let (order, entries) = &mut self.branches[position];
+        let step = entries.next(state)?;
+        if let ScanStep::End = step {
             self.waiting.pop();
             return Ok(ScanStep::Skipped);
         }
-        // Every branch shows its next document, or has none.
-        let least = self
-            .merge
-            .as_mut()
-            .and_then(|merge| merge.heads.pop_first());
-        match least {
-            Some(((_, position), fetched)) => {
-                self.waiting.push(position);
-                Ok(self.give(fetched))
-            }
-            None => Ok(ScanStep::End),
+        counts.keys += 1;
+        let ScanStep::Item(entry) = step else {
+            return Ok(ScanStep::Skipped);
+        };
+        let Some(merge) = &mut self.merge else {
+            return Ok(self.give(position, entry));
+        };
+        if let Some(key) = order.key(&entry, &merge.order, state, counts)? {
+            // Copies, so that a waiting entry does not keep its block from being freed.
+            let entry = (Slice::from(&entry.0[..]), Slice::from(&entry.1[..]));
+            merge.heads.insert((key, position), entry);
+            self.waiting.pop();
         }
+        Ok(ScanStep::Skipped)
     }
 
     /// See [`crate::Suspend`].
     pub fn suspend(&mut self) -> usize {
-        let branches: usize = self.branches.iter_mut().map(Entries::suspend).sum();
+        let branches = self.branches.iter_mut();
+        let branches: usize = branches.map(|(_, entries)| entries.suspend()).sum();
         let heads = self.merge.iter().flat_map(|merge| merge.heads.values());
-        let heads: usize = heads.map(|head| head.document.len()).sum();
+        let heads: usize = heads.map(|(key, value)| 2 * key.len() + value.len()).sum();
         size_of_val(&self.branches[..]) + branches + heads + id_set_bytes(&self.seen)
     }
 
-    fn give(&mut self, fetched: FetchedDocument) -> ScanStep<Slice> {
-        match self.seen.insert(fetched.id) {
-            true => ScanStep::Item(fetched.document),
+    fn give(&mut self, position: usize, entry: Entry) -> ScanStep<(usize, Entry)> {
+        let id = self.branches[position].0.id(&entry);
+        match id.is_some_and(|id| self.seen.insert(id.to_vec())) {
+            true => ScanStep::Item((position, entry)),
             false => ScanStep::Skipped,
         }
     }

@@ -587,7 +587,7 @@ fn fixed_paths(filter: &Filter) -> Vec<String> {
         intervals.all(|interval| interval.as_point().is_some())
     };
     let bounds = filter.conjunct_bounds().into_iter().filter(is_fixed);
-    bounds.map(|bounds| bounds.path.to_owned()).collect()
+    bounds.map(|bounds| bounds.path.into_owned()).collect()
 }
 
 fn check_update(

@@ -5,8 +5,11 @@
 //! planner a filter tells which `_id`s and which index intervals contain every match; whoever
 //! follows them still asks [`Filter::matches`] unless the bounds are marked exact.
 
+mod bounds;
 mod branches;
+mod disjunction;
 mod equality_set;
+mod expression_bounds;
 mod geo_conditions;
 mod implication;
 mod node;
@@ -31,7 +34,9 @@ use document::{Edition, validate};
 use crate::context::Context;
 pub use crate::intervals::{IndexBounds, Interval};
 use crate::near::Near;
-pub use node::{GeoCondition, PathBounds, Predicate};
+pub use bounds::{FilterBounds, KeyPattern, OnArrays, PathBounds};
+pub use disjunction::Disjunct;
+pub use node::{GeoCondition, Predicate};
 use node::{Node, ValueForm, as_document};
 pub(crate) use operators::{clause_names, operator_names};
 use place::Place;
@@ -51,42 +56,6 @@ pub struct Filter {
 pub struct ValueFilter {
     root: Arc<Node>,
     form: ValueForm,
-}
-
-/// One of several conjunctions that a filter comes to.
-#[derive(Debug)]
-pub struct Disjunct<'a> {
-    /// The conditions of the branch.
-    own: Vec<&'a Node>,
-    /// Those beside the disjunction, and of these the ones whose bounds every branch takes along.
-    others: Arc<[&'a Node]>,
-    bounding: Arc<[&'a Node]>,
-    /// The first few of `others` that have geospatial conditions.
-    geo: Arc<[&'a Node]>,
-}
-
-/// Intervals that the branches of a disjunction take along from the conditions beside it, all
-/// branches together. Bounds that are left out only mean that documents are read which the whole
-/// filter then refuses.
-const INTERVALS_TAKEN_ALONG_MAX: usize = 100_000;
-/// Likewise for geospatial conditions, in each branch.
-const GEO_CONDITIONS_TAKEN_ALONG_MAX: usize = 4;
-
-impl<'a> Disjunct<'a> {
-    /// As [`Filter::conjunct_bounds`].
-    pub fn conjunct_bounds(&self) -> Vec<PathBounds<'a>> {
-        let nodes = self.own.iter().chain(self.bounding.iter());
-        nodes.filter_map(|node| node.bounds()).collect()
-    }
-
-    /// As [`Filter::geo_conditions`].
-    pub fn geo_conditions(&self) -> Vec<GeoCondition> {
-        geo_conditions::conditions_of(self.own.iter().chain(self.geo.iter()).copied())
-    }
-
-    fn nodes(&self) -> impl Iterator<Item = &'a Node> {
-        self.own.iter().chain(self.others.iter()).copied()
-    }
 }
 
 impl Filter {
@@ -143,8 +112,8 @@ impl Filter {
             .min_by_key(Vec::len)
     }
 
-    /// Index bounds, one entry for each conjunct that has some. Entries for the same path may be
-    /// intersected only on an index that is not multikey.
+    /// Index bounds, one entry for each conjunct that is a plain test with bounds. Entries for the
+    /// same path may be intersected only on an index that is not multikey.
     pub fn conjunct_bounds(&self) -> Vec<PathBounds<'_>> {
         let conjuncts = self.conjuncts();
         conjuncts.into_iter().filter_map(Node::bounds).collect()
@@ -171,42 +140,6 @@ impl Filter {
             "$geoNear, $near, and $nearSphere are not allowed in this context, because they sort; \
              use $geoWithin, or $geoNear as the first stage",
         ))
-    }
-
-    /// If one of the conditions is a disjunction: the whole filter as one conjunction for each of
-    /// its branches. Every match is a match of at least one.
-    pub fn disjuncts(&self) -> Option<Vec<Disjunct<'_>>> {
-        let conjuncts = self.conjuncts();
-        let is_disjunction = |node: &&Node| matches!(node, Node::Or(_));
-        let place = conjuncts.iter().position(is_disjunction)?;
-        let Node::Or(branches) = conjuncts[place] else {
-            return None;
-        };
-        let others = conjuncts.iter().enumerate();
-        let others = others.filter(|(at, _)| *at != place).map(|(_, node)| *node);
-        let others: Arc<[&Node]> = others.collect();
-        let mut left = INTERVALS_TAKEN_ALONG_MAX / branches.len().max(1);
-        let bounding = others.iter().copied().filter(|node| {
-            let count = node.bounds().map(|bounds| bounds.intervals.len());
-            let fits = count.filter(|count| *count <= left);
-            left -= fits.unwrap_or(0);
-            fits.is_some()
-        });
-        let bounding: Arc<[&Node]> = bounding.collect();
-        let has_geo = |node: &&Node| !geo_conditions::conditions_of([*node]).is_empty();
-        let geo = others.iter().copied().filter(has_geo);
-        let geo: Arc<[&Node]> = geo.take(GEO_CONDITIONS_TAKEN_ALONG_MAX).collect();
-        let whole = branches.iter().map(|branch| {
-            let mut own = Vec::new();
-            branch.collect_conjuncts(&mut own);
-            Disjunct {
-                own,
-                others: Arc::clone(&others),
-                bounding: Arc::clone(&bounding),
-                geo: Arc::clone(&geo),
-            }
-        });
-        Some(whole.collect())
     }
 
     /// How many conditions are joined by "and" at the top: those that `conjunct_bounds` does not

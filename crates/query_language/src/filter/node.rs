@@ -9,27 +9,14 @@ use document::path::{LeafArrays, Path};
 use document::{Collation, DocumentError, order, work};
 use geometry::{Region, Relation};
 
+use super::bounds::{KeyPattern, OnArrays, PathBounds};
 use super::branches::Branches;
 use super::equality_set::EqualitySet;
 use super::text_condition::TextCondition;
 use crate::expression::Expression;
 use crate::interruption;
-use crate::intervals::{self, IndexBounds, Interval};
+use crate::intervals::{self, IndexBounds};
 use crate::near::Near;
-
-/// What one conjunct of a filter says about one path.
-#[derive(Debug, Clone, PartialEq)]
-pub struct PathBounds<'a> {
-    /// The dotted path.
-    pub path: &'a str,
-    /// Ascending, disjoint: every document that matches has an index value in one of them.
-    pub intervals: Vec<Interval>,
-    /// On an index that is not multikey, every document with its value in the intervals matches
-    /// this conjunct.
-    pub exact: bool,
-    /// Strings in the intervals are sort keys of the filter's collation.
-    pub collated: bool,
-}
 
 /// A `$geoWithin` or `$geoIntersects` on one path. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -56,6 +43,11 @@ pub trait Predicate: std::fmt::Debug + Send + Sync {
 
     /// Where in an index the values stand that may satisfy it; None if anywhere.
     fn index_bounds(&self) -> Option<IndexBounds> {
+        None
+    }
+
+    /// The regular expression, if this is nothing else.
+    fn key_pattern(&self) -> Option<KeyPattern> {
         None
     }
 
@@ -223,11 +215,16 @@ impl Node {
         if negated {
             bounds = intervals::outside(bounds, path.as_str().contains('.'))?;
         }
+        // A null key can stand for an array member that a filter does not look at.
+        let is_found = !negated && !path.has_positions() && !predicate.matches(None);
+        let on_arrays = match bounds.exact && is_found {
+            true => OnArrays::Exact,
+            false => OnArrays::Superset,
+        };
         Some(PathBounds {
-            path: path.as_str(),
-            intervals: bounds.intervals,
             exact: bounds.exact,
             collated: predicate.collation().is_some(),
+            ..PathBounds::new(path.as_str(), bounds.intervals, on_arrays)
         })
     }
 

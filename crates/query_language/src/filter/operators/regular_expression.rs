@@ -5,6 +5,7 @@ use document::Edition;
 use document::error::DocumentError;
 use document::path::{self, Path};
 
+use crate::filter::KeyPattern;
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
 use crate::intervals::IndexBounds;
@@ -62,5 +63,9 @@ impl Predicate for Matches {
 
     fn index_bounds(&self) -> Option<IndexBounds> {
         Some(self.0.index_bounds())
+    }
+
+    fn key_pattern(&self) -> Option<KeyPattern> {
+        Some(KeyPattern::new(&self.0))
     }
 }

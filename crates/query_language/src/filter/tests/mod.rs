@@ -179,7 +179,7 @@ fn bounds(query: Document) -> Vec<(String, Vec<Interval>, bool)> {
     filter(query)
         .conjunct_bounds()
         .into_iter()
-        .map(|bounds| (bounds.path.to_owned(), bounds.intervals, bounds.exact))
+        .map(|bounds| (bounds.path.into_owned(), bounds.intervals, bounds.exact))
         .collect()
 }
 
@@ -300,8 +300,11 @@ fn a_disjunction_is_spread_over_the_other_conditions() {
     let parsed = filter(doc! { "a": 1, "$or": [{ "b": 1 }, { "c": 1, "d": 2 }] });
     let disjuncts = parsed.disjuncts().unwrap();
     let paths = |disjunct: &Disjunct<'_>| -> Vec<String> {
-        let bounds = disjunct.conjunct_bounds();
-        bounds.iter().map(|bounds| bounds.path.to_owned()).collect()
+        let bounds = disjunct.bounds(None).0.paths;
+        bounds
+            .iter()
+            .map(|bounds| bounds.path.to_string())
+            .collect()
     };
     assert_eq!(paths(&disjuncts[0]), ["b", "a"]);
     assert_eq!(paths(&disjuncts[1]), ["c", "d", "a"]);
@@ -413,7 +416,7 @@ proptest! {
         let bounds = parsed.conjunct_bounds();
         let mut covered = 0;
         for bounds in &bounds {
-            let Ok((values, multikey)) = index_values(&document, &Path::parse(bounds.path)) else {
+            let Ok((values, multikey)) = index_values(&document, &Path::parse(&*bounds.path)) else {
                 continue;
             };
             let inside = is_in_bounds(bounds, &values);

@@ -1,0 +1,162 @@
+//! Chooses among the plans that could serve a filter, with as little work as the choice needs.
+//!
+//! 1. Indexes are ranked by what they are sure to save: the whole key of a unique index, then more
+//!    leading fields fixed to points, then a range, then an order that makes sorting unnecessary
+//!    (which goes before a range when the number of rows is limited). The first wins at once if it
+//!    reads only the keys of its rows. An index that another one dominates drops out.
+//! 2. Where several indexes narrow the search, a few keys of each are counted, and one that is sure
+//!    to be short wins: see `probe`, and `cached_choice` for when not all are.
+//! 3. The remaining indexes, unions and exclusions go to the `contest`.
+
+use state_machine::ReadableState;
+use state_machine::catalog::CollectionEntry;
+
+use super::candidate::Candidate;
+use super::conjunction::Conjunction;
+use super::plan::{Access, IndexScan, Plan};
+use super::requirements::Requirements;
+use super::{bounds, cached_choice, collection_scan, contest, intersection, probe, union};
+use crate::request::{QueryError, ScanDirection};
+
+/// Indexes that take part in a contest, from the best on; as many exclusions.
+const CONTENDERS_MAX: usize = 4;
+/// A union with more branches may read the same keys so often that it loses to one wider scan.
+const DOMINATING_BRANCHES_MAX: usize = 8;
+
+pub(super) fn best_plan(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    conjunction: &Conjunction<'_>,
+    wanted: &Requirements<'_>,
+) -> Result<Plan, QueryError> {
+    let mut candidates = super::candidates(collection, conjunction, wanted);
+    let exclusions: Vec<Candidate> = candidates.extract_if(.., |it| !it.is_eligible()).collect();
+    if candidates
+        .first()
+        .is_some_and(|it| is_unbeatable(it, wanted))
+    {
+        return Ok(first_of(candidates, wanted));
+    }
+    mark_dominated(&mut candidates);
+    let is_probed = probe::is_a_choice(&candidates);
+    if is_probed && cached_choice::prefer_best(state, collection, wanted, &mut candidates)? {
+        return Ok(first_of(candidates, wanted));
+    }
+    // `time_series` compares the plan with the key order, and knows only single scans for that.
+    let is_series = collection.time_series().is_some();
+    let mut others = Vec::new();
+    if conjunction.has_disjunction && !is_series || !candidates.iter().any(Candidate::is_bounded) {
+        others = union::plans(state, collection, wanted)?;
+    }
+    let wide_unions: Vec<Plan> = others
+        .extract_if(.., |it| union::has_exclusion(it))
+        .collect();
+    let rivals: Vec<usize> = (0..candidates.len())
+        .filter(|at| !candidates[*at].is_dominated)
+        .filter(|at| {
+            !others
+                .iter()
+                .any(|it| union_dominates(it, &candidates[*at]))
+        })
+        .take(CONTENDERS_MAX)
+        .collect();
+    let is_narrowed = rivals.iter().any(|at| candidates[*at].is_bounded());
+    let favorite = match is_narrowed || others.is_empty() {
+        true => 0,
+        false => rivals.len(),
+    };
+    if rivals.is_empty() && others.is_empty() {
+        others.push(collection_scan(wanted, ScanDirection::Forward));
+    }
+    others.extend(wide_unions);
+    let exclusions = exclusions.into_iter().take(CONTENDERS_MAX);
+    others.extend(exclusions.map(|exclusion| exclusion.into_plan(wanted)));
+
+    let mut winner = favorite;
+    if rivals.len() + others.len() > 1 && !is_series {
+        let plans = rivals
+            .iter()
+            .map(|at| candidates[*at].clone().into_plan(wanted));
+        let plans = plans.chain(others.iter().cloned()).collect();
+        winner = contest::winner(state, collection, wanted, plans, favorite)?;
+    }
+    let Some(&position) = rivals.get(winner) else {
+        return Ok(Plan {
+            rejected: rejected(candidates, wanted),
+            ..others.swap_remove(winner - rivals.len())
+        });
+    };
+    candidates[..=position].rotate_right(1);
+    if is_probed && let Some(scan) = intersection::worthwhile(state, &candidates)? {
+        return Ok(Plan {
+            access: Access::Intersection(scan),
+            must_sort: wanted.wants_order(),
+            covers_filter: false,
+            covering: None,
+            rejected: rejected(candidates, wanted),
+        });
+    }
+    Ok(first_of(candidates, wanted))
+}
+
+/// Marks each candidate that a better ranked one makes pointless to try.
+pub(super) fn mark_dominated(candidates: &mut [Candidate]) {
+    for position in 1..candidates.len() {
+        let (better, rest) = candidates.split_at_mut(position);
+        let this = &mut rest[0];
+        this.is_dominated = better.iter().any(|better| {
+            (better.gives_order || !this.gives_order) && dominates(&better.scan, &this.scan)
+        });
+    }
+}
+
+fn is_unbeatable(candidate: &Candidate, wanted: &Requirements<'_>) -> bool {
+    candidate.unique_key
+        || candidate.covers_filter
+            && candidate.scan.check.is_none()
+            && (candidate.gives_order || !wanted.wants_order())
+}
+
+/// Whether `scan` bounds every field that `other` does, at least as narrowly and as directly.
+fn dominates(scan: &IndexScan, other: &IndexScan) -> bool {
+    let index = &other.index;
+    let is_complete = index.kind.is_ordered() && !index.sparse && index.partial.is_none();
+    let mut fields = index.fields.iter().zip(&other.bounds).enumerate();
+    (is_complete || index.id == scan.index.id && index.key == scan.index.key)
+        && fields.all(|(other_position, ((path, _), wider))| {
+            let position = scan.index.fields.iter().position(|(own, _)| own == path);
+            bounds::is_everything(wider)
+                || position.is_some_and(|position| {
+                    let own = &scan.bounds[position];
+                    (position < scan.seeking_fields || other_position >= other.seeking_fields)
+                        && (own == wider || bounds::intersect(own, wider) == *own)
+                })
+        })
+}
+
+fn union_dominates(plan: &Plan, other: &Candidate) -> bool {
+    let Access::Union(union) = &plan.access else {
+        return false;
+    };
+    union.branches.len() <= DOMINATING_BRANCHES_MAX
+        && (union.merge || !other.gives_order)
+        && union.branches.iter().all(|it| dominates(it, &other.scan))
+}
+
+/// The plan of the first of at least one candidate.
+fn first_of(mut candidates: Vec<Candidate>, wanted: &Requirements<'_>) -> Plan {
+    let plan = candidates.remove(0).into_plan(wanted);
+    Plan {
+        rejected: rejected(candidates, wanted),
+        ..plan
+    }
+}
+
+/// What would have done, too.
+fn rejected(candidates: Vec<Candidate>, wanted: &Requirements<'_>) -> Vec<(Access, bool)> {
+    let others = candidates.into_iter().map(|other| {
+        let sorts = wanted.wants_order() && !other.gives_order;
+        (other.into_access(), sorts)
+    });
+    others.collect()
+}

@@ -1,0 +1,160 @@
+//! Finds the cheapest of several plans by trying them in turns, without statistics.
+//!
+//! The plan with the least cost so far always goes on, so the first to finish is the cheapest, and
+//! no other has been tried much beyond that cost. Most plans are tried on their keys alone, and the
+//! documents that they would read are only added to their cost. That keeps the contest at a fraction
+//! of the query. Only a plan that ends at a limit and has to test its documents reads them, until it
+//! has found enough matches to extrapolate.
+
+use std::collections::BTreeSet;
+
+use state_machine::ReadableState;
+use state_machine::catalog::CollectionEntry;
+
+use super::plan::{Access, Plan};
+use super::requirements::Requirements;
+use crate::request::QueryError;
+use crate::scan::Scan;
+use crate::scan::step::ScanStep;
+
+/// Costs, in steps from one index key to the next.
+const SEEK_COST: u64 = 10;
+const FETCH_COST: u64 = 10;
+const SCANNED_DOCUMENT_COST: u64 = 3;
+
+/// Matches after which the cost of reaching a limit is extrapolated.
+const SAMPLE_MATCHES: u64 = 16;
+/// Steps of one turn.
+const TURN_STEPS: usize = 4;
+/// If no plan ends at a limit, the favorite wins once all have cost this much, or as much as the
+/// collection has documents.
+const COST_MAX_MIN: u64 = 100_000;
+
+/// The position of the cheapest plan. Another plan has to be clearly cheaper than the `favorite`.
+pub(super) fn winner(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    wanted: &Requirements<'_>,
+    plans: Vec<Plan>,
+    favorite: usize,
+) -> Result<usize, QueryError> {
+    let counts = state.counts(&collection.namespace);
+    let documents = counts.map_or(0, |counts| counts.documents);
+    let trial = |plan| Trial::new(state, collection, wanted, plan, documents);
+    let mut trials: Vec<Trial> = plans.into_iter().map(trial).collect();
+    let cost_max = match trials.iter().any(|trial| trial.rows_max.is_some()) {
+        true => u64::MAX,
+        false => documents.max(COST_MAX_MIN),
+    };
+    loop {
+        let weighed = |(position, trial): &(usize, &mut Trial)| {
+            let is_rival = *position != favorite;
+            (trial.cost.saturating_mul(4 + u64::from(is_rival)), is_rival)
+        };
+        let cheapest = trials.iter_mut().enumerate().min_by_key(weighed);
+        let (position, trial) = cheapest.expect("a contest has plans");
+        if trial.cost == u64::MAX || !trial.is_finished && trial.cost > cost_max {
+            return Ok(favorite);
+        }
+        if trial.is_finished {
+            return Ok(position);
+        }
+        match trial.take_turn() {
+            // Another plan may never meet the document that an expression fails on.
+            Err(QueryError::Command(_)) => trial.cost = u64::MAX,
+            outcome => outcome?,
+        }
+    }
+}
+
+/// One plan in a contest.
+struct Trial {
+    scan: Scan,
+    /// The matches after which the plan ends, if it needs no sort.
+    rows_max: Option<u64>,
+    reads_documents: bool,
+    /// Of an entry that passes the bounds.
+    document_cost: u64,
+    collection_documents: u64,
+    /// The part of `cost` that does not grow with the rows.
+    initial_cost: u64,
+    matches: u64,
+    cost: u64,
+    is_finished: bool,
+}
+
+impl Trial {
+    fn new(
+        state: &dyn ReadableState,
+        collection: &CollectionEntry,
+        wanted: &Requirements<'_>,
+        plan: Plan,
+        documents: u64,
+    ) -> Trial {
+        let rows_max = wanted.rows_max.filter(|_| !plan.must_sort);
+        let is_counted = wanted.needed.as_ref().is_some_and(BTreeSet::is_empty);
+        let fetch_cost = match plan.covering.is_some() || plan.covers_filter && is_counted {
+            true => 0,
+            false => FETCH_COST,
+        };
+        let seeks = |ranges: usize| ranges as u64 * SEEK_COST;
+        let (cost, document_cost, is_finished) = match &plan.access {
+            Access::Collection(_) if rows_max.is_some() => (0, SCANNED_DOCUMENT_COST, false),
+            Access::Collection(_) => (documents.saturating_mul(SCANNED_DOCUMENT_COST), 0, true),
+            Access::Index(scan) => (seeks(scan.ranges.len()), fetch_cost, false),
+            Access::Union(union) => {
+                let ranges = union.branches.iter().map(|scan| scan.ranges.len());
+                (seeks(ranges.sum()), fetch_cost, false)
+            }
+            _ => (0, 0, true),
+        };
+        Trial {
+            rows_max,
+            reads_documents: rows_max.is_some() && !plan.covers_filter,
+            document_cost,
+            collection_documents: documents,
+            initial_cost: cost,
+            matches: 0,
+            cost,
+            is_finished,
+            scan: Scan::new(
+                state,
+                collection.id,
+                plan.access,
+                wanted.sort.filter(|_| !plan.must_sort),
+                wanted.resources,
+                wanted.filter.clone(),
+                wanted.interrupt.clone(),
+            ),
+        }
+    }
+
+    fn take_turn(&mut self) -> Result<(), QueryError> {
+        for _ in 0..TURN_STEPS {
+            let before = self.scan.counts;
+            let step = match self.reads_documents {
+                true => self.scan.advance()?.map(drop),
+                false => self.scan.pass_entry()?,
+            };
+            let is_item = u64::from(matches!(step, ScanStep::Item(())));
+            let documents = is_item.max(self.scan.counts.documents - before.documents);
+            self.cost += self.scan.counts.keys - before.keys + documents * self.document_cost;
+            self.matches += is_item;
+            self.is_finished = matches!(step, ScanStep::End);
+            if let Some(rows_max) = self.rows_max
+                && self.matches >= rows_max.min(SAMPLE_MATCHES)
+            {
+                // No plan finds more rows than the collection has documents.
+                let rows = rows_max.min(self.collection_documents).max(self.matches);
+                let of_sample = self.cost - self.initial_cost;
+                let of_all = of_sample.saturating_mul(rows) / self.matches.max(1);
+                self.cost = of_all.saturating_add(self.initial_cost);
+                self.is_finished = true;
+            }
+            if self.is_finished {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

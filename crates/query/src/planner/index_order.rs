@@ -1,0 +1,115 @@
+//! Whether a scan of an index gives the order of a sort.
+
+use std::ops::Bound;
+
+use document::key_encoding::Direction;
+use document::path::split_first;
+use query_language::filter::Interval;
+use query_language::sort::SortSpec;
+use state_machine::catalog::IndexEntry;
+
+use super::plan::IndexScan;
+use super::{bounds, index_kind};
+use crate::request::ScanDirection;
+
+/// How an index gives an order.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct IndexOrder {
+    pub direction: ScanDirection,
+    /// This many leading fields have to be fixed to one value each, by a scan for every
+    /// combination; 0 when they are.
+    pub exploded_fields: usize,
+}
+
+/// How the index has to be scanned to give `sort`; `None` if it cannot. `fixed` leading fields hold
+/// one value each in every entry scanned, `points` hold a few. A multikey index must also be scanned
+/// within [`multikey_bounds`].
+pub(super) fn index_order(
+    scan: &IndexScan,
+    fixed: usize,
+    points: usize,
+    sort: &SortSpec,
+) -> Option<IndexOrder> {
+    let index = &scan.index;
+    let mut direction = None;
+    let mut exploded_fields = 0;
+    let mut next = 0;
+    for wanted in sort.fields() {
+        let fixed_field = (0..fixed)
+            .find(|&position| index.fields[position].0.as_str() == wanted.path && !index.multikey);
+        if fixed_field.is_some() {
+            continue;
+        }
+        if index.is_primary_key() && next == index.fields.len() {
+            break; // the order by `_id` has no ties
+        }
+        while next < points && index.fields[next].0.as_str() != wanted.path {
+            if next >= fixed {
+                exploded_fields = next + 1;
+            }
+            next += 1;
+        }
+        let (field, direction_of_field) = index.fields.get(next)?;
+        let is_derived = index_kind::is_derived(index, next);
+        if field.as_str() != wanted.path || is_derived {
+            return None;
+        }
+        let needed = if *direction_of_field == wanted.direction {
+            ScanDirection::Forward
+        } else {
+            ScanDirection::Backward
+        };
+        if *direction.get_or_insert(needed) != needed {
+            return None;
+        }
+        next += 1;
+    }
+    Some(IndexOrder {
+        direction: direction.unwrap_or(ScanDirection::Forward),
+        exploded_fields,
+    })
+}
+
+/// Bounds, no narrower than `narrow`, within which a multikey index can give `sort`.
+///
+/// A document sorts by the first of all its keys, even if a later one is the reason it matches. So
+/// the scan has to begin at the very first value of the sort fields, any of which may hold arrays.
+pub(super) fn multikey_bounds(
+    index: &IndexEntry,
+    narrow: &[Vec<Interval>],
+    sort: &SortSpec,
+) -> Option<Vec<Vec<Interval>>> {
+    // A sparse index lacks the null key of an array member without the field.
+    let has_positions = index.fields.iter().any(|(path, _)| path.has_positions());
+    if !index.kind.is_ordered() || index.sparse || has_positions {
+        return None;
+    }
+    let sorted = sort.fields();
+    let widened = index
+        .fields
+        .iter()
+        .zip(narrow)
+        .map(|((path, _), intervals)| {
+            let path = path.as_str();
+            match sorted.iter().position(|field| field.path == path) {
+                Some(0) => {
+                    let (lower, upper) = match sorted[0].direction {
+                        Direction::Ascending => (Bound::Unbounded, intervals.last()?.upper.clone()),
+                        Direction::Descending => {
+                            (intervals.first()?.lower.clone(), Bound::Unbounded)
+                        }
+                    };
+                    Some(vec![Interval { lower, upper }])
+                }
+                Some(_) => Some(bounds::everything()),
+                None => {
+                    // Bounds on another field of the same array would select among its members.
+                    let mut roots = sorted.iter().map(|field| split_first(&field.path).0);
+                    let selects = !bounds::is_everything(intervals)
+                        && roots.any(|root| root == split_first(path).0);
+                    (!selects).then(|| intervals.clone())
+                }
+            }
+        });
+    widened.collect()
+}

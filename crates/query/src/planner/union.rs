@@ -1,0 +1,134 @@
+//! Plans for a filter with a disjunction: an index scan for each branch, which also takes the bounds
+//! of the conditions beside the disjunction. The scans are merged if each gives the wanted order.
+
+use query_language::filter::Disjunct;
+use query_language::interruption;
+use state_machine::ReadableState;
+use state_machine::catalog::CollectionEntry;
+
+use super::candidate::Candidate;
+use super::conjunction::Conjunction;
+use super::plan::{Access, Plan, UnionScan};
+use super::requirements::Requirements;
+use super::{bounds, choice, probe};
+use crate::request::QueryError;
+
+/// What it takes to plan one branch of a disjunction, in [`interruption`]'s sense.
+const STEPS_PER_BRANCH: usize = 100;
+/// Disjunctions of one filter that are planned.
+const DISJUNCTIONS_MAX: usize = 3;
+/// With more branches, the indexes of each are ranked without counting keys.
+const PROBED_BRANCHES_MAX: usize = 8;
+
+/// The unions in which every branch has an index that narrows it; a merged one before the same
+/// disjunction's sorted one.
+pub(super) fn plans(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    wanted: &Requirements<'_>,
+) -> Result<Vec<Plan>, QueryError> {
+    let mut plans = Vec::new();
+    for disjuncts in wanted.filter.disjunctions().take(DISJUNCTIONS_MAX) {
+        plans.extend(plans_of(state, collection, disjuncts, wanted)?);
+    }
+    Ok(plans)
+}
+
+/// Whether a branch of the union only leaves out some values, and so may read most of its index.
+pub(super) fn has_exclusion(plan: &Plan) -> bool {
+    let Access::Union(union) = &plan.access else {
+        return false;
+    };
+    let mut ordered = union
+        .branches
+        .iter()
+        .filter(|it| it.index.kind.is_ordered());
+    ordered.any(|scan| !bounds::is_selective(&scan.bounds[0]))
+}
+
+fn plans_of<'a>(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    disjuncts: Vec<Disjunct<'a>>,
+    wanted: &Requirements<'a>,
+) -> Result<Vec<Plan>, QueryError> {
+    let is_probed = disjuncts.len() <= PROBED_BRANCHES_MAX;
+    let mut narrowest = Vec::new();
+    let mut ordered = wanted.wants_order().then(Vec::new);
+    for disjunct in disjuncts {
+        interruption::count(STEPS_PER_BRANCH)?;
+        let conjunction = Conjunction::of_disjunct(disjunct, wanted.collation);
+        if conjunction.is_void() {
+            continue;
+        }
+        let mut candidates = super::candidates(collection, &conjunction, wanted);
+        candidates.retain(|it| it.is_eligible() && it.is_bounded() || it.is_exclusion());
+        candidates.retain(|it| serves_branch(it, &conjunction));
+        candidates.sort_by_key(|it| !it.is_bounded());
+        match (&mut ordered, candidates.iter().find(|it| it.gives_order)) {
+            (Some(ordered), Some(best)) => ordered.push(best.clone()),
+            _ => ordered = None,
+        }
+        candidates.retain(|candidate| !candidate.is_widened);
+        if is_probed {
+            choice::mark_dominated(&mut candidates);
+            if probe::is_a_choice(&candidates) {
+                probe::prefer_shortest(state, &mut candidates)?;
+            }
+        }
+        match candidates.into_iter().next() {
+            Some(best) => narrowest.push(best),
+            None => return Ok(Vec::new()),
+        }
+    }
+    if ordered.is_some() && narrowest.iter().all(|best| best.gives_order) {
+        return Ok(vec![plan_of(narrowest, true, wanted)]);
+    }
+    let merged = ordered.map(|ordered| plan_of(ordered, true, wanted));
+    let sorted = plan_of(narrowest, false, wanted);
+    Ok(merged.into_iter().chain([sorted]).collect())
+}
+
+/// Whether the scan depends on the branch. One that does not would be the same in every branch.
+fn serves_branch(candidate: &Candidate, conjunction: &Conjunction<'_>) -> bool {
+    let (index, own) = (
+        &candidate.scan.index,
+        &conjunction.bounds[..conjunction.own_count],
+    );
+    let mut fields = index.fields.iter().zip(&candidate.scan.bounds);
+    index.partial.is_some()
+        || index.sparse
+        || !index.kind.is_ordered()
+        || fields.any(|((path, _), intervals)| {
+            !bounds::is_everything(intervals) && own.iter().any(|it| it.path == path.as_str())
+        })
+}
+
+fn plan_of(candidates: Vec<Candidate>, merge: bool, wanted: &Requirements<'_>) -> Plan {
+    let covers_filter = candidates.iter().all(|it| it.covers_filter);
+    let mut branches = Vec::new();
+    for candidate in candidates {
+        if candidate.scan.bounds.iter().any(Vec::is_empty) {
+            continue;
+        }
+        if !merge {
+            branches.push(candidate.scan);
+            continue;
+        }
+        match candidate.into_access() {
+            Access::Index(scan) => branches.push(scan),
+            Access::Union(exploded) => branches.extend(exploded.branches),
+            other => unreachable!("a candidate with keys scans an index: {other:?}"),
+        }
+    }
+    if branches.is_empty() {
+        return Plan::nothing();
+    }
+    Plan {
+        access: Access::Union(UnionScan { branches, merge }),
+        must_sort: wanted.wants_order() && !merge,
+        covers_filter,
+        covering: None,
+        rejected: Vec::new(),
+    }
+}

@@ -1,0 +1,51 @@
+//! Decides when an index scan seeks over keys that fail its [`KeyCheck`].
+//!
+//! With a range on one field and bounds on a later one, the keys that pass lie in stretches, one for
+//! each value of the earlier field. A seek costs as much as many steps, so the scan seeks only after
+//! several keys in a row have fallen into the same gap between two stretches.
+
+use super::key_check::KeyCheck;
+use super::long_keys::{self, RUN_PREFIX_BYTES, Span};
+use crate::request::ScanDirection;
+
+/// The end of a gap is worked out at this many failed keys in a row.
+const MEASURED_AT: u32 = 2;
+/// The scan seeks there if it has not reached that end at this many.
+const SOUGHT_AT: u32 = 8;
+
+/// The keys that failed since the last one that passed.
+#[derive(Default)]
+pub(super) struct Gap {
+    keys: u32,
+    end: Option<Vec<u8>>,
+}
+
+impl Gap {
+    /// Notes a short key that failed. Gives the stored keys of `span` that are left to scan, if the
+    /// scan should seek to them.
+    pub fn rest_after(
+        &mut self,
+        key: &[u8],
+        check: &KeyCheck,
+        span: &Span,
+        direction: ScanDirection,
+    ) -> Option<Span> {
+        self.keys += 1;
+        if self.keys == MEASURED_AT {
+            // Stored keys are in order only up to this length.
+            let end = check.end_of_gap(key, direction);
+            self.end = end.filter(|end| end.len() <= RUN_PREFIX_BYTES);
+        }
+        if self.keys < SOUGHT_AT {
+            return None;
+        }
+        let end = std::mem::take(self).end?;
+        match direction {
+            ScanDirection::Forward if key < &end[..] => Some((end, long_keys::widened(span).1)),
+            ScanDirection::Backward if key >= &end[..] => {
+                Some((long_keys::widened(span).0, Some(end)))
+            }
+            _ => None,
+        }
+    }
+}

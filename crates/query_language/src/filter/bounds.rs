@@ -1,0 +1,256 @@
+//! What the conditions of a filter say about index keys.
+//!
+//! Bounds are derived on request from the parsed filter and never change how it is evaluated, so
+//! they have no effect on the work that apply charges.
+
+use std::borrow::Cow;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bson::raw::{RawBson, RawBsonRef};
+use document::path::Path;
+use document::{Collation, DocumentError};
+
+use super::node::{MemberCondition, Node, Predicate, ValueForm};
+use super::{Filter, expression_bounds};
+use crate::intervals::{self, Interval};
+use crate::pattern::{self, Pattern};
+
+/// What one conjunct of a filter says about one path.
+#[derive(Debug, Clone)]
+pub struct PathBounds<'a> {
+    /// The dotted path.
+    pub path: Cow<'a, str>,
+    /// Ascending, disjoint: every document that matches has an index value in one of them.
+    pub intervals: Vec<Interval>,
+    /// On an index that is not multikey, every document with its value in the intervals matches
+    /// this conjunct.
+    pub exact: bool,
+    /// Strings in the intervals are sort keys of the filter's collation.
+    pub collated: bool,
+    /// What the intervals mean on a multikey index.
+    pub on_arrays: OnArrays<'a>,
+    /// Makes inexact intervals exact when it is tested on the values in them.
+    pub pattern: Option<KeyPattern>,
+    /// Other bounds of the same conjunct say at least as much, so a scan need not enforce these.
+    pub is_redundant: bool,
+}
+
+/// What bounds mean for documents that have arrays along their path.
+#[derive(Debug, Clone, Copy)]
+pub enum OnArrays<'a> {
+    /// A document matches exactly if one of its index values lies in the intervals.
+    Exact,
+    /// A document that matches has an index value in the intervals.
+    Superset,
+    /// The same, in one member of the array at this path. Bounds that refer to the same `Path`
+    /// object come from one `$elemMatch` and hold in the same member.
+    Member(&'a Path),
+    /// Nothing: such a document can match without a value in the intervals.
+    Invalid,
+}
+
+/// A regular expression that can be tested on index keys. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct KeyPattern(Arc<Pattern>);
+
+/// The bounds of conditions that must all hold.
+#[derive(Debug, Clone)]
+pub struct FilterBounds<'a> {
+    /// Entries for the same path may be intersected only on an index that is not multikey.
+    pub paths: Vec<PathBounds<'a>>,
+    /// Whether every condition has bounds. If these are exact too, keys decide what matches.
+    pub is_complete: bool,
+    /// Whether there is a disjunction that `paths` does not express.
+    pub has_disjunction: bool,
+}
+
+impl Filter {
+    /// All bounds for the planner: those of [`Filter::conjunct_bounds`], and those of `$elemMatch`,
+    /// `$expr` and disjunctions on one path. The filter must have been parsed with `collation`.
+    pub fn bounds(&self, collation: Option<&Collation>) -> FilterBounds<'_> {
+        FilterBounds::of(self.conjuncts(), collation)
+    }
+}
+
+impl<'a> PathBounds<'a> {
+    pub(super) fn new(
+        path: impl Into<Cow<'a, str>>,
+        intervals: Vec<Interval>,
+        on_arrays: OnArrays<'a>,
+    ) -> PathBounds<'a> {
+        PathBounds {
+            path: path.into(),
+            intervals,
+            exact: false,
+            collated: false,
+            on_arrays,
+            pattern: None,
+            is_redundant: false,
+        }
+    }
+}
+
+impl KeyPattern {
+    pub(super) fn new(pattern: &Pattern) -> KeyPattern {
+        KeyPattern(Arc::new(pattern.clone()))
+    }
+
+    /// Fails if the regular expression exceeds its step limit.
+    pub fn matches(&self, value: RawBsonRef<'_>) -> Result<bool, DocumentError> {
+        pattern::checked(|| Ok(self.0.matches(value)))
+    }
+}
+
+impl<'a> FilterBounds<'a> {
+    pub(super) fn of(
+        conjuncts: impl IntoIterator<Item = &'a Node>,
+        collation: Option<&Collation>,
+    ) -> FilterBounds<'a> {
+        let mut all = FilterBounds {
+            paths: Vec::new(),
+            is_complete: true,
+            has_disjunction: false,
+        };
+        for node in conjuncts {
+            match node {
+                Node::Test(path, predicate) => all.add_test(node, path, predicate.as_ref()),
+                Node::Not(negated) => all.add_negation(node, negated),
+                Node::Or(branches) => {
+                    let merged = on_one_path(branches);
+                    all.has_disjunction |= merged.is_none();
+                    all.add(merged);
+                }
+                Node::Expression(expression) => {
+                    expression_bounds::add(expression, collation, &mut all);
+                }
+                _ => all.is_complete = false,
+            }
+        }
+        all
+    }
+
+    fn add(&mut self, bounds: Option<PathBounds<'a>>) {
+        self.is_complete &= bounds.is_some();
+        self.paths.extend(bounds);
+    }
+
+    fn add_test(&mut self, node: &'a Node, path: &'a Path, predicate: &'a dyn Predicate) {
+        if let Some(condition) = predicate.member_condition() {
+            self.is_complete = false;
+            return self.paths.extend(of_member(path, &condition));
+        }
+        let mut bounds = node.bounds();
+        if let Some(bounds) = bounds.as_mut().filter(|bounds| !bounds.exact) {
+            bounds.pattern = predicate.key_pattern();
+        }
+        self.add(bounds);
+    }
+
+    fn add_negation(&mut self, node: &'a Node, negated: &'a Node) {
+        let mut bounds = node.bounds();
+        if let Node::Test(path, predicate) = negated
+            && !path.has_positions()
+        {
+            if predicate.is_existence() {
+                let null = vec![Interval::point(RawBson::Null)];
+                bounds = Some(PathBounds::new(path.as_str(), null, OnArrays::Superset));
+            } else if let Some(exact) = not_null(path, predicate.as_ref()) {
+                self.paths.extend(bounds.map(|bounds| PathBounds {
+                    is_redundant: true,
+                    ..bounds
+                }));
+                bounds = Some(exact);
+            }
+        }
+        self.add(bounds);
+    }
+}
+
+/// The negation of a predicate that null satisfies. Only arrays keep it from being exact.
+fn not_null<'a>(path: &'a Path, predicate: &dyn Predicate) -> Option<PathBounds<'a>> {
+    if !predicate.matches(None) {
+        return None;
+    }
+    let inside = predicate.index_bounds().filter(|bounds| bounds.exact)?;
+    let mut outside = intervals::complement(inside.intervals);
+    outside.retain(|it| it.upper != Bound::Excluded(RawBson::Null));
+    Some(PathBounds {
+        exact: true,
+        collated: predicate.collation().is_some(),
+        ..PathBounds::new(path.as_str(), outside, OnArrays::Invalid)
+    })
+}
+
+/// A disjunction of single tests on one path, such as `$or` of equalities.
+fn on_one_path(branches: &[Node]) -> Option<PathBounds<'_>> {
+    let mut merged: Option<PathBounds<'_>> = None;
+    let mut may_compare_bytes = false;
+    let mut conjuncts = Vec::new();
+    for branch in branches {
+        conjuncts.clear();
+        branch.collect_conjuncts(&mut conjuncts);
+        let [only] = conjuncts[..] else {
+            return None;
+        };
+        let mut next = only.bounds()?;
+        may_compare_bytes |=
+            !next.collated && next.intervals.iter().any(|it| it.as_point().is_none());
+        let Some(merged) = &mut merged else {
+            merged = Some(next);
+            continue;
+        };
+        if merged.path != next.path {
+            return None;
+        }
+        merged.intervals.append(&mut next.intervals);
+        merged.exact &= next.exact;
+        merged.collated |= next.collated;
+        if !matches!(next.on_arrays, OnArrays::Exact) {
+            merged.on_arrays = OnArrays::Superset;
+        }
+    }
+    // No index orders strings both by a collation and, as a regular expression needs, by bytes.
+    let mut merged = merged.filter(|merged| !(merged.collated && may_compare_bytes))?;
+    merged.intervals = intervals::union(merged.intervals, merged.exact).intervals;
+    Some(merged)
+}
+
+/// The bounds that one member of the array at `path` lies in.
+fn of_member<'a>(path: &'a Path, condition: &MemberCondition<'a>) -> Vec<PathBounds<'a>> {
+    let MemberCondition(on_members, form) = *condition;
+    let mut conjuncts = Vec::new();
+    on_members.collect_conjuncts(&mut conjuncts);
+    let mut all: Vec<PathBounds<'a>> = Vec::new();
+    for node in conjuncts {
+        let Node::Test(below, predicate) = node else {
+            continue;
+        };
+        let whole = match form {
+            ValueForm::Operators => path.clone(),
+            // Members that are no documents have neither the field nor a key that says so.
+            ValueForm::Fields if predicate.matches(None) => continue,
+            ValueForm::Fields => Path::parse(format!("{}.{}", path.as_str(), below.as_str())),
+        };
+        let Some(bounds) = predicate.index_bounds().filter(|_| !whole.has_positions()) else {
+            continue;
+        };
+        let collated = predicate.collation().is_some();
+        match all.last_mut() {
+            // Operators test one value. A field of the member could be an array again.
+            Some(last) if form == ValueForm::Operators && last.collated == collated => {
+                let both = [std::mem::take(&mut last.intervals), bounds.intervals];
+                last.intervals = intervals::intersection(both);
+            }
+            _ => all.push(PathBounds {
+                collated,
+                ..PathBounds::new(
+                    whole.as_str().to_owned(),
+                    bounds.intervals,
+                    OnArrays::Member(path),
+                )
+            }),
+        }
+    }
+    all
+}

@@ -1,0 +1,147 @@
+//! A filter with a disjunction as one conjunction for each branch, so that each can use an index.
+
+use std::sync::{Arc, OnceLock};
+
+use document::Collation;
+
+use super::bounds::FilterBounds;
+use super::node::{GeoCondition, Node};
+use super::{Filter, expression_bounds, geo_conditions};
+use crate::expression::Expression;
+
+/// Intervals that the branches of a disjunction take along from the conditions beside it, all
+/// branches together. Bounds that are left out only mean that documents are read which the whole
+/// filter then refuses.
+const INTERVALS_TAKEN_ALONG_MAX: usize = 100_000;
+/// Likewise for geospatial conditions, in each branch.
+const GEO_CONDITIONS_TAKEN_ALONG_MAX: usize = 4;
+
+/// One of several conjunctions that a filter comes to.
+#[derive(Debug)]
+pub struct Disjunct<'a> {
+    /// The conditions of the branch.
+    own: Vec<&'a Node>,
+    /// The branch, if the disjunction is part of `$expr`.
+    expression: Option<&'a Expression>,
+    beside: Arc<Beside<'a>>,
+}
+
+/// The conditions beside a disjunction.
+#[derive(Debug)]
+struct Beside<'a> {
+    nodes: Vec<&'a Node>,
+    /// The first few of `nodes` that have geospatial conditions.
+    geo: Vec<&'a Node>,
+    branch_count: usize,
+    bounds: OnceLock<FilterBounds<'a>>,
+}
+
+impl Filter {
+    /// The first of [`Filter::disjunctions`].
+    pub fn disjuncts(&self) -> Option<Vec<Disjunct<'_>>> {
+        self.disjunctions().next()
+    }
+
+    /// For each condition that is a disjunction, those in `$expr` last: the whole filter as one
+    /// conjunction for each of its branches. Every match is a match of at least one.
+    pub fn disjunctions(&self) -> impl Iterator<Item = Vec<Disjunct<'_>>> {
+        let of_operators = self.conjuncts().into_iter().filter_map(|node| {
+            let Node::Or(_) = node else {
+                return None;
+            };
+            let mut others = self.conjuncts();
+            others.retain(|other| !std::ptr::eq(*other, node));
+            let mut branches = Vec::new();
+            collect_branches(node, &mut branches);
+            let branches = branches.into_iter().map(|own| (own, None));
+            Some(spread(branches, others))
+        });
+        let expressions = self.conjuncts().into_iter().filter_map(|node| match node {
+            Node::Expression(expression) => Some(&**expression),
+            _ => None,
+        });
+        let of_expressions =
+            expressions
+                .flat_map(expression_bounds::disjunctions)
+                .map(|branches| {
+                    let branches = branches.into_iter().map(|it| (Vec::new(), Some(it)));
+                    spread(branches, self.conjuncts())
+                });
+        of_operators.chain(of_expressions)
+    }
+}
+
+impl<'a> Disjunct<'a> {
+    /// As [`Filter::bounds`], and how many of the first paths are the branch's own.
+    pub fn bounds(&self, collation: Option<&Collation>) -> (FilterBounds<'a>, usize) {
+        let mut all = FilterBounds::of(self.own.iter().copied(), collation);
+        if let Some(expression) = self.expression {
+            expression_bounds::add(expression, collation, &mut all);
+        }
+        let own_count = all.paths.len();
+        let beside = self.beside.bounds(collation);
+        all.paths.extend_from_slice(&beside.paths);
+        all.is_complete &= beside.is_complete;
+        (all, own_count)
+    }
+
+    /// As [`Filter::geo_conditions`].
+    pub fn geo_conditions(&self) -> Vec<GeoCondition> {
+        geo_conditions::conditions_of(self.own.iter().chain(&self.beside.geo).copied())
+    }
+
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &'a Node> {
+        self.own.iter().chain(&self.beside.nodes).copied()
+    }
+}
+
+impl<'a> Beside<'a> {
+    fn bounds(&self, collation: Option<&Collation>) -> &FilterBounds<'a> {
+        self.bounds.get_or_init(|| {
+            let mut all = FilterBounds::of(self.nodes.iter().copied(), collation);
+            let mut left = INTERVALS_TAKEN_ALONG_MAX / self.branch_count.max(1);
+            let count = all.paths.len();
+            all.paths.retain(|bounds| {
+                let rest = left.checked_sub(bounds.intervals.len().max(1));
+                left = rest.unwrap_or(left);
+                rest.is_some()
+            });
+            all.is_complete &= all.paths.len() == count;
+            all
+        })
+    }
+}
+
+/// The conjuncts of each branch; a branch that is a disjunction itself gives its own branches.
+fn collect_branches<'a>(node: &'a Node, branches: &mut Vec<Vec<&'a Node>>) {
+    let mut conjuncts = Vec::new();
+    node.collect_conjuncts(&mut conjuncts);
+    match conjuncts[..] {
+        [Node::Or(inner)] => {
+            for branch in inner.iter() {
+                collect_branches(branch, branches);
+            }
+        }
+        _ => branches.push(conjuncts),
+    }
+}
+
+fn spread<'a>(
+    branches: impl ExactSizeIterator<Item = (Vec<&'a Node>, Option<&'a Expression>)>,
+    others: Vec<&'a Node>,
+) -> Vec<Disjunct<'a>> {
+    let has_geo = |node: &&Node| !geo_conditions::conditions_of([*node]).is_empty();
+    let geo = others.iter().copied().filter(has_geo);
+    let beside = Arc::new(Beside {
+        geo: geo.take(GEO_CONDITIONS_TAKEN_ALONG_MAX).collect(),
+        nodes: others,
+        branch_count: branches.len(),
+        bounds: OnceLock::new(),
+    });
+    let disjuncts = branches.map(|(own, expression)| Disjunct {
+        own,
+        expression,
+        beside: Arc::clone(&beside),
+    });
+    disjuncts.collect()
+}

@@ -15,7 +15,7 @@ use state_machine::ReadableState;
 
 use crate::aggregate::{ParsedPipeline, behind_view, with_collections};
 use crate::count::count_matches;
-use crate::distinct::{DistinctScan, distinct_values};
+use crate::distinct::{DistinctScan, distinct_values, first_name};
 use crate::find::{ParsedFind, PlannedFind, parse_find};
 use crate::pipeline_rows::InputFailure;
 use crate::planner::index_filters::IndexFilters;
@@ -125,6 +125,10 @@ fn explain_find(
     above: ParentStage,
     verbosity: Verbosity,
 ) -> Result<Document, QueryError> {
+    let find = match above {
+        ParentStage::Count => find.needing([]),
+        ParentStage::Nothing => find,
+    };
     explain_planned(state, find.plan_afresh(state)?, above, verbosity)
 }
 
@@ -169,7 +173,7 @@ fn explain_distinct(
     path: &Path,
     verbosity: Verbosity,
 ) -> Result<Document, QueryError> {
-    let planned = find.plan_afresh(state)?;
+    let planned = find.needing(first_name(path)).plan_afresh(state)?;
     let scan = DistinctScan::of(&planned, path);
     let winning_plan = match &scan {
         Some(scan) => doc! {

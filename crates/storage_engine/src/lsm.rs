@@ -1,11 +1,11 @@
 //! The engine on disk: memtables of our own over `lsm-tree`'s tables.
 //!
-//! `lsm-tree` writes tables, decodes blocks, and opens a directory. It holds its one lock while it syncs
-//! its list of tables ("version"), so its own memtables and read path would stall writer and
+//! `lsm-tree` writes tables, loads blocks, and opens a directory. It holds its one lock while it
+//! syncs its list of tables ("version"), so its own memtables and read path would stall writer and
 //! readers at every flush; and it chooses merges by the first and last key of whole levels, so that
-//! where keys of several kinds stand in one tree a merge takes gigabytes. Therefore memtables, the
-//! list and merging live here. Readers see an immutable [`view::View`] that is swapped whole: `get`,
-//! `range` and `write` never wait for a flush or a compaction.
+//! where keys of several kinds stand in one tree a merge takes gigabytes. Therefore memtables,
+//! reads, the list and merging live here. Readers see an immutable [`view::View`] that is swapped
+//! whole: `get`, `range` and `write` never wait for a flush or a compaction.
 //!
 //! Rules that make versions safe:
 //! - Flush and compaction drop a value only if a newer one of the same key is at or below the

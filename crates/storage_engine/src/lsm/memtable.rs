@@ -382,7 +382,7 @@ impl Memtable {
         let next = self.node(node.next.load(Relaxed));
         next.previous.store(number, Release);
         let new_bucket = if self.is_hashed(number) {
-            old_bucket & !u64::from(u32::MAX) | u64::from(number)
+            (old_bucket & !u64::from(u32::MAX)) | u64::from(number)
         } else {
             old_bucket
         };

@@ -182,6 +182,7 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "icu_normalizer",
             "md-5",
             "rust-stemmers",
+            "serde",
             "stop-words",
             "thiserror",
         ],

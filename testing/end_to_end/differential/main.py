@@ -86,7 +86,8 @@ def main() -> int:
     ):
         print(f"MongoDB {mongod.require({'buildInfo': 1})['version']}, first seed {arguments.seeds.start}\n", flush=True)
         compares_plans = not arguments.family or plans.NAME in arguments.family
-        are_plans_good = not compares_plans or plans.compare(mongod, cstore, arguments.seeds.start)
+        plans_seed = arguments.seeds.start if arguments.family else 0
+        are_plans_good = not compares_plans or plans.compare(mongod, cstore, plans_seed)
         if not families:
             return 0 if are_plans_good else 1
         run = Run(Comparison(mongod, cstore), arguments.shrink)

@@ -20,6 +20,7 @@ mod concerns;
 pub mod containment;
 mod context;
 pub mod cursors;
+pub mod early_read;
 mod error;
 pub mod fsync_lock;
 pub mod hand_off;
@@ -32,6 +33,8 @@ pub mod read_point;
 mod runtime;
 pub mod spill;
 pub mod spool;
+#[cfg(test)]
+mod stepped_cluster;
 #[cfg(test)]
 mod testing;
 pub mod time_series;

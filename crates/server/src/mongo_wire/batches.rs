@@ -133,6 +133,7 @@ pub(crate) fn first_of(
         let reservation = Some(capacity.reservation);
         Ok(Answer {
             reservation,
+            opened_cursor: (id != 0).then_some(id),
             ..Answer::from(fields)
         })
     };

@@ -21,7 +21,7 @@ use super::fail_point::{FailPointEffect, WriteCut};
 use super::invocation::{Answer, Invocation, Watch};
 use super::server::Server;
 use super::session::Session;
-use super::{member_collections, transactions, write_concern};
+use super::{early_read, member_collections, transactions, write_concern};
 use crate::command_entry::{Access, Class, InTransaction};
 use crate::diagnostics::Counters;
 use crate::diagnostics::ended_command::EndedCommand;
@@ -408,7 +408,8 @@ fn closing(server: &Server, context: &Context) -> Reply {
 
 /// Runs the command within its time limit.
 async fn invoke(command: &'static Command, invocation: &Invocation<'_>) -> Result<Answer, Failure> {
-    let running = for_client(&invocation.session.operation, command.start(invocation));
+    let work = pin!(early_read::run(command, invocation));
+    let running = for_client(&invocation.session.operation, work);
     let mut running = pin!(running);
     match invocation.context.deadline {
         // `hello` waits on purpose; its own limit is `maxAwaitTimeMS`.
@@ -430,7 +431,7 @@ async fn invoke(command: &'static Command, invocation: &Invocation<'_>) -> Resul
 /// evaluation.
 async fn for_client(
     operation: &Arc<Operation>,
-    mut running: commands::CommandFuture<'_>,
+    mut running: Pin<&mut impl Future<Output = Result<Answer, Failure>>>,
 ) -> Result<Answer, Failure> {
     std::future::poll_fn(|context| {
         interruption::during(operation.clone(), || running.as_mut().poll(context))

@@ -7,6 +7,7 @@ use database::{OperationContext, ReadConcern};
 use document::raw::DocumentWriter;
 
 use super::budget::Reservation;
+use super::early_read::EarlyRead;
 use super::server::Server;
 use super::session::Session;
 use crate::command_entry::Entry;
@@ -22,6 +23,7 @@ pub(crate) struct Invocation<'a> {
     pub clearance: Clearance,
     /// The same request, as the database sees it.
     pub context: OperationContext<'a>,
+    pub early_read: EarlyRead,
 }
 
 impl<'a> Invocation<'a> {
@@ -57,6 +59,7 @@ impl<'a> Invocation<'a> {
             request,
             clearance,
             context,
+            early_read: EarlyRead::default(),
         }
     }
 
@@ -75,6 +78,8 @@ pub(crate) struct Answer {
     pub stream: Option<Watch>,
     /// The cursor whose next batch follows by itself.
     pub repeat: Option<i64>,
+    /// The cursor that this command has left open.
+    pub opened_cursor: Option<i64>,
     /// A command that usually reads has written: its write concern counts.
     pub wrote: bool,
 }
@@ -86,6 +91,7 @@ impl From<DocumentWriter> for Answer {
             reservation: None,
             stream: None,
             repeat: None,
+            opened_cursor: None,
             wrote: false,
         }
     }

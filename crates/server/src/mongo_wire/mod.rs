@@ -11,6 +11,7 @@ mod concern_defaults;
 mod connection;
 mod connection_limit;
 mod dispatch;
+mod early_read;
 mod encryption;
 mod fail_point;
 mod invocation;

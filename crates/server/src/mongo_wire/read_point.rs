@@ -5,6 +5,7 @@ use database::ReadLevel;
 use database::read_point::{self, ReadView};
 use state_machine::Snapshot;
 
+use super::early_read::EarlyRead;
 use super::invocation::Invocation;
 use super::member_collections;
 use crate::failure::{Code, Failure};
@@ -16,7 +17,18 @@ pub(crate) async fn view(invocation: &Invocation<'_>) -> Result<ReadView, Failur
     if invocation.context.transaction.is_some() {
         return Ok(read_point::view(&invocation.context).await?);
     }
-    let snapshot = snapshot(invocation).await?;
+    extended(invocation, snapshot(invocation).await?)
+}
+
+/// [`view`] for a query without side effects, which may run before leadership is confirmed.
+pub(crate) async fn early_view(invocation: &Invocation<'_>) -> Result<ReadView, Failure> {
+    match EarlyRead::snapshot(invocation) {
+        Some(snapshot) => extended(invocation, snapshot),
+        None => view(invocation).await,
+    }
+}
+
+fn extended(invocation: &Invocation<'_>, snapshot: Snapshot) -> Result<ReadView, Failure> {
     let extended =
         member_collections::extend_for(invocation.server, &invocation.request, &snapshot)?;
     Ok(extended.map_or(ReadView::Applied(snapshot), ReadView::Extended))

@@ -21,6 +21,9 @@ use crate::engine::Version;
 use crate::lsm::order::{Direction, Target, Versioned, compare};
 
 const TRAILER_BYTES: usize = 31;
+const CACHE_LINE_BYTES: usize = 64;
+/// A block of the usual size; a larger one consists mostly of one value.
+const PREFETCHED_LINES_MAX: usize = 72;
 /// The types of entries without a value.
 const TOMBSTONE_TYPES: [u8; 2] = [1, 2];
 
@@ -116,6 +119,16 @@ impl IndexBlock {
             target.follows(compare(key, target.key), version)
         });
         (found < self.len()).then_some(found)
+    }
+
+    /// Whether [`IndexBlock::find`] would return `number`; always false for the first block.
+    #[inline]
+    pub fn is_within(&self, number: usize, target: Target<'_>) -> bool {
+        let precedes = |number| {
+            let (key, version) = self.entry(number);
+            target.follows(compare(key, target.key), version)
+        };
+        number > 0 && !precedes(number) && precedes(number - 1)
     }
 
     pub fn handle(&self, number: usize) -> BlockHandle {
@@ -220,6 +233,18 @@ impl DataCursor {
     pub fn load(&mut self, bytes: Slice) {
         self.block = Block::new(bytes);
         self.restart = None;
+    }
+
+    /// Starts loading the block into the CPU's cache. A seek finds each entry through the previous
+    /// one, and would otherwise wait for one cache miss after the other.
+    #[inline]
+    pub fn prefetch(&self) {
+        let lines = self
+            .block
+            .bytes
+            .chunks(CACHE_LINE_BYTES)
+            .take(PREFETCHED_LINES_MAX);
+        std::hint::black_box(lines.fold(0, |sum, line| sum ^ line[0]));
     }
 
     /// Moves to the entry that a scan in this direction reaches first.

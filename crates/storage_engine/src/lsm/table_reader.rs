@@ -156,6 +156,12 @@ impl TableCursor {
         target: Target<'_>,
         allowance: &mut Allowance,
     ) -> lsm_tree::Result<bool> {
+        if self
+            .block
+            .is_some_and(|block| self.index.is_within(block, target))
+        {
+            return Ok(self.entry.seek(target));
+        }
         if let Some(partitions) = &self.partitions {
             let Some(partition) = partitions.find(target) else {
                 return Ok(false);
@@ -166,6 +172,7 @@ impl TableCursor {
             return Ok(false);
         };
         self.load_block(table, block, allowance)?;
+        self.entry.prefetch();
         Ok(self.entry.seek(target))
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use database::{
     Database, Error, ErrorKind, OperationContext, ReadConcern, ReadLevel, Uninterrupted, catalog,
-    read_point, transactions, write_path,
+    early_read, read_point, transactions, write_path,
 };
 use state_machine::{Command, CommandError, SessionStamp};
 
@@ -99,7 +99,17 @@ async fn run(
 ) -> Result<Answer, Error> {
     match request {
         Request::Read { namespace, filter } => {
-            let view = read_point::view(context).await?;
+            let view = match early_read::begin(context) {
+                Some((snapshot, confirmation)) => {
+                    let holds = confirmation.holds(context.database).await;
+                    holds.then_some(read_point::ReadView::Applied(snapshot))
+                }
+                None => None,
+            };
+            let view = match view {
+                Some(view) => view,
+                None => read_point::view(context).await?,
+            };
             if let read_point::ReadView::Applied(snapshot) = &view {
                 check_fresh("read", snapshot.as_of(), committed)?;
             }

@@ -42,7 +42,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let count = if oplog::is_meant(&invocation.request) {
             oplog::count(invocation, request).await?
         } else {
-            let view = read_point::view(invocation).await?;
+            let view = read_point::early_view(invocation).await?;
             batches::query(invocation, || query::count(&*view, request))?
         };
         let mut fields = DocumentWriter::new();

@@ -39,7 +39,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             interrupt: invocation.context.interrupt(),
             ..parse(&invocation.request)?
         };
-        let view = read_point::view(invocation).await?;
+        let view = read_point::early_view(invocation).await?;
         let time = read_point::at_cluster_time(invocation, &view);
         let values = if oplog::is_meant(&invocation.request) {
             oplog::distinct(invocation, request).await?

@@ -77,7 +77,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             return batches::of_documents(invocation, system_version::NAME, found);
         }
         request.context = spilling(invocation.server, &invocation.request, request.context)?;
-        let view = read_point::view(invocation).await?;
+        let view = read_point::early_view(invocation).await?;
         shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);
         if is_tailable {
             return tailable::find(invocation, &*view, request, shape);

@@ -264,7 +264,7 @@ async fn run(
         };
         return write_output(invocation, output, namespace, rows).await;
     }
-    let view = read_point::view(invocation).await?;
+    let view = read_point::early_view(invocation).await?;
     shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);
     batches::first(
         invocation,

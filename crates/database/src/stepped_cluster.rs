@@ -1,0 +1,254 @@
+//! Three members that a test steps by hand, each with its own clock.
+
+use std::collections::BTreeMap;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use bson::oid::ObjectId;
+use bson::rawdoc;
+use consensus::{Envelope, Message, SnapshotMeta};
+use node::{
+    Addresses, GROUP, MemoryBudget, NodeConfig, NodeId, Peers, SnapshotDone, SteppedNode,
+    SteppedPlatform,
+};
+use parking_lot::Mutex;
+use peer_transport::{PeerAddress, PeerHealth, SnapshotSource};
+use platform::{Clock, OsDisk, OsEntropy};
+use query::write::{InsertRequest, WriteOptions, WriteOutcome, WritePlanner};
+use state_machine::Namespace;
+use storage_engine::LsmEngines;
+
+use crate::runtime::{BoxFuture, Executor, yield_now};
+use crate::{Config, Database, Error, OperationContext, Runtime, Uninterrupted, write_path};
+
+/// The messages in transit.
+#[derive(Default)]
+struct Network(Mutex<Vec<Envelope>>);
+
+impl Peers for Network {
+    fn send(&self, envelopes: Vec<Envelope>) {
+        self.0.lock().extend(envelopes);
+    }
+
+    fn set_peers(&self, _: BTreeMap<NodeId, PeerAddress>) {}
+
+    fn send_snapshot(&self, _: NodeId, _: SnapshotMeta, _: SnapshotSource, done: SnapshotDone) {
+        done(false);
+    }
+
+    fn health(&self) -> BTreeMap<NodeId, PeerHealth> {
+        BTreeMap::new()
+    }
+
+    fn stop(&self) {}
+}
+
+#[derive(Clone, Default)]
+pub struct ManualClock(Arc<AtomicU64>);
+
+impl Clock for ManualClock {
+    fn monotonic(&self) -> Duration {
+        Duration::from_millis(self.0.load(Ordering::Relaxed))
+    }
+
+    fn wall_ms(&self) -> i64 {
+        self.0.load(Ordering::Relaxed) as i64
+    }
+}
+
+/// Ends every sleep at its second poll, and has no background tasks.
+struct Impatient;
+
+impl Executor for Impatient {
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wall_ms(&self) -> i64 {
+        1_000
+    }
+
+    fn object_id(&self) -> ObjectId {
+        ObjectId::new()
+    }
+
+    fn sleep_until(&self, _: Instant) -> BoxFuture {
+        Box::pin(yield_now())
+    }
+
+    fn spawn(&self, _: BoxFuture) {}
+
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
+
+    fn block_in_place(&self, work: &mut dyn FnMut()) {
+        work();
+    }
+}
+
+pub struct Member {
+    pub node: SteppedNode<OsDisk, ManualClock>,
+    clock: ManualClock,
+    pub database: Arc<Database>,
+    _directory: tempfile::TempDir,
+}
+
+#[derive(Default)]
+pub struct Members {
+    pub all: Vec<Member>,
+    network: Arc<Network>,
+    /// Cut off from the others, with its clock stopped.
+    pub isolated: Option<NodeId>,
+    pub heartbeats: usize,
+}
+
+impl Members {
+    /// Works until nothing is left to do without a tick.
+    fn settle(&mut self) {
+        loop {
+            for Member { node, .. } in &mut self.all {
+                while node.step_core() | node.step_log() | node.step_apply() {}
+            }
+            let envelopes = std::mem::take(&mut *self.network.0.lock());
+            if envelopes.is_empty() {
+                return;
+            }
+            for envelope in envelopes {
+                let is_heartbeat = matches!(envelope.message, Message::Heartbeat { .. });
+                self.heartbeats += usize::from(is_heartbeat);
+                let is_lost = [envelope.from, envelope.to]
+                    .map(Some)
+                    .contains(&self.isolated);
+                let mut members = self.all.iter();
+                if let Some(to) = members.find(|it| !is_lost && it.node.status().id == envelope.to)
+                {
+                    to.node.handler().received(GROUP, vec![envelope]);
+                }
+            }
+        }
+    }
+
+    pub fn tick_until<T>(&mut self, mut done: impl FnMut(&Members) -> Option<T>) -> T {
+        for _ in 0..1_000 {
+            self.settle();
+            if let Some(result) = done(self) {
+                return result;
+            }
+            for member in &self.all {
+                if Some(member.node.status().id) != self.isolated {
+                    member.clock.0.fetch_add(10, Ordering::Relaxed);
+                }
+            }
+        }
+        panic!("it takes longer than 1,000 ticks");
+    }
+
+    /// Polls a write while the members work, without a tick.
+    pub fn drive<T>(&mut self, mut write: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
+        let mut context = Context::from_waker(Waker::noop());
+        let mut polls = (0..10).map(|_| {
+            self.settle();
+            write.as_mut().poll(&mut context)
+        });
+        polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+    }
+
+    /// Runs a write that must succeed, and returns how many documents it matched or inserted.
+    pub fn write(&mut self, member: usize, planner: WritePlanner) -> u64 {
+        match self.drive(pin!(write(self.all[member].database.clone(), planner))) {
+            Poll::Ready(Ok(outcome)) => outcome.n(),
+            other => panic!("the write did not succeed: {other:?}"),
+        }
+    }
+}
+
+fn start(members: &Arc<Mutex<Members>>, runtime: &Runtime, number: usize) -> Member {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let addresses = Addresses {
+        client: format!("member{number}:1"),
+        peer: format!("member{number}:2"),
+        admin: String::new(),
+    };
+    let mut config = NodeConfig::new(directory.path().to_owned(), String::new(), addresses);
+    config
+        .join
+        .extend((number > 0).then(|| "member0:2".to_owned()));
+    let (clock, cluster) = (ManualClock::default(), Arc::downgrade(members));
+    let platform = SteppedPlatform {
+        disk: OsDisk,
+        clock: clock.clone(),
+        entropy: Arc::new(OsEntropy),
+        peers: members.lock().network.clone(),
+        engines: Arc::new(LsmEngines {
+            memtable_bytes: config.memtable_bytes,
+            cache_bytes: config.cache_bytes,
+        }),
+        joiner: Box::new(move |_, request, _| {
+            let cluster = cluster.upgrade().expect("the test holds it");
+            let mut members = cluster.lock();
+            let answer = members.all[0].node.begin_join(request.clone());
+            Ok(members.tick_until(|_| answer.take()))
+        }),
+    };
+    let node = SteppedNode::start(&config, platform).expect("the member starts");
+    let settings = Config {
+        spill_dir: directory.path().join(node::SPILL_DIRECTORY),
+        advertise: format!("member{number}:1"),
+        memory: MemoryBudget::default(),
+        strict_transactions: false,
+        ttl_period: Duration::from_secs(60),
+    };
+    Member {
+        database: Database::new((*node).clone(), settings, runtime.clone(), config.notices),
+        node,
+        clock,
+        _directory: directory,
+    }
+}
+
+/// Runs `test` on three voters, of which the first leads and has inserted `{k: 1}`.
+pub fn with_cluster(test: impl FnOnce(&mut Members)) {
+    let runtime = Runtime::new(Impatient);
+    let members = Arc::new(Mutex::new(Members::default()));
+    for number in 0..3 {
+        let member = start(&members, &runtime, number);
+        let mut members = members.lock();
+        members.all.push(member);
+        members.tick_until(|members| {
+            let leader = &members.all[0].node;
+            let status = leader.status();
+            if let Some(announcement) = leader.announcement() {
+                leader.begin_join(announcement.request);
+                return None;
+            }
+            let is_complete = status.membership.voters.len() == number + 1;
+            (status.writable && status.settled && is_complete).then_some(())
+        });
+    }
+    let mut members = members.lock();
+    assert_eq!(members.write(0, insert(1)), 1);
+    test(&mut members);
+}
+
+pub async fn write(database: Arc<Database>, planner: WritePlanner) -> Result<WriteOutcome, Error> {
+    write_path::run(&OperationContext::new(&database, &Uninterrupted), planner).await
+}
+
+pub fn options() -> WriteOptions {
+    WriteOptions::new(Namespace::new("test", "things"))
+}
+
+pub fn insert(k: i32) -> WritePlanner {
+    let documents = vec![rawdoc! { "k": k }];
+    WritePlanner::insert(options(), InsertRequest { documents })
+}
+
+/// Isolates the first member, which still believes that it leads, and returns its successor.
+pub fn depose(members: &mut Members) -> usize {
+    members.isolated = Some(members.all[0].node.status().id);
+    members.tick_until(|it| (1..3).find(|number| it.all[*number].node.status().writable))
+}

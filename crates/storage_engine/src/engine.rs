@@ -44,6 +44,18 @@ pub trait Engine: Send + Sync + 'static {
     /// The entries between the bounds as of a version. Bounds may be longer than any stored key.
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator;
 
+    /// [`Engine::range`] as one part of a scan of `scan_bytes` in total, whose parts together must
+    /// not displace the cache's working set.
+    fn partial_range(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        as_of: Version,
+        _scan_bytes: u64,
+    ) -> RangeIterator {
+        self.range(from, to, as_of)
+    }
+
     /// Writes a batch at a version not below any earlier one. Readers see it only by reading as of
     /// `version` or later. Writing a key again at the same version replaces it.
     fn write(&self, version: Version, batch: &Batch);

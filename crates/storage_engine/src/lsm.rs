@@ -396,6 +396,16 @@ impl Engine for LsmEngine {
     }
 
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator {
+        self.partial_range(from, to, as_of, 0)
+    }
+
+    fn partial_range(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        as_of: Version,
+        scan_bytes: u64,
+    ) -> RangeIterator {
         let (from, to) = key_limit::cut(from, to);
         let low = match from {
             Bound::Included(key) if key > &MARKER_KEY[..] => Slice::from(key),
@@ -408,7 +418,12 @@ impl Engine for LsmEngine {
             Bound::Unbounded => None,
         };
         let shared = Arc::clone(&self.shared);
-        Box::new(MergeScan::new(shared, KeyRange { low, high }, as_of))
+        Box::new(MergeScan::new(
+            shared,
+            KeyRange { low, high },
+            as_of,
+            scan_bytes,
+        ))
     }
 
     fn write(&self, version: Version, batch: &Batch) {

@@ -19,6 +19,8 @@ pub(super) struct RangeScan {
     iterator: Option<EntryScan>,
     /// The last key that `iterator` returned.
     last_key: Option<Slice>,
+    /// See [`ReadableState::partial_range`].
+    scan_bytes: u64,
 }
 
 impl RangeScan {
@@ -29,14 +31,26 @@ impl RangeScan {
         to: Option<Vec<u8>>,
         direction: ScanDirection,
     ) -> RangeScan {
+        RangeScan::part_of(0, state, from, to, direction)
+    }
+
+    /// [`RangeScan::new`] for one part of a scan of `scan_bytes`.
+    pub fn part_of(
+        scan_bytes: u64,
+        state: &dyn ReadableState,
+        from: Vec<u8>,
+        to: Option<Vec<u8>>,
+        direction: ScanDirection,
+    ) -> RangeScan {
         let from = Bound::Included(from);
         let to = to.map_or(Bound::Unbounded, Bound::Excluded);
         RangeScan {
-            iterator: Some(open(state, &from, &to)),
+            iterator: Some(open(state, &from, &to, scan_bytes)),
             from,
             to,
             direction,
             last_key: None,
+            scan_bytes,
         }
     }
 
@@ -57,7 +71,7 @@ impl RangeScan {
     fn advance(&mut self, state: &dyn ReadableState) -> Result<Option<Entry>, QueryError> {
         let iterator = self
             .iterator
-            .get_or_insert_with(|| open(state, &self.from, &self.to));
+            .get_or_insert_with(|| open(state, &self.from, &self.to, self.scan_bytes));
         let entry = match self.direction {
             ScanDirection::Forward => iterator.next(),
             ScanDirection::Backward => iterator.next_back(),
@@ -87,9 +101,15 @@ impl RangeScan {
     }
 }
 
-fn open(state: &dyn ReadableState, from: &Bound<Vec<u8>>, to: &Bound<Vec<u8>>) -> EntryScan {
-    state.range(
+fn open(
+    state: &dyn ReadableState,
+    from: &Bound<Vec<u8>>,
+    to: &Bound<Vec<u8>>,
+    scan_bytes: u64,
+) -> EntryScan {
+    state.partial_range(
         from.as_ref().map(Vec::as_slice),
         to.as_ref().map(Vec::as_slice),
+        scan_bytes,
     )
 }

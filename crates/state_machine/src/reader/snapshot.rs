@@ -292,6 +292,11 @@ impl ReadableState for Snapshot {
         self.range(from, to)
     }
 
+    fn partial_range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, scan_bytes: u64) -> EntryScan {
+        self.engine()
+            .partial_range(from, to, self.as_of(), scan_bytes)
+    }
+
     fn counts(&self, namespace: &Namespace) -> Option<CollectionCounts> {
         self.counts(namespace)
     }

@@ -40,6 +40,12 @@ pub trait ReadableState: Send + Sync {
     /// Keys and values between two keys.
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan;
 
+    /// [`ReadableState::range`] as one part of a scan of `scan_bytes`; see
+    /// [`storage_engine::Engine::partial_range`].
+    fn partial_range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, _scan_bytes: u64) -> EntryScan {
+        self.range(from, to)
+    }
+
     /// How much a collection holds, without reading it; `None` if it does not exist. May count
     /// writes that are newer than this state, and leaves out none that it shows.
     fn counts(&self, namespace: &Namespace) -> Option<CollectionCounts>;

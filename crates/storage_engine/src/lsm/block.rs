@@ -235,8 +235,8 @@ impl DataCursor {
         self.restart = None;
     }
 
-    /// Starts loading the block into the CPU's cache. A seek finds each entry through the previous
-    /// one, and would otherwise wait for one cache miss after the other.
+    /// Starts loading the block into the CPU's cache. Each entry is found through the previous one,
+    /// so a walk would otherwise wait for one cache miss after the other.
     #[inline]
     pub fn prefetch(&self) {
         let lines = self

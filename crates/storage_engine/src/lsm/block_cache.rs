@@ -88,6 +88,15 @@ impl BlockCache {
         }
     }
 
+    /// The allowance of one part of a scan of `scan_bytes`: only free space, if the scan is large.
+    pub fn allowance_within(&self, scan_bytes: u64) -> Allowance {
+        let mut allowance = self.allowance();
+        if scan_bytes > allowance.bytes {
+            allowance.bytes = 0;
+        }
+        allowance
+    }
+
     /// Cache misses since the start.
     pub fn blocks_read(&self) -> u64 {
         self.blocks_read.load(Ordering::Relaxed)

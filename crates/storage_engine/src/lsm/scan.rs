@@ -39,14 +39,21 @@ struct Origin {
     view: Arc<View>,
     /// Of the view's active memtable.
     mark: Mark,
+    /// The size of the scan that this one is a part of; 0 if there is none.
+    scan_bytes: u64,
 }
 
 impl MergeScan {
-    pub fn new(shared: Arc<Shared>, range: KeyRange, as_of: Version) -> Self {
+    pub fn new(shared: Arc<Shared>, range: KeyRange, as_of: Version, scan_bytes: u64) -> Self {
         let view = shared.views.current();
         let mark = view.active.mark();
         Self {
-            origin: Origin { shared, view, mark },
+            origin: Origin {
+                shared,
+                view,
+                mark,
+                scan_bytes,
+            },
             has_ended: !range.ends_after(&range.low),
             range,
             as_of,
@@ -121,7 +128,7 @@ impl Merge {
             range: range.clone(),
             direction,
             as_of,
-            allowance: origin.shared.blocks.allowance(),
+            allowance: origin.shared.blocks.allowance_within(origin.scan_bytes),
             skipped: 0,
         };
         let view = &origin.view;

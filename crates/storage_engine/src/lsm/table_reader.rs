@@ -230,6 +230,7 @@ impl TableCursor {
             }
         };
         self.load_block(table, block, allowance)?;
+        self.entry.prefetch();
         self.entry.rewind(direction);
         Ok(true)
     }

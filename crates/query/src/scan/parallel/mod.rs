@@ -56,6 +56,7 @@ pub(super) struct Parallel {
     direction: ScanDirection,
     /// The documents that a range should have.
     range_documents: u64,
+    collection_bytes: u64,
     /// The count of examined documents at which the serial scan calls [`Scan::next_of_ranges`].
     due_at: u64,
     /// The key at which the serial scan was one range before `due_at`.
@@ -110,6 +111,7 @@ impl Scan {
             resources: resources.clone(),
             direction: documents.direction(),
             range_documents,
+            collection_bytes: counts.map_or(0, |it| it.bytes),
             due_at: range_documents,
             sample: None,
             pause_ranges: 1,
@@ -151,20 +153,21 @@ impl Scan {
         // Rows without keys go to a blocking stage, which reads all of them in one batch.
         if split.is_none() || rest.is_some() {
             if let Some(rest) = rest {
-                self.continue_with(rest, parallel.direction);
+                self.continue_with(rest, &parallel);
             }
             parallel.pause(self, 1);
         }
         self.parallel = Some(parallel);
     }
 
-    fn continue_with(&mut self, keys: Keys, direction: ScanDirection) {
+    fn continue_with(&mut self, keys: Keys, parallel: &Parallel) {
         self.source = if keys.from < keys.to {
-            Source::Documents(RangeScan::new(
+            Source::Documents(RangeScan::part_of(
+                parallel.collection_bytes,
                 &*self.state,
                 keys.from,
                 Some(keys.to),
-                direction,
+                parallel.direction,
             ))
         } else {
             Source::Finished
@@ -199,6 +202,7 @@ impl Parallel {
             filter: scan.filter.clone(),
             preparation: Arc::clone(&self.preparation),
             range_documents: self.range_documents,
+            collection_bytes: self.collection_bytes,
         };
         let share = self.resources.optional_share(usize::MAX);
         let Some(read_ahead) = ReadAhead::start(job, boundaries, &self.workers, share) else {
@@ -258,7 +262,7 @@ impl Parallel {
         } else {
             PAUSE_RANGES_MAX.min(2 * self.pause_ranges)
         };
-        scan.continue_with(rest, self.direction);
+        scan.continue_with(rest, self);
         self.pause(scan, self.pause_ranges);
         Ok(None)
     }

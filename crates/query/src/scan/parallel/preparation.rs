@@ -84,13 +84,20 @@ pub(super) struct Job {
     pub filter: Option<Filter>,
     pub preparation: Arc<Preparation>,
     pub range_documents: u64,
+    pub collection_bytes: u64,
 }
 
 impl Job {
     /// Evaluates one range, unless `should_stop` becomes true first.
     pub fn evaluate(&self, keys: &Keys, should_stop: &dyn Fn() -> bool) -> Result<Batch, Refusal> {
         let (from, to) = (keys.from.clone(), Some(keys.to.clone()));
-        let mut range = RangeScan::new(&*self.state, from, to, self.direction);
+        let mut range = RangeScan::part_of(
+            self.collection_bytes,
+            &*self.state,
+            from,
+            to,
+            self.direction,
+        );
         let (mut output, mut counts) = (Output::default(), ScanCounts::default());
         let (mut held, mut held_bytes) = (Vec::new(), 0);
         while let Some(bytes) = range.next_value(&*self.state)? {

@@ -157,6 +157,12 @@ fn scans_larger_than_the_cache_do_not_evict_hot_blocks() {
         // The second of two scans in step makes every block look used again.
         let scan = || engine.range(Bound::Unbounded, Bound::Unbounded, 1);
         assert_eq!(scan().zip(scan()).count() as u64, DOCUMENTS);
+        for first in (0..DOCUMENTS).step_by(100) {
+            let (from, to) = (numbered(first), numbered(first + 100));
+            let part =
+                || engine.partial_range(Bound::Included(&from), Bound::Excluded(&to), 1, 16 << 20);
+            assert!(part().zip(part()).count() > 0);
+        }
         let mut lookup = engine.lookup(1).unwrap();
         assert!((0..DOCUMENTS).all(|number| lookup(&numbered(number)).unwrap().is_some()));
         assert_eq!(blocks_read(&engine, read_hot), 0);

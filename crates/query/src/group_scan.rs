@@ -335,10 +335,8 @@ impl GroupRows {
         if keyspace::is_long(parts.fields) {
             return Ok(Visit::Shortened);
         }
-        if scan
-            .check
-            .as_ref()
-            .is_some_and(|it| !it.accepts(parts.fields))
+        if let Some(check) = &scan.check
+            && !check.passes(parts.fields)?
         {
             return Ok(Visit::Mismatch);
         }

@@ -217,6 +217,21 @@ fn a_group_costs_one_document_for_each_end() {
 }
 
 #[test]
+fn a_covered_group_tests_regular_expressions() {
+    let fields = ["ax", "ay", "bx", "ay"].map(|a| doc! { "a": a });
+    let mut database = database(&doc! {}, numbered(&fields));
+    let index = doc! { "key": { "a": 1 }, "name": "index" };
+    database.create_index(raw(&index)).unwrap();
+    let stages = [
+        doc! { "$match": { "a": { "$regex": "^a.*x" } } },
+        doc! { "$group": { "_id": "$a" } },
+    ];
+    let (rows, work) = measure(&database, pipeline(&stages));
+    assert_eq!(work.plans, ["DISTINCT_SCAN { a: 1 }"]);
+    assert_eq!(rows, [doc! { "_id": "ax" }]);
+}
+
+#[test]
 fn explain_shows_the_distinct_scan_and_its_work() {
     let request = ExplainRequest {
         explained: ExplainedCommand::Aggregate(

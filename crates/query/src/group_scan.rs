@@ -66,12 +66,18 @@ impl GroupScan {
             Access::Collection(_) if find.filter.is_always_true() && find.hint.is_none() => {
                 let allowed = IndexFilters::allowed(collection, find.shape());
                 let uses_input_order = group.ends.iter().any(|end| end.sort_by.is_none());
+                let is_first = |end: &GroupEnd| !end.is_last && end.sort_by.is_none();
+                // As in MongoDB, an index decides which is first only for a single key and nothing
+                // but `$first`. An index on that key alone keeps each group in collection order.
+                let may_give_order = |index: &IndexEntry| {
+                    group.keys.len() == 1
+                        && (index.fields.len() == 1 || group.ends.iter().all(is_first))
+                };
                 let indexes = collection.ready_indexes().filter(|index| {
                     is_suitable(index)
                         && !(index.hidden || index.sparse || index.partial.is_some())
                         && allowed.as_ref().is_none_or(|ids| ids.contains(&index.id))
-                        // As in MongoDB, only a single key makes an index decide which is first.
-                        && (group.keys.len() == 1 || !uses_input_order)
+                        && (!uses_input_order || may_give_order(index))
                 });
                 let scans = indexes
                     .filter_map(|it| GroupScan::over(candidate::whole(collection, it), group));

@@ -232,6 +232,16 @@ fn a_covered_group_tests_regular_expressions() {
 }
 
 #[test]
+fn an_unsorted_last_follows_the_collection_order() {
+    let stages = [
+        doc! { "$group": { "_id": "$a", "x": { "$first": "$b" }, "y": { "$last": "$b" } } },
+        doc! { "$sort": { "_id": 1 } },
+    ];
+    let (rows, _) = measure(&readings(), pipeline(&stages));
+    assert_eq!(rows[0], doc! { "_id": 0, "x": 0, "y": 3_980 });
+}
+
+#[test]
 fn explain_shows_the_distinct_scan_and_its_work() {
     let request = ExplainRequest {
         explained: ExplainedCommand::Aggregate(

@@ -1,6 +1,7 @@
 //! `aggregate`: the leading stages become a find, so that they use indexes; the others run on its
 //! rows.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::{Bson, RawArray, RawBson, RawDocument, RawDocumentBuf};
@@ -146,6 +147,8 @@ impl ParsedPipeline {
             group_ends,
             sample,
         } = leading;
+        // A count reads no field, which makes a scan of keys cheaper for the planner.
+        let needed = count.as_ref().map_or(needed, |_| Some(BTreeSet::new()));
         let find = ParsedFind {
             namespace: request.namespace,
             filter,

@@ -242,6 +242,16 @@ fn an_unsorted_last_follows_the_collection_order() {
 }
 
 #[test]
+fn a_count_of_an_exclusion_reads_no_documents() {
+    let stages = [
+        doc! { "$match": { "a": { "$ne": 2 } } },
+        doc! { "$count": "n" },
+    ];
+    let (rows, work) = measure(&readings(), pipeline(&stages));
+    assert_eq!((rows, work.documents), (vec![doc! { "n": 3_800 }], 0));
+}
+
+#[test]
 fn explain_shows_the_distinct_scan_and_its_work() {
     let request = ExplainRequest {
         explained: ExplainedCommand::Aggregate(

@@ -63,7 +63,7 @@ mod tests {
 
     use super::*;
     use crate::Uninterrupted;
-    use crate::stepped_cluster::{Members, depose, insert, with_cluster};
+    use crate::tests_cluster::{Members, depose, insert, with_cluster};
 
     fn begin_on(members: &Members, member: usize) -> Option<(Snapshot, Confirmation)> {
         begin(&OperationContext::new(

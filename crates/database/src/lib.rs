@@ -23,7 +23,6 @@ pub mod cursors;
 pub mod early_read;
 mod error;
 pub mod fsync_lock;
-pub mod hand_off;
 pub mod index_changes;
 mod instance;
 pub mod limits;
@@ -34,9 +33,9 @@ mod runtime;
 pub mod spill;
 pub mod spool;
 #[cfg(test)]
-mod stepped_cluster;
-#[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod tests_cluster;
 pub mod time_series;
 mod tokio_executor;
 pub mod topology;
@@ -52,4 +51,4 @@ pub use error::{Error, ErrorKind, Resource, Retry};
 pub use instance::{Config, Database};
 pub use queue::Queue;
 pub use runtime::{BoxFuture, Elapsed, Executor, Runtime, block_on};
-pub use tokio_executor::{TokioExecutor, wall_ms};
+pub use tokio_executor::{TokioExecutor, hand_off, wall_ms};

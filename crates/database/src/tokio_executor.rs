@@ -1,5 +1,6 @@
 //! The [`Executor`] of a real process: the system's clocks and a tokio runtime.
 
+pub mod hand_off;
 mod idle_cores;
 
 use std::sync::Arc;
@@ -9,8 +10,8 @@ use bson::oid::ObjectId;
 use query::Workers;
 use tokio::runtime::Handle;
 
-use crate::hand_off::{self, HandOff};
 use crate::runtime::{BoxFuture, Executor};
+use hand_off::HandOff;
 use idle_cores::IdleCores;
 
 /// Runs timers and background tasks on a tokio runtime.

@@ -114,7 +114,7 @@ fn every_kind_of_scan_resumes_after_each_row() {
         (vec![doc! {"$match": {"list": {"$lt": 20}}}], 2),
         (
             vec![doc! {"$match": {"$or": [{"list": {"$lt": 9}}, {"_id": {"$lt": 15}}]}}],
-            2,
+            1,
         ),
         (vec![doc! {"$match": {"a": 1, "b": 1}}], 2),
         (

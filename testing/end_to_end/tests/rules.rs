@@ -562,7 +562,11 @@ fn the_modules_of_the_server_form_no_cycle() {
 fn the_database_layer_uses_only_its_injected_runtime() {
     let mut files = Vec::new();
     sources(&crate_dir("database").join("src"), &mut files);
-    let adapters = ["tokio_executor.rs", "testing.rs"];
+    let adapters = [
+        "tokio_executor.rs",
+        "tokio_executor/hand_off.rs",
+        "testing.rs",
+    ];
     files.retain(|path| !is_test(path) && !adapters.iter().any(|it| path.ends_with(it)));
     for path in files {
         let text = std::fs::read_to_string(&path).expect("readable");

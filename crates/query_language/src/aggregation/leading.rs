@@ -7,10 +7,10 @@ use bson::RawDocumentBuf;
 use document::DocumentError;
 
 use super::group_ends::GroupEnds;
+use super::leading_sample::LeadingSample;
 use super::pipeline::Pipeline;
 use super::pushdown::{self, conjunction};
 use super::stage::{CountShape, Stage};
-use crate::context::RandomSequence;
 use crate::filter::Filter;
 use crate::sort::SortSpec;
 
@@ -38,22 +38,6 @@ pub struct LeadingFind {
     pub group_ends: Option<GroupEnds>,
     /// Set if the rest begins with `$sample`.
     pub sample: Option<LeadingSample>,
-}
-
-/// A `$sample` stage. Its result stays fair if its input is itself a fair sample of at least
-/// `size` documents.
-#[derive(Debug, Clone)]
-pub struct LeadingSample {
-    /// The number of documents that it returns.
-    pub size: usize,
-    pub(super) draws: Arc<RandomSequence>,
-}
-
-impl LeadingSample {
-    /// A random number below `bound`, from the pipeline's sequence.
-    pub fn draw_below(&self, bound: u64) -> u64 {
-        ((u128::from(self.draws.next()) * u128::from(bound)) >> u64::BITS) as u64
-    }
 }
 
 impl Pipeline {

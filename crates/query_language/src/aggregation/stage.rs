@@ -8,9 +8,9 @@ use bson::{Bson, RawDocumentBuf};
 use document::DocumentError;
 
 use super::borrowed::BorrowedDocuments;
-use super::dependencies::Needs;
 use super::group_ends::GroupEnds;
-use super::leading::LeadingSample;
+use super::leading_sample::LeadingSample;
+use super::needs::Needs;
 use super::unwinding::Unwinding;
 use crate::context::{Context, DocumentStream, NearSource};
 use crate::filter::Filter;

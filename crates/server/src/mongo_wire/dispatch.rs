@@ -21,7 +21,7 @@ use super::fail_point::{FailPointEffect, WriteCut};
 use super::invocation::{Answer, Invocation, Watch};
 use super::server::Server;
 use super::session::Session;
-use super::{early_read, member_collections, transactions, write_concern};
+use super::{confirmed_answer, member_collections, transactions, write_concern};
 use crate::command_entry::{Access, Class, InTransaction};
 use crate::diagnostics::Counters;
 use crate::diagnostics::ended_command::EndedCommand;
@@ -408,7 +408,7 @@ fn closing(server: &Server, context: &Context) -> Reply {
 
 /// Runs the command within its time limit.
 async fn invoke(command: &'static Command, invocation: &Invocation<'_>) -> Result<Answer, Failure> {
-    let work = pin!(early_read::run(command, invocation));
+    let work = pin!(confirmed_answer::run(command, invocation));
     let running = for_client(&invocation.session.operation, work);
     let mut running = pin!(running);
     match invocation.context.deadline {

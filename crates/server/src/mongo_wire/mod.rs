@@ -8,6 +8,7 @@ mod budget;
 mod clients;
 mod commands;
 mod concern_defaults;
+mod confirmed_answer;
 mod connection;
 mod connection_limit;
 mod dispatch;

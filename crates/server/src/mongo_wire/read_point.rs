@@ -5,7 +5,6 @@ use database::ReadLevel;
 use database::read_point::{self, ReadView};
 use state_machine::Snapshot;
 
-use super::early_read::EarlyRead;
 use super::invocation::Invocation;
 use super::member_collections;
 use crate::failure::{Code, Failure};
@@ -22,7 +21,7 @@ pub(crate) async fn view(invocation: &Invocation<'_>) -> Result<ReadView, Failur
 
 /// [`view`] for a query without side effects, which may run before leadership is confirmed.
 pub(crate) async fn early_view(invocation: &Invocation<'_>) -> Result<ReadView, Failure> {
-    match EarlyRead::snapshot(invocation) {
+    match invocation.early_read.snapshot(&invocation.context) {
         Some(snapshot) => extended(invocation, snapshot),
         None => view(invocation).await,
     }

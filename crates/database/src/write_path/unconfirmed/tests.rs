@@ -8,7 +8,7 @@ use bson::{RawBson, rawdoc};
 use query::write::{UpdateStatement, WritePlanner};
 
 use crate::ErrorKind;
-use crate::stepped_cluster::{depose, insert, options, with_cluster, write};
+use crate::tests_cluster::{depose, insert, options, with_cluster, write};
 
 /// Adds 10 to `k` in the documents that have this one.
 fn update(k: i32) -> WritePlanner {

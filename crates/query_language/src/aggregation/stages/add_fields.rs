@@ -6,7 +6,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display, work};
 
-use crate::aggregation::dependencies::{Needs, with_paths};
+use crate::aggregation::needs::{Needs, with_paths};
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
 use crate::context::{Context, DocumentStream};

@@ -8,7 +8,7 @@ use document::{DocumentError, display, order};
 use super::group;
 use super::options::Options;
 use crate::aggregation::borrowed::BorrowedDocuments;
-use crate::aggregation::dependencies::Needs;
+use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Sink, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::expression::Expression;

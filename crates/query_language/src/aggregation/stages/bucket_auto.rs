@@ -17,7 +17,7 @@ use super::granularity::Granularity;
 use super::options::Options;
 use crate::accumulators::Accumulator;
 use crate::aggregation::accumulated_field::AccumulatedField;
-use crate::aggregation::dependencies::Needs;
+use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, blocking};
 use crate::context::{Context, DocumentStream};
 use crate::expression::{Expression, Scope, Value};

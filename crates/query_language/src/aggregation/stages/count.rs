@@ -7,7 +7,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
 use document::raw::DocumentWriter;
 
-use crate::aggregation::dependencies::Needs;
+use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{CountShape, RunStage, Sink, Stage, blocking};
 use crate::context::{Context, DocumentStream};
 

@@ -9,7 +9,7 @@ use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
 use super::placement;
-use crate::aggregation::dependencies::Needs;
+use crate::aggregation::needs::Needs;
 use crate::aggregation::pipeline::Pipeline;
 use crate::aggregation::pushed::PushedPipeline;
 use crate::aggregation::stage::{RunStage, Stage, blocking, text_not_first};

@@ -10,7 +10,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
 use document::path::{Path, split_first};
 
-use crate::aggregation::dependencies::{Needs, with_paths};
+use crate::aggregation::needs::{Needs, with_paths};
 use crate::aggregation::nested_field::with_field;
 use crate::aggregation::stage::{RunStage, Stage, flat_map, map};
 use crate::aggregation::unwinding::Unwinding;

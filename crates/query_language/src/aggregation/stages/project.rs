@@ -7,7 +7,7 @@ use bson::raw::RawBsonRef;
 use document::raw::DocumentWriter;
 use document::{DocumentError, Edition};
 
-use crate::aggregation::dependencies::Needs;
+use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
 use crate::context::{Context, DocumentStream};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bson::raw::RawBsonRef;
 use document::{DocumentError, display, raw};
 
-use crate::aggregation::dependencies::Needs;
+use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::context::{Context, DocumentStream};
 use crate::expression::{Expression, Value};

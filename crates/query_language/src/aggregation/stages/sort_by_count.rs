@@ -6,7 +6,7 @@ use document::{DocumentError, raw};
 
 use super::{group, sorting};
 use crate::aggregation::borrowed::BorrowedDocuments;
-use crate::aggregation::dependencies::Needs;
+use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Sink, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::resources::QueryResources;

@@ -3,7 +3,7 @@
 use bson::raw::{RawBson, RawBsonRef};
 use document::{DocumentError, Edition, raw};
 
-use crate::aggregation::dependencies::Needs;
+use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::context::{Context, DocumentStream};
 use crate::field_path::check_path_in;

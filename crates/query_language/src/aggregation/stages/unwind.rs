@@ -6,7 +6,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::path::{Path, split_first};
 use document::{DocumentError, display, raw};
 
-use crate::aggregation::dependencies::{Needs, with_paths};
+use crate::aggregation::needs::{Needs, with_paths};
 use crate::aggregation::stage::{RunStage, Stage};
 use crate::aggregation::unwinding::Unwinding;
 use crate::context::{Context, DocumentStream};

@@ -139,8 +139,8 @@ async fn what_does_not_fit_in_memory_goes_to_disk_or_is_refused() {
         );
     }
     let sort = doc! { "$sort": { "n": 1 } };
-    // The text passes through the stages and is left out of the reply only.
-    let ids = doc! { "$project": { "_id": 1 } };
+    // A field that no later stage reads would be dropped before the sort.
+    let ids = doc! { "$project": { "size": { "$strLenBytes": "$s" } } };
     let group = doc! { "$group": { "_id": "$n", "s": { "$push": "$s" } } };
     let size = doc! { "$project": { "size": { "$strLenBytes": { "$first": "$s" } } } };
     let all = doc! { "$group": { "_id": "$size", "n": { "$sum": 1 } } };

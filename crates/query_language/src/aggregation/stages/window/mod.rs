@@ -24,7 +24,7 @@ use document::raw::DocumentWriter;
 use document::value_order::ValueOrder;
 
 use crate::aggregation::accumulated_field::check_memory;
-use crate::aggregation::dependencies::{Needs, with_paths, with_sort};
+use crate::aggregation::needs::{Needs, with_paths, with_sort};
 use crate::aggregation::stage::{RunStage, blocking};
 use crate::assignments::Assignments;
 use crate::context::DocumentStream;

@@ -1,0 +1,21 @@
+//! What the reader of a collection needs to know of a leading `$sample`.
+
+use std::sync::Arc;
+
+use crate::context::RandomSequence;
+
+/// A `$sample` stage. Its result stays fair if its input is itself a fair sample of at least
+/// `size` documents.
+#[derive(Debug, Clone)]
+pub struct LeadingSample {
+    /// The number of documents that it returns.
+    pub size: usize,
+    pub(super) draws: Arc<RandomSequence>,
+}
+
+impl LeadingSample {
+    /// A random number below `bound`, from the pipeline's sequence.
+    pub fn draw_below(&self, bound: u64) -> u64 {
+        ((u128::from(self.draws.next()) * u128::from(bound)) >> u64::BITS) as u64
+    }
+}

@@ -178,3 +178,35 @@ async fn a_leader_that_was_frozen_answers_nothing_stale_when_it_wakes() {
     let written = load.finish().await;
     verify(&cluster, &client, written).await;
 }
+
+/// The leader runs a query before the followers confirm it, so the cursor exists before the read fails.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unconfirmed_read_returns_nothing_and_leaves_no_cursor() {
+    let cluster = Cluster::start(3).await;
+    let things = cluster.client().await.database("test").collection("things");
+    let documents = (0..3).map(|id| doc! { "_id": id });
+    things.insert_many(documents).await.expect("inserts");
+    // The short limit ends the wait for the round; with the long one, the leader steps down first.
+    for limit_ms in [20, 2_000] {
+        let leader = cluster.leader().await;
+        let direct = cluster.direct(leader).await.database("test");
+        direct
+            .run_command(doc! { "ping": 1 })
+            .await
+            .expect("connects");
+        let followers = || (0..3).filter(|member| *member != leader);
+        followers().for_each(|member| cluster.pause(member));
+        let find = doc! {
+            "find": "things", "batchSize": 1, "maxTimeMS": limit_ms, "readConcern": { "level": "linearizable" },
+        };
+        let read = direct.run_command(find).await;
+        assert!(read.is_err(), "answered without a majority: {read:?}");
+        let status = direct.run_command(doc! { "serverStatus": 1 }).await;
+        let status = status.expect("a member reports its status alone");
+        let open = ["metrics", "cursor", "open"]
+            .iter()
+            .try_fold(&status, |parent, name| parent.get_document(name));
+        assert_eq!(open.and_then(|it| it.get_i64("total")).ok(), Some(0));
+        followers().for_each(|member| cluster.resume(member));
+    }
+}

@@ -280,6 +280,10 @@ impl Node {
     }
 
     /// The core may run on this thread, and call the callbacks of this and other requests.
+    #[expect(
+        clippy::result_large_err,
+        reason = "a refused event returns its callback"
+    )]
     fn submit(&self, event: Event, urgency: Urgency) -> Result<(), Event> {
         self.parts.inboxes.core.submit(event, urgency)
     }

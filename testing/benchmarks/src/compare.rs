@@ -90,7 +90,7 @@ pub(crate) enum CompareError {
     Load {
         workload: &'static str,
         system: &'static str,
-        source: LoadError,
+        source: Box<LoadError>,
     },
     #[error("{}: {source}", path.display())]
     File {
@@ -503,7 +503,7 @@ fn failed(workload: &Workload, system: System, failure: Failure) -> CompareError
         Failure::Load(source) => CompareError::Load {
             workload: workload.name,
             system: system.name(),
-            source,
+            source: Box::new(source),
         },
     }
 }

@@ -3,56 +3,16 @@
 //! Bounds are derived on request from the parsed filter and never change how it is evaluated, so
 //! they have no effect on the work that apply charges.
 
-use std::borrow::Cow;
 use std::ops::Bound;
-use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef};
+use document::Collation;
 use document::path::Path;
-use document::{Collation, DocumentError};
 
+use super::expression_bounds;
 use super::node::{MemberCondition, Node, Predicate, ValueForm};
-use super::{Filter, expression_bounds};
+use super::path_bounds::{OnArrays, PathBounds};
 use crate::intervals::{self, Interval};
-use crate::pattern::{self, Pattern};
-
-/// What one conjunct of a filter says about one path.
-#[derive(Debug, Clone)]
-pub struct PathBounds<'a> {
-    /// The dotted path.
-    pub path: Cow<'a, str>,
-    /// Ascending, disjoint: every document that matches has an index value in one of them.
-    pub intervals: Vec<Interval>,
-    /// On an index that is not multikey, every document with its value in the intervals matches
-    /// this conjunct.
-    pub exact: bool,
-    /// Strings in the intervals are sort keys of the filter's collation.
-    pub collated: bool,
-    /// What the intervals mean on a multikey index.
-    pub on_arrays: OnArrays<'a>,
-    /// Makes inexact intervals exact when it is tested on the values in them.
-    pub pattern: Option<KeyPattern>,
-    /// Other bounds of the same conjunct say at least as much, so a scan need not enforce these.
-    pub is_redundant: bool,
-}
-
-/// What bounds mean for documents that have arrays along their path.
-#[derive(Debug, Clone, Copy)]
-pub enum OnArrays<'a> {
-    /// A document matches exactly if one of its index values lies in the intervals.
-    Exact,
-    /// A document that matches has an index value in the intervals.
-    Superset,
-    /// The same, in one member of the array at this path. Bounds that refer to the same `Path`
-    /// object come from one `$elemMatch` and hold in the same member.
-    Member(&'a Path),
-    /// Nothing: such a document can match without a value in the intervals.
-    Invalid,
-}
-
-/// A regular expression that can be tested on index keys. Cheap to clone.
-#[derive(Debug, Clone)]
-pub struct KeyPattern(Arc<Pattern>);
 
 /// The bounds of conditions that must all hold.
 #[derive(Debug, Clone)]
@@ -63,43 +23,6 @@ pub struct FilterBounds<'a> {
     pub is_complete: bool,
     /// Whether there is a disjunction that `paths` does not express.
     pub has_disjunction: bool,
-}
-
-impl Filter {
-    /// All bounds for the planner: those of [`Filter::conjunct_bounds`], and those of `$elemMatch`,
-    /// `$expr` and disjunctions on one path. The filter must have been parsed with `collation`.
-    pub fn bounds(&self, collation: Option<&Collation>) -> FilterBounds<'_> {
-        FilterBounds::of(self.conjuncts(), collation)
-    }
-}
-
-impl<'a> PathBounds<'a> {
-    pub(super) fn new(
-        path: impl Into<Cow<'a, str>>,
-        intervals: Vec<Interval>,
-        on_arrays: OnArrays<'a>,
-    ) -> PathBounds<'a> {
-        PathBounds {
-            path: path.into(),
-            intervals,
-            exact: false,
-            collated: false,
-            on_arrays,
-            pattern: None,
-            is_redundant: false,
-        }
-    }
-}
-
-impl KeyPattern {
-    pub(super) fn new(pattern: &Pattern) -> KeyPattern {
-        KeyPattern(Arc::new(pattern.clone()))
-    }
-
-    /// Fails if the regular expression exceeds its step limit.
-    pub fn matches(&self, value: RawBsonRef<'_>) -> Result<bool, DocumentError> {
-        pattern::checked(|| Ok(self.0.matches(value)))
-    }
 }
 
 impl<'a> FilterBounds<'a> {

@@ -12,7 +12,8 @@ use document::collation::{collated, holds_strings};
 use document::path::Path;
 use document::{Collation, raw};
 
-use super::bounds::{FilterBounds, OnArrays, PathBounds};
+use super::bounds::FilterBounds;
+use super::path_bounds::{OnArrays, PathBounds};
 use crate::expression::{Expression, Value};
 use crate::intervals::{self, Interval};
 

@@ -15,6 +15,7 @@ mod implication;
 mod node;
 mod operators;
 mod parse;
+mod path_bounds;
 mod place;
 mod position;
 mod proximity;
@@ -34,11 +35,12 @@ use document::{Edition, validate};
 use crate::context::Context;
 pub use crate::intervals::{IndexBounds, Interval};
 use crate::near::Near;
-pub use bounds::{FilterBounds, KeyPattern, OnArrays, PathBounds};
+pub use bounds::FilterBounds;
 pub use disjunction::Disjunct;
 pub use node::{GeoCondition, Predicate};
 use node::{Node, ValueForm, as_document};
 pub(crate) use operators::{clause_names, operator_names};
+pub use path_bounds::{KeyPattern, OnArrays, PathBounds};
 use place::Place;
 pub use text_condition::{TextCondition, no_text_index};
 pub use why_not::why_not;
@@ -119,6 +121,12 @@ impl Filter {
             .filter(|(path, _)| path.as_str() == "_id")
             .filter_map(|(_, predicate)| predicate.one_of())
             .min_by_key(Vec::len)
+    }
+
+    /// All bounds for the planner: those of [`Filter::conjunct_bounds`], and those of `$elemMatch`,
+    /// `$expr` and disjunctions on one path. The filter must have been parsed with `collation`.
+    pub fn bounds(&self, collation: Option<&document::Collation>) -> FilterBounds<'_> {
+        FilterBounds::of(self.conjuncts(), collation)
     }
 
     /// Index bounds, one entry for each conjunct that is a plain test with bounds. Entries for the

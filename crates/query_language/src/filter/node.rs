@@ -9,9 +9,9 @@ use document::path::{LeafArrays, Path};
 use document::{Collation, DocumentError, order, work};
 use geometry::{Region, Relation};
 
-use super::bounds::{KeyPattern, OnArrays, PathBounds};
 use super::branches::Branches;
 use super::equality_set::EqualitySet;
+use super::path_bounds::{KeyPattern, OnArrays, PathBounds};
 use super::text_condition::TextCondition;
 use crate::expression::Expression;
 use crate::interruption;

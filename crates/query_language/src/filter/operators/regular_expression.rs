@@ -5,8 +5,8 @@ use document::Edition;
 use document::error::DocumentError;
 use document::path::{self, Path};
 
-use crate::filter::KeyPattern;
 use crate::filter::node::{Node, Predicate};
+use crate::filter::path_bounds::KeyPattern;
 use crate::filter::place::Operand;
 use crate::intervals::IndexBounds;
 use crate::pattern::Pattern;

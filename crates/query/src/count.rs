@@ -3,7 +3,8 @@
 use state_machine::ReadableState;
 
 use crate::PlanSummary;
-use crate::find::{PlannedFind, find, parse_find};
+use crate::find::{PlannedFind, parse_find};
+use crate::find_entry::find;
 use crate::request::{CountRequest, FindRequest, QueryError};
 use crate::scan::parallel::Preparation;
 use crate::scan::step::ScanCounts;

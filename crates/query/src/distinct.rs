@@ -15,7 +15,8 @@ use state_machine::catalog::IndexEntry;
 use state_machine::limits::{DOCUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use state_machine::{ReadableState, keyspace};
 
-use crate::find::{PlannedFind, find, in_collation_of, parse_find};
+use crate::find::{PlannedFind, in_collation_of, parse_find};
+use crate::find_entry::find;
 use crate::interrupt::Interrupt;
 use crate::planner::bounds::{self, KeyRange};
 use crate::planner::candidate;

@@ -13,8 +13,7 @@ use query_language::sort::SortSpec;
 use state_machine::catalog::CollectionEntry;
 use state_machine::{Namespace, ReadableState};
 
-use crate::aggregate::aggregate;
-use crate::cursor::{FindCursor, FindRows};
+use crate::cursor::FindRows;
 use crate::interrupt::Interrupt;
 use crate::planner;
 use crate::planner::covering::Covering;
@@ -27,17 +26,6 @@ use crate::request::{FindRequest, Hint, QueryError};
 use crate::scan::Scan;
 use crate::scan::key_sort::{self, KeySort};
 use crate::scan::row_transform::{ReturnedKey, RowOptions, RowTransform};
-
-/// Starts a find. A missing collection is an empty one. Errors of the request come at once, errors
-/// of the data with the rows.
-pub fn find(state: &dyn ReadableState, request: FindRequest) -> Result<FindCursor, QueryError> {
-    if state.catalog().is_view(&request.namespace) {
-        request.check_on_view()?;
-        return aggregate(state, request.into_aggregate());
-    }
-    let planned = parse_find(state, request)?.plan(state)?.announced();
-    Ok(FindCursor::of_find(planned.rows(state)))
-}
 
 /// A find whose parts are understood.
 pub(crate) struct ParsedFind {

@@ -20,7 +20,7 @@ use super::pending::{Id, PendingChanges, Question, id_of};
 use super::planner::{Environment, InFlight, Search, WritePlanner};
 use super::request::WriteOptions;
 use super::statement::{Change, Work, checking, prepare_insert};
-use crate::find::find;
+use crate::find_entry::find;
 use crate::{QueryError, Row};
 
 /// Candidates named for a statement that changes one document: enough that a few competing changes

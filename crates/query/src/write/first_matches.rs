@@ -12,7 +12,7 @@ use state_machine::ReadableState;
 use super::assembly::{SearchResult, collect};
 use super::planner::WritePlanner;
 use super::statement::Work;
-use crate::find::find;
+use crate::find_entry::find;
 use crate::interrupt::{Interrupt, InterruptReason, Owner, Suspend};
 use crate::{FindRequest, PlanSummary, QueryError};
 

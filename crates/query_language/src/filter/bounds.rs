@@ -5,7 +5,7 @@
 
 use std::ops::Bound;
 
-use bson::raw::{RawBson, RawBsonRef};
+use bson::raw::RawBson;
 use document::Collation;
 use document::path::Path;
 

@@ -20,6 +20,7 @@ mod boundaries;
 pub(crate) mod pipeline;
 mod preparation;
 mod read_ahead;
+mod stages;
 
 use std::sync::Arc;
 

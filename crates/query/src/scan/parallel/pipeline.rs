@@ -13,6 +13,7 @@ use query_language::aggregation::{
 use query_language::projection::TopLevelFields;
 
 use super::Preparation;
+use super::stages::{Stages, owned};
 use crate::cursor::{FindRows, SharedRows};
 use crate::interrupt::Interrupt;
 use crate::pipeline_rows::{InputFailure, PipelineRows};
@@ -21,30 +22,6 @@ use crate::row::Row;
 
 /// Bytes of serially scanned documents that go through the stages together.
 const GROUP_BYTES: usize = 32 << 10;
-
-/// Per-document stages, and the fields that matter before and after them.
-pub(crate) struct Stages {
-    pipeline: Pipeline,
-    needed: Option<TopLevelFields>,
-    kept: Option<TopLevelFields>,
-}
-
-impl Stages {
-    /// The output for these stored documents.
-    pub(super) fn run(&self, rows: Vec<Row>) -> DocumentStream {
-        let rows = Box::new(HeldRows {
-            rows: rows.into_iter(),
-            lent: None,
-        });
-        self.pipeline
-            .run_borrowed(BorrowedDocuments::new(rows, self.needed.clone()))
-    }
-
-    /// The fields of the output that the next stage looks at; `None` for all.
-    pub(super) fn kept(&self) -> Option<&TopLevelFields> {
-        self.kept.as_ref()
-    }
-}
 
 /// Lets workers prepare `rows` for a pipeline that looks at the fields `needed`. Returns the parts
 /// of the pipeline if workers can run its first stages, which [`run`] then has them do.
@@ -99,31 +76,6 @@ pub(crate) fn run(
     });
     let stream = rest.run_borrowed(BorrowedDocuments::new(input, kept));
     PipelineRows::new(stream, interrupt, input_failure)
-}
-
-struct HeldRows {
-    rows: std::vec::IntoIter<Row>,
-    lent: Option<Row>,
-}
-
-impl LendDocuments for HeldRows {
-    fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>> {
-        Some(Ok(self.lent.insert(self.rows.next()?)))
-    }
-
-    fn give(
-        &mut self,
-        needed: Option<&TopLevelFields>,
-    ) -> Option<Result<RawDocumentBuf, DocumentError>> {
-        Some(Ok(owned(self.rows.next()?, needed)))
-    }
-}
-
-fn owned(row: Row, needed: Option<&TopLevelFields>) -> RawDocumentBuf {
-    match needed {
-        Some(needed) => row.into_narrow_document(needed),
-        None => row.into_document(),
-    }
 }
 
 /// The output of the per-document stages, wherever they ran.

@@ -10,7 +10,7 @@ use query_language::sort::SortSpec;
 use state_machine::ReadableState;
 
 use super::boundaries::Keys;
-use super::pipeline::Stages;
+use super::stages::Stages;
 use crate::large_rows;
 use crate::request::{QueryError, ScanDirection};
 use crate::row::Row;

@@ -1,0 +1,58 @@
+//! The per-document stages of a pipeline, as any thread can run them on a group of documents.
+
+use bson::{RawDocument, RawDocumentBuf};
+use document::DocumentError;
+use query_language::aggregation::{BorrowedDocuments, DocumentStream, LendDocuments, Pipeline};
+use query_language::projection::TopLevelFields;
+
+use crate::row::Row;
+
+/// Per-document stages, and the fields that matter before and after them.
+pub(crate) struct Stages {
+    pub(super) pipeline: Pipeline,
+    pub(super) needed: Option<TopLevelFields>,
+    pub(super) kept: Option<TopLevelFields>,
+}
+
+impl Stages {
+    /// The output for these stored documents.
+    pub(super) fn run(&self, rows: Vec<Row>) -> DocumentStream {
+        let rows = Box::new(HeldRows {
+            rows: rows.into_iter(),
+            lent: None,
+        });
+        self.pipeline
+            .run_borrowed(BorrowedDocuments::new(rows, self.needed.clone()))
+    }
+
+    /// The fields of the output that the next stage looks at; `None` for all.
+    pub(super) fn kept(&self) -> Option<&TopLevelFields> {
+        self.kept.as_ref()
+    }
+}
+
+struct HeldRows {
+    rows: std::vec::IntoIter<Row>,
+    lent: Option<Row>,
+}
+
+impl LendDocuments for HeldRows {
+    fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>> {
+        Some(Ok(self.lent.insert(self.rows.next()?)))
+    }
+
+    fn give(
+        &mut self,
+        needed: Option<&TopLevelFields>,
+    ) -> Option<Result<RawDocumentBuf, DocumentError>> {
+        Some(Ok(owned(self.rows.next()?, needed)))
+    }
+}
+
+/// A copy of the fields `needed`; `None` for all.
+pub(super) fn owned(row: Row, needed: Option<&TopLevelFields>) -> RawDocumentBuf {
+    match needed {
+        Some(needed) => row.into_narrow_document(needed),
+        None => row.into_document(),
+    }
+}

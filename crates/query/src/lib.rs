@@ -11,10 +11,9 @@
 //! - `scan` runs what was chosen, one key or document at a time.
 //! - [`explain()`] shows both in MongoDB's shape.
 //!
-//! An index only narrows what is fetched: the whole filter is checked again on every document, so a
-//! wrong bound can cost time, never a wrong row, as long as bounds never exclude a match. Entries
-//! are taken at their word only where bounds are exact: to count them, and to make rows of them
-//! (`planner::covering`). An entry of a text index also proves that its document has the term.
+//! Bounds must never exclude a match. Where they are inexact, the filter is tested on each fetched
+//! document. Where they are exact, the index keys alone decide what matches, and are also used to
+//! count, to skip and to make rows (`planner::covering`).
 //!
 //! What a member learns from its queries (plans that were good, how often an index was used) it
 //! keeps with the entries of the catalog ([`state_machine::catalog::Attachment`]), in memory,

@@ -13,7 +13,8 @@
 //!
 //! Bounds must never exclude a match. Where they are inexact, the filter is tested on each fetched
 //! document. Where they are exact, the index keys alone decide what matches, and are also used to
-//! count, to skip and to make rows (`planner::covering`).
+//! count, to skip and to make rows (`planner::covering`). An entry of a text index also proves that
+//! its document has the term.
 //!
 //! What a member learns from its queries (plans that were good, how often an index was used) it
 //! keeps with the entries of the catalog ([`state_machine::catalog::Attachment`]), in memory,

@@ -115,8 +115,8 @@ impl<D: Disk> ApplyWorker<D> {
                     if self.gauges.has_open_transactions.load(Ordering::Relaxed) {
                         self.machine.track_writes();
                     }
-                    self.apply(entry, waiter).map_err(Fault::from)?;
-                    written.extend(self.machine.take_written().map(|it| (LogIndex(index), it)));
+                    self.apply(entry, waiter, &mut written)
+                        .map_err(Fault::from)?;
                     if is_of_others {
                         self.gauges.replicated.add(self.machine.change_counts());
                     } else if let Some(warning) = self.machine.validation_warning() {
@@ -165,11 +165,15 @@ impl<D: Disk> ApplyWorker<D> {
     /// Releases the waiters up to `index`. The core learns first what the entries wrote, because a
     /// waiting transaction asks it next.
     fn release(&self, index: u64, written: &mut Vec<(LogIndex, WriteSet)>) {
+        self.report(written);
+        self.waiters.release(index);
+    }
+
+    fn report(&self, written: &mut Vec<(LogIndex, WriteSet)>) {
         if !written.is_empty() {
             self.core
                 .push_patiently(Event::Written(std::mem::take(written)));
         }
-        self.waiters.release(index);
     }
 
     /// Flushes everything, so that the next start has nothing to replay.
@@ -205,7 +209,12 @@ impl<D: Disk> ApplyWorker<D> {
         })
     }
 
-    fn apply(&mut self, entry: Entry, waiter: Waiter) -> Result<(), StorageFault> {
+    fn apply(
+        &mut self,
+        entry: Entry,
+        waiter: Waiter,
+        written: &mut Vec<(LogIndex, WriteSet)>,
+    ) -> Result<(), StorageFault> {
         let position = entry.position();
         let (index, term) = (entry.index.0, entry.term.0);
         match entry.kind {
@@ -219,9 +228,19 @@ impl<D: Disk> ApplyWorker<D> {
                 let applying = panics::catch(|| self.machine.apply(index, term, &payload));
                 let reply =
                     applying.unwrap_or_else(|panic| half_applied(position, &payload, &panic))?;
+                if let Some(changed) = self.machine.take_written() {
+                    let changes_collections = !changed.collections.is_empty();
+                    written.push((position.index, changed));
+                    // A drop does not name its collections in advance, so the core must learn of
+                    // them before the client can send a statement that conflicts with it.
+                    if changes_collections {
+                        self.report(written);
+                    }
+                }
                 waiter.command_applied(index, reply);
             }
         }
+        written.extend(self.machine.take_written().map(|it| (position.index, it)));
         Ok(())
     }
 

@@ -113,7 +113,7 @@ async fn run_steps(
         };
         match done {
             Ok(()) => {}
-            // What was done is told, and which statements were not reached.
+            // Report the applied statements, and an error for those that were not reached.
             Err(failure) if anything_applied && matches!(failure.kind(), ErrorKind::TimeLimit) => {
                 let error = DocumentError::location(MAX_TIME_EXPIRED, failure.to_string());
                 planner.give_up(&error.into());

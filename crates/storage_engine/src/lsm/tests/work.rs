@@ -6,7 +6,7 @@ fn numbered(number: u64) -> Vec<u8> {
     [&b"queue"[..], &number.to_be_bytes()].concat()
 }
 
-/// An engine that compacts only when it is told to.
+/// An engine without automatic compaction.
 fn open_with_cache(dir: &Path, cache_bytes: u64) -> Arc<LsmEngine> {
     let options = Options {
         cache_bytes,

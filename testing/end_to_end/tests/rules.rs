@@ -80,12 +80,14 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "data_transfer",
         &["client", "document", "server", "state_machine"],
     ),
+    ("migration", &[]),
     ("load_generator", &["client"]),
     (
         "cstore",
         &[
             "client",
             "data_transfer",
+            "migration",
             "load_generator",
             "splitmix",
             "server",

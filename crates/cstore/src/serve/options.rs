@@ -201,7 +201,29 @@ pub(crate) struct ServeOptions {
     )]
     #[arg(help_heading = "Server log")]
     pub slow_ms: i32,
-    /// Format of the server log, which is written to standard error.
+    /// Write the server log to this file [default: standard error]. SIGUSR1 and the logRotate
+    /// command rotate it.
+    #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = "Server log")]
+    pub log_file: Option<PathBuf>,
+    /// How the log file is rotated.
+    #[arg(long, value_name = "HOW", value_enum, default_value_t = LogRotation::Rename)]
+    #[arg(help_heading = "Server log")]
+    pub log_rotate: LogRotation,
+    /// Rotate an existing log file at startup instead of appending to it, as mongod does without
+    /// `--logappend`.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub log_rotate_at_start: bool,
+    /// Write the server log to standard output if there is no log file, as mongod does.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub log_to_stdout: bool,
+    /// Set by `cstore mongod`.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub topology: Topology,
+    /// Format of the server log.
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormatOption::Text)]
     #[arg(help_heading = "Server log")]
     pub log_format: LogFormatOption,
@@ -236,6 +258,28 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "KIB")]
     #[arg(help_heading = "Resources")]
     pub memtable_kib: Option<u64>,
+}
+
+/// How a member comes to belong to a replica set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Topology {
+    /// An empty directory initializes a cluster, or joins the one that `--join` names.
+    #[default]
+    Automatic,
+    /// mongod without `--replSet`: one member, which drivers see as a standalone server.
+    Standalone,
+    /// mongod with `--replSet`: a new member waits for `replSetInitiate` or `replSetReconfig`.
+    ReplicaSet,
+}
+
+/// What rotation does with the log file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum LogRotation {
+    /// Append a timestamp to the file's name, and start a new file.
+    Rename,
+    /// Close and reopen the file, after another program has renamed it.
+    Reopen,
 }
 
 /// What transactions promise whose client does not say it.

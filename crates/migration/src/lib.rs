@@ -1,0 +1,2 @@
+//! Live migration from a MongoDB deployment.
+#![forbid(unsafe_code)]

@@ -15,7 +15,7 @@ use crate::cluster_time::ClockCheck;
 use crate::cursors::{Cursors, LargeReads};
 use crate::fsync_lock::FsyncLock;
 use crate::queue::Queue;
-use crate::runtime::Runtime;
+use crate::runtime::{BoxFuture, Runtime};
 use crate::spill::Spill;
 use crate::topology::Topology;
 use crate::transactions::{self, Transactions};
@@ -86,7 +86,8 @@ impl Database {
         let query_memory = MemoryPool::new(config.memory.query_bytes());
         let spill = Spill::new(config.spill_dir.clone());
         let database = Arc::new(Database {
-            topology: Topology::new(config.advertise.clone(), runtime.clone()),
+            topology: Topology::new(config.advertise.clone(), runtime.clone())
+                .requiring_initiation(node.requires_initiation()),
             transactions: Transactions::new(runtime.clone()),
             changes: ChangeFeed::new(&runtime),
             cursors: Cursors::new(config.memory, query_memory.clone(), runtime.clone()),
@@ -128,10 +129,18 @@ impl Database {
     /// Starts TTL deletion, the backfill of the change history and the expiry of idle state. The
     /// tasks keep the database alive until the executor drops them.
     pub fn start_background_tasks(self: &Arc<Self>) {
-        self.runtime.spawn(Box::pin(self.clone().sweep()));
-        self.runtime.spawn(Box::pin(ttl::run(self.clone())));
-        let backfill = change_streams::backfill::run(self.clone());
-        self.runtime.spawn(Box::pin(backfill));
+        for task in self.background_tasks() {
+            self.runtime.spawn(task);
+        }
+    }
+
+    /// The same tasks, for a caller that spawns and cancels them itself.
+    pub fn background_tasks(self: &Arc<Self>) -> [BoxFuture; 3] {
+        [
+            Box::pin(self.clone().sweep()),
+            Box::pin(ttl::run(self.clone())),
+            Box::pin(change_streams::backfill::run(self.clone())),
+        ]
     }
 
     /// Lets a query use the shared memory pool and, if it `may_spill`, the disk.

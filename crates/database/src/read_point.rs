@@ -154,12 +154,15 @@ pub async fn leader_snapshot(database: &Database) -> Result<Snapshot, Error> {
     }
 }
 
-fn not_readable(view: &View) -> Error {
+/// The error for a read on a member that is neither primary nor secondary.
+pub fn not_readable(view: &View) -> Error {
     let why = match view.kind {
         Kind::Recovering => {
             "it has not caught up since it started, which requires a majority of the members to be up"
         }
         Kind::Learner => "initial sync is in progress",
+        Kind::Uninitiated => "the replica set is not initiated; run rs.initiate()",
+        Kind::Removed => "it was removed from the replica set",
         _ => "it is not a member yet",
     };
     ErrorKind::Recovering(why).into()

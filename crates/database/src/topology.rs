@@ -31,6 +31,10 @@ pub enum Kind {
     Learner,
     /// Not a member yet.
     Outside,
+    /// Waits for `replSetInitiate`, or for an invitation to a replica set.
+    Uninitiated,
+    /// No longer a member.
+    Removed,
 }
 
 /// How a member is presented to drivers.
@@ -77,6 +81,7 @@ pub struct View {
 pub struct Topology {
     runtime: Runtime,
     advertise: String,
+    requires_initiation: bool,
     view: watch::Sender<Arc<View>>,
     changes: AtomicU64,
     /// When this member last lost sight of a leader.
@@ -109,10 +114,19 @@ impl Topology {
         };
         Topology {
             advertise,
+            requires_initiation: false,
             view: watch::Sender::new(Arc::new(outside)),
             changes: AtomicU64::new(0),
             leaderless_since: Mutex::new(runtime.now()),
             runtime,
+        }
+    }
+
+    /// If `required`, the member is [`Kind::Uninitiated`] until it has a replica set configuration.
+    pub fn requiring_initiation(self, required: bool) -> Self {
+        Topology {
+            requires_initiation: required,
+            ..self
         }
     }
 
@@ -166,16 +180,21 @@ impl Topology {
 
     fn view_of(&self, status: &NodeStatus) -> View {
         // This member knows its own address best: the membership learns it, or a changed one, only
-        // through the log.
+        // through the log. A host in the replica set configuration takes precedence.
+        let own = status.member(status.id).unwrap_or_default();
+        let configured = own.configured.and_then(|it| it.host);
+        let me = configured.unwrap_or_else(|| self.advertise.clone());
         let address = |id| match status.member(id) {
-            _ if id == status.id => Some(self.advertise.clone()),
+            _ if id == status.id => Some(me.clone()),
             Some(context) if !context.addresses.client.is_empty() => Some(context.addresses.client),
             _ => None,
         };
         let is_established = |id| status.membership.is_voter(id) || status.is_non_voting(id);
         let is_member = status.membership.members.contains_key(&status.id);
         let kind = match status.role {
+            _ if self.requires_initiation && status.is_unconfigured() => Kind::Uninitiated,
             RoleName::Leader if status.writable => Kind::Primary,
+            _ if status.removed => Kind::Removed,
             _ if !is_member => Kind::Outside,
             _ if !is_established(status.id) => Kind::Learner,
             _ if !status.caught_up => Kind::Recovering,
@@ -212,8 +231,8 @@ impl Topology {
             hosts: listed(Listing::Host),
             passives: listed(Listing::Passive),
             listing: listing(status.id),
-            tags: status.member(status.id).unwrap_or_default().tags,
-            me: self.advertise.clone(),
+            tags: own.tags,
+            me: me.clone(),
             primary: leader.and_then(address),
             stopping: false,
         }
@@ -225,8 +244,8 @@ impl Topology {
     pub async fn await_leader(&self) {
         let waited = self.runtime.since(*self.leaderless_since.lock());
         let mut views = self.subscribe();
-        let elected = views
-            .wait_for(|view| view.primary.is_some() || view.stopping || view.kind == Kind::Outside);
+        let elected =
+            views.wait_for(|view| view.primary.is_some() || view.stopping || !view.is_member());
         // Time being up is an answer too.
         let left = ELECTION_PATIENCE.saturating_sub(waited);
         let _ = self.runtime.timeout(left, elected).await;
@@ -249,13 +268,25 @@ impl Topology {
 /// Counts the members there have been, as a new one takes the next id. Drivers of before 2022
 /// compare this first, and refuse a primary for which it runs backwards; a restored cluster counts
 /// its members anew. So the seconds come in with which its terms begin (`node::terms_begin_at_s`).
-fn set_version(status: &NodeStatus) -> i32 {
+pub fn membership_version(status: &NodeStatus) -> i64 {
     let began = node::terms_begin_at_s(status.term).saturating_sub(SET_VERSIONS_SINCE_S);
-    let version = began.saturating_add(status.membership.next_node_id);
-    i32::try_from(version).unwrap_or(i32::MAX).max(1)
+    i64::try_from(began.saturating_add(status.membership.next_node_id)).unwrap_or(i64::MAX)
+}
+
+/// The version of the replica set configuration: the last one given, plus the joins since.
+pub fn set_version(status: &NodeStatus) -> i32 {
+    let configured = status.members().find_map(|(_, member)| member.configured);
+    let offset = configured.map_or(0, |it| it.version_offset);
+    let version = membership_version(status).saturating_add(offset).max(1);
+    i32::try_from(version).unwrap_or(i32::MAX)
 }
 
 impl View {
+    /// Whether this node belongs to a replica set, as far as it knows.
+    pub fn is_member(&self) -> bool {
+        !matches!(self.kind, Kind::Outside | Kind::Uninitiated | Kind::Removed)
+    }
+
     /// Whether this member may show its state without asking anybody.
     pub fn is_readable(&self) -> bool {
         matches!(self.kind, Kind::Primary | Kind::Secondary)

@@ -24,6 +24,8 @@ pub struct NodeConfig {
     pub security: Security,
     /// Peer addresses of an existing cluster to join; empty starts a cluster of one.
     pub join: Vec<String>,
+    /// How the node comes to belong to a replica set.
+    pub start_mode: StartMode,
     /// Length of a consensus tick.
     pub tick: Duration,
     /// Ticks without a leader before an election, lower bound.
@@ -75,11 +77,25 @@ pub struct NodeConfig {
     pub notices: Notices,
 }
 
+/// How a node comes to belong to a replica set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum StartMode {
+    /// An empty directory initializes a cluster, or joins the one that `--join` names.
+    #[default]
+    Automatic,
+    /// mongod without `--replSet`: one member, which drivers see as a standalone server.
+    Standalone,
+    /// mongod with `--replSet`: a new member waits for `replSetInitiate` or `replSetReconfig`.
+    ReplicaSet,
+}
+
 /// The newest formats that this program reads. A cluster uses what all of its members read.
 pub const FEATURE_LEVEL: u32 = 8;
 /// From this level on, no leader promotes a non-voting member, and heartbeat replies carry the
 /// applied index.
 pub const FEATURE_LEVEL_NON_VOTING: u32 = 8;
+/// From this level on, leaders keep a replica set configuration in the members' records.
+pub const FEATURE_LEVEL_CONFIGURATION: u32 = 8;
 /// The lowest level at which operators can hold a cluster: that of the previous release.
 pub const FEATURE_LEVEL_HOLD_MIN: u32 = 6;
 /// From this level on, a data directory records the level that its cluster has reached.
@@ -121,6 +137,7 @@ impl NodeConfig {
             advertise,
             security: Security::default(),
             join: Vec::new(),
+            start_mode: StartMode::default(),
             tick: Duration::from_millis(10),
             election_ticks_min: 15,
             election_ticks_max: 30,

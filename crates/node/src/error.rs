@@ -103,6 +103,16 @@ pub enum StartError {
         "a non-voting member (--learner) cannot initialize a cluster; pass --join HOST:PEERPORT"
     )]
     NonVotingFounder,
+    /// A standalone server would diverge from the other members.
+    #[error(
+        "{} belongs to a replica set with other members and cannot run standalone; start it with \
+         --replSet. If the others are permanently lost, run `cstore recover` first",
+        path.display()
+    )]
+    NotStandalone {
+        /// The data directory.
+        path: PathBuf,
+    },
     /// The cluster does not want this node.
     #[error("the cluster did not admit this node: {reason}")]
     NotAdmitted {

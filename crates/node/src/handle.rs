@@ -17,6 +17,7 @@ use crate::change_history::{
 use crate::cluster::inbound::RequestHandler;
 use crate::cluster::member_context::MemberContext;
 use crate::cluster::peers::Peers;
+use crate::config::StartMode;
 use crate::directory::space::Space;
 use crate::error::ExitReason;
 use crate::events::{
@@ -48,6 +49,9 @@ pub(crate) struct NodeParts {
     pub builds_driven_by_clients: Arc<AtomicUsize>,
     /// What the membership should say of this node.
     pub context: MemberContext,
+    pub start_mode: StartMode,
+    /// See [`Node::requires_initiation`].
+    pub requires_initiation: bool,
     /// How they are asked.
     pub security: Security,
     /// Where members may be found besides: what `--join` names.

@@ -44,12 +44,14 @@ pub use change_history::{
     ChangeBatch, HistoryError, HistoryLimits, HistoryPart, HistoryPosition, HistorySize, Listener,
 };
 pub use cluster::announce::Announcement;
+pub use cluster::configured::Configured;
 pub use cluster::inbound::RequestHandler;
-pub use cluster::member_context::MemberContext;
+pub use cluster::member_context::{MemberContext, configured_record};
 pub use cluster::peers::{GROUP, Peers, SnapshotDone};
 pub use cluster::tags::{TagCounts, TagError, Tags, WriteConcernModes};
 pub use config::{
-    Addresses, FEATURE_LEVEL, FEATURE_LEVEL_HOLD_MIN, FEATURE_LEVEL_NON_VOTING, NodeConfig,
+    Addresses, FEATURE_LEVEL, FEATURE_LEVEL_CONFIGURATION, FEATURE_LEVEL_HOLD_MIN,
+    FEATURE_LEVEL_NON_VOTING, NodeConfig, StartMode,
 };
 pub use consensus::{
     MEMBERS_MAX, Member, Membership, MembershipChange, MembershipRefusal, NodeId, RoleName, Term,
@@ -78,6 +80,7 @@ pub use peer_transport::{
 };
 pub use startup::embedded::EmbeddedNode;
 pub use startup::founding::{Founding, found};
+pub use startup::invitation::Invitation;
 pub use startup::last_resort::{
     AcceptedLosses, DirectoryReport, LastResort, examine_directory, examine_directory_with,
 };

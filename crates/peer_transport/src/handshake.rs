@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consensus::{GroupId, NodeId};
+use parking_lot::Mutex;
 
 use crate::connection::{self, Channel, ConnectionError};
 use crate::frame::{self, Frame, FrameError, Kind};
@@ -13,12 +14,12 @@ use crate::wire::{self, Purpose};
 use crate::{ClusterId, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, PeerAddress, codec};
 
 /// What this side says of itself.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Identity {
     pub cluster_id: ClusterId,
     pub node_id: NodeId,
     pub feature_level: u32,
-    pub address: PeerAddress,
+    pub address: Mutex<PeerAddress>,
 }
 
 /// What is known of the other side after the handshake.
@@ -54,7 +55,7 @@ pub fn dialler(
         feature_level: identity.feature_level,
         expected_node_id: expected.0,
         purpose: purpose.into(),
-        peer_address: identity.address.0.clone(),
+        peer_address: identity.address.lock().0.clone(),
     };
     send(&opened.channel, Kind::Hello, &hello)?;
     let answer = opened.reader.next_before(Instant::now() + timeout)?;

@@ -80,7 +80,7 @@ impl Transport {
                 cluster_id: config.cluster_id,
                 node_id: config.node_id,
                 feature_level: config.feature_level,
-                address: config.advertise,
+                address: Mutex::new(config.advertise),
             },
             security: config.security,
             compression: config.compression,
@@ -200,6 +200,11 @@ impl Transport {
         };
         // A closure that never ran is dropped, and `Completion` then says `false`.
         let _ = spawn(format!("peer-{}-snapshot", to.0), task);
+    }
+
+    /// Replaces [`Config::advertise`] for connections that are dialled from now on.
+    pub fn advertise(&self, address: PeerAddress) {
+        *self.shared.identity.address.lock() = address;
     }
 
     /// Says whether every other member has a key file; from then on whoever does not prove to know the secret is refused,

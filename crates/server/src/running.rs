@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use node::Node;
 use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin_http;
 use crate::diagnostics::activity;
+use crate::mongo_wire::replica_set::{invitation, upkeep};
 use crate::mongo_wire::{Server, listener};
 use crate::program_log::ProgramLog;
 use crate::settings::Settings;
@@ -29,6 +30,8 @@ const DRAIN_PERIOD: Duration = Duration::from_millis(5);
 pub struct RunningServer {
     server: Arc<Server>,
     accepting: JoinHandle<()>,
+    /// Aborted when this is dropped, so that a process can start another server.
+    _background: JoinSet<()>,
 }
 
 impl RunningServer {
@@ -44,12 +47,28 @@ impl RunningServer {
     ) -> Self {
         let server = Server::new(node, settings, log);
         let diagnostics = &server.diagnostics;
-        diagnostics.answer_members();
-        server.database.start_background_tasks();
-        tokio::spawn(admin_http::serve(diagnostics.clone(), admins));
-        tokio::spawn(activity::run(diagnostics.clone()));
+        invitation::answer_members(&server);
+        let mut background = JoinSet::new();
+        for task in server.database.background_tasks() {
+            background.spawn(task);
+        }
+        background.spawn(admin_http::serve(diagnostics.clone(), admins));
+        background.spawn(activity::run(diagnostics.clone()));
+        background.spawn(upkeep::find_members(server.clone()));
         let accepting = tokio::spawn(listener::accept(server.clone(), clients));
-        RunningServer { server, accepting }
+        RunningServer {
+            server,
+            accepting,
+            _background: background,
+        }
+    }
+
+    /// Returns once this member has accepted an invitation to a replica set. To join it, stop the
+    /// server and the node, and start both again.
+    pub async fn invited(&self) {
+        let mut invited = self.server.invited.subscribe();
+        // The sender lives as long as `self`.
+        let _ = invited.wait_for(|invited| *invited).await;
     }
 
     /// Hands leadership over, tells clients, and lets the commands under way end. The node goes on:

@@ -58,6 +58,7 @@ kill "$dev"
 wait "$dev" || true
 trap - EXIT
 bash "$here/auth.sh"
+bash "$here/replica_set.sh"
 
 echo "--- MongoDB's command-line tools"
 bash "$here/tools.sh"

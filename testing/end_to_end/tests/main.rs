@@ -28,6 +28,7 @@ mod readiness;
 mod recovery;
 mod regions;
 mod released;
+mod replica_set;
 mod rules;
 mod security;
 mod space;

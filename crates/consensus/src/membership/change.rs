@@ -37,6 +37,15 @@ impl Membership {
                 self.require_member(*id)?;
                 next.set_member(*id, context, *priority);
             }
+            MembershipChange::Update { members, learners } => {
+                for (id, member) in members {
+                    self.require_member(*id)?;
+                    next.set_member(*id, &member.context, member.priority);
+                }
+                for (id, learner) in learners {
+                    next.add_learner(*id, &learner.context, learner.priority)?;
+                }
+            }
             MembershipChange::Replace {
                 id,
                 context,

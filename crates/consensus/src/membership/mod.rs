@@ -89,6 +89,13 @@ pub enum MembershipChange {
         /// Its new election priority.
         priority: u32,
     },
+    /// Several members' records change and learners are added, all at once. The voters stay the same.
+    Update {
+        /// The new records of existing members.
+        members: BTreeMap<NodeId, Member>,
+        /// New members, under ids never used before.
+        learners: BTreeMap<NodeId, Member>,
+    },
     /// A member that lost its data leaves, and what took its place comes in as a learner.
     Replace {
         /// The new learner's id, never used before.

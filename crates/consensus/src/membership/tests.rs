@@ -150,3 +150,37 @@ fn the_history_knows_the_membership_at_every_point_of_truncation() {
     );
     history.check_invariants(LogIndex(7));
 }
+
+#[test]
+fn an_update_changes_records_and_adds_learners_but_no_voter() {
+    let before = of(&[1, 2], None);
+    let update = |members: &[u64], learners: &[u64], priority| {
+        let context = context();
+        let record = Member { context, priority };
+        let records = |ids: &[u64]| ids.iter().map(|id| (NodeId(*id), record.clone())).collect();
+        before.changed(&MembershipChange::Update {
+            members: records(members),
+            learners: records(learners),
+        })
+    };
+    let after = update(&[2], &[10, 11], 5).expect("valid");
+    assert_eq!((&after.voters, after.next_node_id), (&before.voters, 12));
+    let priorities = [1, 2, 10, 11].map(|id| after.priority(NodeId(id)));
+    assert_eq!(priorities, [1, 5, 5, 5]);
+    for (result, refusal) in [
+        (
+            update(&[3], &[], 1),
+            MembershipRefusal::UnknownMember(NodeId(3)),
+        ),
+        (
+            update(&[], &[2], 1),
+            MembershipRefusal::AlreadyMember(NodeId(2)),
+        ),
+        (
+            update(&[1, 2], &[10], 0),
+            MembershipRefusal::NobodyCampaigns,
+        ),
+    ] {
+        assert_eq!(result, Err(refusal));
+    }
+}

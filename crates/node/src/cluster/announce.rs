@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::RoleName;
+use consensus::{NodeId, RoleName};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use peer_transport::{JoinReply, JoinRequest, PeerAddress};
 
-use crate::cluster::member_context::{MemberContext, with_non_voting};
-use crate::config::{FEATURE_LEVEL, FEATURE_LEVEL_MEMBERSHIP};
+use crate::cluster::member_context::{MemberContext, reannounced};
+use crate::config::{FEATURE_LEVEL, FEATURE_LEVEL_MEMBERSHIP, StartMode};
 use crate::events::Event;
 use crate::handle::Node;
 use crate::monitoring::status::NodeStatus;
@@ -81,6 +81,29 @@ impl Node {
     /// The level at which this node is configured to hold the cluster, if it supports a higher one.
     pub fn held_feature_level(&self) -> Option<u32> {
         Some(self.parts().context.feature_level).filter(|level| *level < FEATURE_LEVEL)
+    }
+
+    /// How the node was started.
+    pub fn start_mode(&self) -> StartMode {
+        self.parts().start_mode
+    }
+
+    /// Whether it is to serve no data while [`NodeStatus::is_unconfigured`].
+    pub fn requires_initiation(&self) -> bool {
+        self.parts().requires_initiation
+    }
+
+    /// The record that this node announces.
+    pub fn announced_record(&self) -> &MemberContext {
+        &self.parts().context
+    }
+
+    /// Reports a new peer address of `member`, which the caller has verified.
+    pub fn introduce(&self, member: NodeId, address: String) {
+        self.parts().inboxes.core.push(Event::Introduced {
+            peer: member,
+            address: PeerAddress(address),
+        });
     }
 
     /// What came of an announcement.
@@ -166,9 +189,11 @@ impl Node {
 fn is_recorded(status: &NodeStatus, context: &MemberContext) -> bool {
     let known = status.membership.members.get(&status.id);
     known.is_some_and(|member| {
+        let stored = MemberContext::decode(&member.context);
         let shown =
-            member.priority == context.priority || status.feature_level < FEATURE_LEVEL_MEMBERSHIP;
-        with_non_voting(&member.context, false) == context.encode() && shown
+            member.priority == stored.priority || status.feature_level < FEATURE_LEVEL_MEMBERSHIP;
+        member.context == reannounced(&context.encode(), &member.context, stored.non_voting)
+            && shown
     })
 }
 

@@ -1,13 +1,14 @@
 //! A member's record in the membership: `key=value` lines that are opaque to consensus.
 //!
 //! A member announces its own record, and the leader stores it verbatim, so that keys of newer
-//! versions survive. The one exception is `non_voting`: the leader sets it at admission or on
-//! demotion, and announcements do not change it.
+//! versions survive. Announcements do not change the keys that the leader sets: `non_voting`, at
+//! admission or on demotion, and those of [`Configured`].
 
 use std::fmt::Write as _;
 
-use consensus::{DEFAULT_PRIORITY, Membership, NodeId, Payload};
+use consensus::{DEFAULT_PRIORITY, Member, Membership, NodeId, Payload};
 
+use super::configured::{self, Configured};
 use super::tags::{Tags, WriteConcernModes};
 use crate::config::{Addresses, NodeConfig};
 use crate::directory::identity::{hex, unhex};
@@ -41,6 +42,8 @@ pub struct MemberContext {
     /// It is never promoted automatically. Stays set after an operator promotes it; see
     /// [`is_non_voting`].
     pub non_voting: bool,
+    /// Its part of the replica set configuration, which decoding has applied to the fields above.
+    pub configured: Option<Configured>,
 }
 
 impl Default for MemberContext {
@@ -55,6 +58,7 @@ impl Default for MemberContext {
             tags: Tags::default(),
             write_concern_modes: WriteConcernModes::default(),
             non_voting: false,
+            configured: None,
         }
     }
 }
@@ -72,6 +76,7 @@ impl MemberContext {
             tags: config.tags.clone(),
             write_concern_modes: config.write_concern_modes.clone(),
             non_voting: false,
+            configured: None,
         }
     }
 
@@ -115,8 +120,9 @@ impl MemberContext {
         for (name, counts) in self.write_concern_modes.iter() {
             line(format_args!("write_concern_mode={name}={counts}"));
         }
+        text.extend(self.configured.as_ref().map(Configured::encode));
         if self.non_voting {
-            line(format_args!("{NON_VOTING_LINE}"));
+            text.extend([NON_VOTING_LINE, "\n"]);
         }
         text.into_bytes().into()
     }
@@ -144,8 +150,36 @@ impl MemberContext {
                 _ => {}
             }
         }
+        if let Some(configured) = Configured::decode(&text) {
+            context.apply(configured);
+        }
         context
     }
+
+    fn apply(&mut self, configured: Configured) {
+        if let Some(host) = &configured.host {
+            self.addresses.client = host.clone();
+        }
+        self.addresses.peer = configured.peer_address(&self.addresses.peer);
+        self.priority = configured.election_priority;
+        self.hidden = configured.hidden;
+        self.tags = configured.tags.clone();
+        self.write_concern_modes = configured.write_concern_modes.clone();
+        self.configured = Some(configured);
+    }
+}
+
+/// The member with the encoded `record` under a new replica set configuration.
+pub fn configured_record(record: &[u8], configured: &Configured, non_voting: bool) -> Member {
+    Member {
+        context: reannounced(record, configured.encode().as_bytes(), non_voting),
+        priority: configured.election_priority,
+    }
+}
+
+/// What the leader stores for an `announced` record that succeeds `stored`.
+pub(crate) fn reannounced(announced: &[u8], stored: &[u8], non_voting: bool) -> Payload {
+    with_non_voting(&configured::splice(announced, stored), non_voting)
 }
 
 /// The encoded `record` as the leader stores it, with `non_voting` set as given.

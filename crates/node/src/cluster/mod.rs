@@ -1,6 +1,7 @@
 //! Communication with other members: messages, announcements and snapshot transfer.
 
 pub(crate) mod announce;
+pub(crate) mod configured;
 pub(crate) mod inbound;
 pub(crate) mod member_context;
 pub(crate) mod peers;

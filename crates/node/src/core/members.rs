@@ -14,9 +14,10 @@ use crossbeam_channel::Sender;
 use peer_transport::{JoinReply, JoinRequest, PeerAddress};
 
 use super::{Core, Outputs};
-use crate::cluster::member_context::{MemberContext, is_non_voting, with_non_voting};
+use crate::cluster::member_context::{MemberContext, is_non_voting, reannounced};
 use crate::config::{
-    FEATURE_LEVEL_FLOOR, FEATURE_LEVEL_MEMBERSHIP, FEATURE_LEVEL_NON_VOTING, LEARNER_LAG_MAX,
+    FEATURE_LEVEL_CONFIGURATION, FEATURE_LEVEL_FLOOR, FEATURE_LEVEL_MEMBERSHIP,
+    FEATURE_LEVEL_NON_VOTING, LEARNER_LAG_MAX,
 };
 use crate::events::{MembershipDone, MembershipOutcome, ProposeOutcome};
 use crate::monitoring::status::feature_level_of;
@@ -44,7 +45,12 @@ impl Core {
             .map(|(id, departed)| (*id, departed.address.clone()))
             .collect();
         addresses.extend(members.map(|(id, member)| (*id, peer_address(member))));
-        addresses.extend(self.introduced.clone());
+        for (id, address) in &self.introduced {
+            let member = self.replica.membership().members.get(id);
+            let configured = member.and_then(|it| MemberContext::decode(&it.context).configured);
+            let address = configured.map_or(address.0.clone(), |it| it.peer_address(&address.0));
+            addresses.insert(*id, PeerAddress(address));
+        }
         addresses.retain(|id, address| *id != self.replica.id() && !address.0.is_empty());
         addresses
     }
@@ -250,13 +256,13 @@ impl Core {
         self.check_feature_level(context)?;
         let membership = self.replica.membership();
         let can_lead = |other: &NodeId| *other != id && membership.priority(*other) > 0;
-        let priority = match self.priority_for(context) {
+        let non_voting = MemberContext::decode(&member.context).non_voting;
+        let record = reannounced(&request.context, &member.context, non_voting);
+        let priority = match self.priority_for(&MemberContext::decode(&record)) {
             // Some voter must campaign. The member asks again, and its other changes need not wait.
             0 if !membership.voters.iter().any(can_lead) => member.priority,
             priority => priority,
         };
-        let non_voting = MemberContext::decode(&member.context).non_voting;
-        let record = with_non_voting(&request.context, non_voting);
         if member.context == record && member.priority == priority {
             let committed = self.replica.committed_membership().members.get(&id);
             if committed == Some(member) {
@@ -290,8 +296,9 @@ impl Core {
             None => context.non_voting,
         };
         self.check_non_voting(non_voting)?;
-        let payload = with_non_voting(&request.context, non_voting);
-        let priority = self.priority_for(context);
+        let inherited = predecessor.map_or(&[][..], |old| &membership.members[&old].context[..]);
+        let payload = reannounced(&request.context, inherited, non_voting);
+        let priority = self.priority_for(&MemberContext::decode(&payload));
         let Some(removes) = predecessor else {
             return Ok(MembershipChange::AddLearner {
                 id,
@@ -393,6 +400,7 @@ impl Core {
                 FEATURE_LEVEL_MEMBERSHIP
             }
             MembershipChange::Demote { .. } => FEATURE_LEVEL_NON_VOTING,
+            MembershipChange::Update { .. } => FEATURE_LEVEL_CONFIGURATION,
         };
         let (level, oldest) = self.feature_level();
         (level < needed).then(|| MembershipOutcome::TooOld {

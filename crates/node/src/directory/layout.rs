@@ -16,6 +16,12 @@ pub(crate) const ENGINE: &str = "engine";
 /// Holds the directory's identity while it is not admitted yet, so that a repeated join is the same
 /// join.
 pub(crate) const JOINING: &str = "joining";
+/// Marks a cluster of one that was not created as a replica set.
+pub(crate) const UNINITIATED: &str = "uninitiated";
+/// Holds an invitation to another cluster from its acceptance until the directory has joined.
+pub(crate) const INVITED: &str = "invited";
+/// With a number: what the directory held before it followed an invitation.
+pub(crate) const FORMER_PREFIX: &str = "former-";
 /// What queries have on disk that do not fit in memory.
 pub const SPILL: &str = "spill";
 /// Made by file systems, not by us: a directory may be the root of one.
@@ -30,10 +36,12 @@ pub(crate) const MEMBER: [&str; 5] = [
     ENGINE,
 ];
 /// What may stand beside them.
-const BESIDE: [&str; 8] = [
+const BESIDE: [&str; 10] = [
     CHANGES,
     LOCK,
     JOINING,
+    UNINITIATED,
+    INVITED,
     SPILL,
     LOST_AND_FOUND,
     backup::RESTORING,
@@ -44,12 +52,15 @@ const BESIDE: [&str; 8] = [
 /// Whether a data directory may hold something of this name.
 pub fn is_ours(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
-    MEMBER.contains(&name) || BESIDE.contains(&name) || name.starts_with(repair::ASIDE_PREFIX)
+    MEMBER.contains(&name)
+        || BESIDE.contains(&name)
+        || name.starts_with(repair::ASIDE_PREFIX)
+        || name.starts_with(FORMER_PREFIX)
 }
 
 /// Whether a directory that holds this has been a member's.
 pub(crate) fn tells_of_member(name: &str) -> bool {
-    [identity::FILE, identity::COPY, repair::REPAIRING].contains(&name)
+    [identity::FILE, identity::COPY, repair::REPAIRING, INVITED].contains(&name)
 }
 
 /// Whether a directory with these names in it is somebody else's.

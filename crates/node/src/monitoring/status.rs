@@ -77,6 +77,12 @@ impl NodeStatus {
         members.map(|(id, member)| (*id, MemberContext::decode(&member.context)))
     }
 
+    /// Whether this member is alone and has no replica set configuration.
+    pub fn is_unconfigured(&self) -> bool {
+        let own = self.member(self.id);
+        self.membership.members.len() == 1 && own.is_some_and(|own| own.configured.is_none())
+    }
+
     /// Whether `id` is a permanent non-voting member.
     pub fn is_non_voting(&self, id: NodeId) -> bool {
         is_non_voting(&self.membership, id)

@@ -2,6 +2,7 @@
 
 pub(crate) mod embedded;
 pub(crate) mod founding;
+pub(crate) mod invitation;
 pub(crate) mod last_resort;
 pub(crate) mod new_history;
 pub(crate) mod opened_directory;

@@ -22,8 +22,8 @@ use crate::events::{Event, StoragePart};
 use crate::monitoring::notices::Part;
 use crate::startup::parts::Machine;
 use crate::startup::recovery::{self, engine_root, last_index, recover};
-use crate::startup::repair;
 use crate::startup::start::identity_of;
+use crate::startup::{invitation, repair};
 use crate::workers::apply_worker::OpenEngine;
 use crate::workers::core_worker::Inboxes;
 use crate::workers::mailbox::Mailbox;
@@ -62,6 +62,7 @@ pub(crate) fn open<D: Disk, C: Clock>(
     machine: &Machine<D, C>,
 ) -> Result<OpenedDirectory<D>, StartError> {
     let (disk, joiner) = (&machine.disk, &machine.joiner);
+    invitation::follow(disk, config)?;
     repair::resume(disk, config, joiner)?;
     let mut identity = None;
     let error = match open_once(config, machine, &mut identity) {

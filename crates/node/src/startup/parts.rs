@@ -24,7 +24,7 @@ use crate::cluster::member_context::MemberContext;
 use crate::cluster::peers::{GROUP, Peers};
 use crate::cluster::pins::Pins;
 use crate::cluster::staging::Staging;
-use crate::config::{INFLIGHT_MESSAGES_MAX, NodeConfig};
+use crate::config::{INFLIGHT_MESSAGES_MAX, NodeConfig, StartMode};
 use crate::core::{Core, LogSizes};
 use crate::directory::identity::Identity;
 use crate::directory::space::Space;
@@ -40,8 +40,8 @@ use crate::monitoring::notices::Part;
 use crate::monitoring::status::{Gauges, NodeStatus, StatusBoard, feature_level_of};
 use crate::startup::opened_directory::{OpenedDirectory, OpenedState, open};
 use crate::startup::recovery::{engine_root, last_index, written_ms};
-use crate::startup::repair;
 use crate::startup::replay::Replay;
+use crate::startup::{invitation, repair};
 use crate::workers::applied_waiters::AppliedWaiters;
 use crate::workers::apply_worker::{ApplySide, ApplyWorker};
 use crate::workers::background::BackgroundWorker;
@@ -106,6 +106,12 @@ pub(crate) fn build<D: Disk, C: Clock>(
     let log_sizes = LogSizes::found(&log.reader());
     let consensus = consensus_config(config, &identity, machine.entropy.next_u64());
     let (replica, first_effects) = Replica::new(consensus, recovered);
+    let is_alone = replica.membership().members.keys().eq([&identity.node_id]);
+    if config.start_mode == StartMode::Standalone && !is_alone {
+        let path = config.data_dir.clone();
+        return Err(StartError::NotStandalone { path });
+    }
+    let requires_initiation = invitation::requires_initiation(&machine.disk, config)?;
     let flushed = LogIndex(state.machine.applied().index);
     let core = core(config, &identity, replica, flushed, log_sizes, &pins);
 
@@ -157,6 +163,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
         upkeep,
         builds_driven_by_clients: Arc::default(),
         is_embedded: machine.is_embedded,
+        requires_initiation,
     };
     let log_reader = log.reader();
     let workers = Workers {
@@ -219,6 +226,7 @@ struct Wiring<'a, D, C> {
     upkeep: Arc<AtomicBool>,
     builds_driven_by_clients: Arc<AtomicUsize>,
     is_embedded: bool,
+    requires_initiation: bool,
 }
 
 impl<D: Disk, C: Clock> Wiring<'_, D, C> {
@@ -378,6 +386,8 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             requests,
             builds_driven_by_clients: self.builds_driven_by_clients,
             context: MemberContext::of(self.config, self.identity.directory),
+            start_mode: self.config.start_mode,
+            requires_initiation: self.requires_initiation,
             security: self.config.security.clone(),
             seeds: seeds(&self.config.join),
             incoming_bytes: Box::new(move || staging.received_bytes()),

@@ -325,14 +325,23 @@ pub(crate) fn is_admitted<D: Disk>(disk: &D, data_dir: &Path) -> Result<bool, St
 
 /// A name for what is moved aside that nothing has yet.
 pub(crate) fn free_aside<D: Disk>(disk: &D, data_dir: &Path) -> Result<String, StartError> {
+    free_name(disk, data_dir, ASIDE_PREFIX)
+}
+
+/// `prefix` and a number above all that are in use with it.
+pub(crate) fn free_name<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    prefix: &str,
+) -> Result<String, StartError> {
     let entries = disk
         .list(data_dir)
         .map_err(|source| StartError::io("list", data_dir, source))?;
     let numbers = entries
         .iter()
-        .filter_map(|entry| entry.name.strip_prefix(ASIDE_PREFIX)?.parse::<u64>().ok());
+        .filter_map(|entry| entry.name.strip_prefix(prefix)?.parse::<u64>().ok());
     let next = numbers.max().unwrap_or(0) + 1;
-    Ok(format!("{ASIDE_PREFIX}{next}"))
+    Ok(format!("{prefix}{next}"))
 }
 
 /// Says in the directory that what is in it is damaged.

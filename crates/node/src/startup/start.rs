@@ -26,9 +26,9 @@ use crate::directory::{layout, small_file};
 use crate::error::StartError;
 use crate::handle::Node;
 use crate::monitoring::notices::Part;
-use crate::startup::founding;
 use crate::startup::parts::{self, Joiner, Machine};
 use crate::startup::recovery::{log_dir, log_options};
+use crate::startup::{founding, invitation};
 use crate::workers::{prefetch, threads};
 
 /// How long a joining node looks for a member that admits it.
@@ -102,6 +102,7 @@ impl Node {
             connected = Arc::downgrade(&transport);
             Ok(transport)
         })?;
+        follow_configuration(&node, connected.clone(), config);
         demand_proof_once_all_can(&node, connected, config);
         let threads = threads::spawn(workers, prefetch::HELPERS)
             .map_err(|source| StartError::io("start threads for", &config.data_dir, source))?;
@@ -111,6 +112,29 @@ impl Node {
         warn_if_voter_despite_flag(&node, config);
         Ok(node)
     }
+}
+
+/// Has the transport advertise the configured peer host, and warns of flags that a replica set
+/// configuration overrides.
+fn follow_configuration(node: &Node, transport: Weak<Transport>, config: &NodeConfig) {
+    let flags = node.parts().context.clone();
+    let (notices, warned) = (config.notices.clone(), Once::new());
+    node.on_change(Box::new(move |status| {
+        let Some(configured) = status.member(status.id).and_then(|own| own.configured) else {
+            return;
+        };
+        if let Some(transport) = transport.upgrade() {
+            transport.advertise(PeerAddress(configured.peer_address(&flags.addresses.peer)));
+        }
+        let has_flags = flags.priority != consensus::DEFAULT_PRIORITY
+            || !flags.tags.is_empty()
+            || flags.write_concern_modes.iter().next().is_some();
+        if has_flags {
+            let sentence = "the replica set configuration overrides --priority, --hidden, --tag and \
+                            --write-concern-mode; change them with rs.reconfig()";
+            warned.call_once(|| notices.warn(Part::Replication, sentence));
+        }
+    }));
 }
 
 /// `--learner` applies at admission only: a restart or a new disk must not change the quorum.
@@ -273,6 +297,7 @@ pub(crate) fn found_cluster<D: Disk>(
         return Err(StartError::NonVotingFounder);
     }
     refuse_used_log(disk, config)?;
+    invitation::mark_new(disk, config)?;
     let identity = Identity {
         cluster_id: random_id(entropy),
         node_id: NodeId(1),

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use database::read_point::read_index;
+use database::topology::Kind;
 use node::NodeStatus;
 use tokio::time::timeout;
 
@@ -39,6 +40,9 @@ fn known_primary(diagnostics: &Diagnostics) -> Result<String, &'static str> {
     let view = diagnostics.database.topology.view();
     if view.stopping {
         return Err("stopping");
+    }
+    if view.kind == Kind::Uninitiated {
+        return Err("the replica set is not initiated");
     }
     check_vote(&diagnostics.node.status())?;
     view.primary.clone().ok_or("no primary is known")

@@ -24,6 +24,7 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
     let settings = &diagnostics.settings;
     let archive = diagnostics.node.archive();
     let recorded = recorded(&status, status.id);
+    let configured = status.member(status.id).and_then(|own| own.configured);
     let peers = diagnostics.node.peer_health();
     let leader = status.leader.and_then(|id| peers.get(&id));
     let round_trip = leader.and_then(|leader| leader.round_trip);
@@ -42,8 +43,10 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         feature_level: recorded.feature_level,
         held_feature_level: diagnostics.node.held_feature_level(),
         pid: std::process::id(),
-        listen: settings.advertise.clone(),
-        peer_listen: settings.peer_advertise.clone(),
+        listen: diagnostics.database.topology.view().me.clone(),
+        peer_listen: configured
+            .unwrap_or_default()
+            .peer_address(&settings.peer_advertise),
         admin_listen: settings.admin_advertise.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_s: diagnostics.started.elapsed().as_secs(),

@@ -96,19 +96,19 @@ impl Diagnostics {
         diagnostics
     }
 
-    /// Answers other members' requests from now on.
-    pub(crate) fn answer_members(self: &Arc<Self>) {
-        let weak = Arc::downgrade(self);
-        self.node.set_request_handler(Box::new(move |kind, body| {
-            let this = weak.upgrade().ok_or("the node is stopping")?;
-            match kind {
-                cluster_status::MEMBER_REPORT => cluster_status::answer_member(&this),
-                transfer::CHANGES => transfer::answer(&this.node, body),
-                cluster_time::WALL_CLOCK => Ok(cluster_time::answer(database::wall_ms())),
-                activity::ACTIVITY => activity::answer(&this, body),
-                _ => Err(format!("unknown request kind {kind}")),
-            }
-        }));
+    /// Answers another member's request.
+    pub(crate) fn answer_member(
+        self: &Arc<Self>,
+        kind: u8,
+        body: &[u8],
+    ) -> Result<Vec<u8>, String> {
+        match kind {
+            cluster_status::MEMBER_REPORT => cluster_status::answer_member(self),
+            transfer::CHANGES => transfer::answer(&self.node, body),
+            cluster_time::WALL_CLOCK => Ok(cluster_time::answer(database::wall_ms())),
+            activity::ACTIVITY => activity::answer(self, body),
+            _ => Err(format!("unknown request kind {kind}")),
+        }
     }
 
     /// Counts a command that has ended, and logs or profiles it if it qualifies.

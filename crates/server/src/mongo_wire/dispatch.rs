@@ -21,7 +21,7 @@ use super::fail_point::{FailPointEffect, WriteCut};
 use super::invocation::{Answer, Invocation, Watch};
 use super::server::Server;
 use super::session::Session;
-use super::{confirmed_answer, member_collections, transactions, write_concern};
+use super::{confirmed_answer, member_collections, replica_set, transactions, write_concern};
 use crate::command_entry::{Access, Class, InTransaction};
 use crate::diagnostics::Counters;
 use crate::diagnostics::ended_command::EndedCommand;
@@ -205,7 +205,8 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     let checked = command
         .check_fields(&mut request)
         .and_then(|()| subject.authorize(command.name, &command.needs, &request, &clearance))
-        .and_then(|()| check_access(command, &request));
+        .and_then(|()| check_access(command, &request))
+        .and_then(|()| replica_set::check_access(server, command, &request));
     if let Some(given) = request.options.lsid
         && let Some(own) = subject.own_session(given)
     {

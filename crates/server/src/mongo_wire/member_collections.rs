@@ -2,17 +2,15 @@
 //! and in `local` the configuration, `system.replset`. They are made when they are read, and take
 //! every query and pipeline; `local.oplog.rs`, the third kind, is read as [`super::oplog`] says.
 
-use bson::oid::ObjectId;
 use bson::{RawDocumentBuf, rawdoc};
 use document::raw::DocumentWriter;
-use node::{NodeStatus, Tags};
 use state_machine::{ExtendedSnapshot, Namespace, Snapshot};
 
+use super::replica_set::{self, config};
 use super::server::Server;
 use crate::command_entry::{Access, Entry};
 use crate::failure::{Code, Failure};
 use crate::request::Request;
-use crate::request::write_tag_counts;
 use crate::security::{CONFIGURATION, PROFILE};
 
 const LOCAL: &str = "local";
@@ -41,6 +39,11 @@ fn is_configuration(database: &str, collection: &str) -> bool {
     database == LOCAL && collection == CONFIGURATION
 }
 
+fn configuration(server: &Server) -> Option<RawDocumentBuf> {
+    let exists = replica_set::require_config(server).is_ok();
+    exists.then(|| config::document(server))
+}
+
 /// What one of them holds; `None` for all other collections, and for a profile that is not there.
 pub(crate) fn size(
     server: &Server,
@@ -56,9 +59,10 @@ pub(crate) fn size(
         });
     }
     if is_configuration(database, collection) {
+        let config = configuration(server);
         return Some(MemberCollectionSize {
-            documents: Some(1),
-            bytes: replica_set_config(server).as_bytes().len() as u64,
+            documents: Some(config.is_some().into()),
+            bytes: config.map_or(0, |it| it.as_bytes().len() as u64),
             bytes_max: None,
         });
     }
@@ -82,9 +86,7 @@ pub(crate) fn extend(
 ) -> Result<Option<ExtendedSnapshot>, Failure> {
     let documents = match collection {
         PROFILE => server.diagnostics.profiler.operations(database),
-        _ if is_configuration(database, collection) => {
-            vec![replica_set_config(server)]
-        }
+        _ if is_configuration(database, collection) => Vec::from_iter(configuration(server)),
         _ => return Ok(None),
     };
     let namespace = Namespace::new(database, collection);
@@ -162,64 +164,4 @@ pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failur
         )),
         _ => Ok(()),
     }
-}
-
-/// The membership in the shape of a replica set configuration.
-pub(crate) fn replica_set_config(server: &Server) -> RawDocumentBuf {
-    let status = server.node.status();
-    let mut fields = DocumentWriter::new();
-    fields.string("_id", &server.settings.replica_set);
-    fields.i32("version", server.database.topology.view().set_version);
-    fields.i64("term", i64::try_from(status.term.0).unwrap_or(i64::MAX));
-    fields.open_array("members");
-    for (id, member) in status.members() {
-        let voter = status.membership.voters.contains(&id);
-        fields.push_open_document();
-        fields.i32("_id", i32::try_from(id.0).unwrap_or(i32::MAX));
-        fields.string("host", &member.addresses.client);
-        fields.bool("arbiterOnly", false);
-        fields.bool("buildIndexes", true);
-        fields.bool("hidden", member.hidden || !voter && !member.non_voting);
-        let priority = status.membership.priority(id);
-        fields.double("priority", if voter { f64::from(priority) } else { 0.0 });
-        write_tags(&member.tags, &mut fields);
-        fields.i64("secondaryDelaySecs", 0);
-        fields.i32("votes", i32::from(voter));
-        fields.close();
-    }
-    fields.close();
-    fields.i64("protocolVersion", 1);
-    fields.bool("writeConcernMajorityJournalDefault", true);
-    write_settings(server, &status, &mut fields);
-    fields.finish()
-}
-
-/// Writes a member's `tags`.
-pub(crate) fn write_tags(tags: &Tags, fields: &mut DocumentWriter) {
-    fields.open_document("tags");
-    for (name, value) in tags.iter() {
-        fields.string(name, value);
-    }
-    fields.close();
-}
-
-fn write_settings(server: &Server, status: &NodeStatus, fields: &mut DocumentWriter) {
-    fields.open_document("settings");
-    fields.i64(
-        "electionTimeoutMillis",
-        server.settings.election_timeout_ms as i64,
-    );
-    fields.i64(
-        "heartbeatIntervalMillis",
-        server.settings.heartbeat_ms as i64,
-    );
-    fields.open_document("getLastErrorModes");
-    for (name, counts) in status.write_concern_modes().iter() {
-        write_tag_counts(name, counts, fields);
-    }
-    fields.close();
-    if let Some(id) = status.cluster_id.first_chunk::<12>() {
-        fields.object_id("replicaSetId", ObjectId::from_bytes(*id));
-    }
-    fields.close();
 }

@@ -6,7 +6,7 @@ use database::read_point::{self, ReadView};
 use state_machine::Snapshot;
 
 use super::invocation::Invocation;
-use super::member_collections;
+use super::{member_collections, replica_set};
 use crate::failure::{Code, Failure};
 
 pub(crate) use read_point::{await_live_leader, confirm, leader_snapshot, wait_applied};
@@ -36,6 +36,9 @@ fn extended(invocation: &Invocation<'_>, snapshot: Snapshot) -> Result<ReadView,
 /// The snapshot that this request reads.
 pub(crate) async fn snapshot(invocation: &Invocation<'_>) -> Result<Snapshot, Failure> {
     let concern = invocation.context.read_concern;
+    if invocation.request.database == "local" && replica_set::is_uninitiated(invocation.server) {
+        return Ok(invocation.server.node.reader().snapshot());
+    }
     // A client at the wrong member learns that first.
     if concern.level == Some(ReadLevel::Snapshot)
         && !invocation.command.reads_snapshots

@@ -43,6 +43,10 @@ pub(crate) struct Server {
     pub(super) next_connection: AtomicI64,
     /// Tells drivers which process a topology counter belongs to.
     pub(super) process_id: ObjectId,
+    /// Held while the replica set configuration is checked and changed.
+    pub(super) reconfiguring: tokio::sync::Mutex<()>,
+    /// Set once an invitation to a replica set is accepted: the node must be restarted.
+    pub invited: tokio::sync::watch::Sender<bool>,
 }
 
 impl Server {
@@ -74,6 +78,8 @@ impl Server {
             connection_limit: Mutex::new(ConnectionLimit::new(settings.connections_max)),
             next_connection: AtomicI64::new(1),
             process_id: ObjectId::new(),
+            reconfiguring: tokio::sync::Mutex::new(()),
+            invited: tokio::sync::watch::Sender::new(false),
             budget,
             database,
             settings,

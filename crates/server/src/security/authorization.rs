@@ -57,7 +57,7 @@ impl Subject<'_> {
             Needs::Login => Need::LOGIN,
             Needs::Collection(actions) => needs::on_collection(request, *actions),
             Needs::Database(actions) => Need::database(request.database, *actions),
-            Needs::Cluster(actions) => Need::cluster(*actions),
+            Needs::Cluster(actions) | Needs::ClusterOrNoUsers(actions) => Need::cluster(*actions),
             Needs::Several(need) => need(),
         };
         self.check(command, needs, request, &need)
@@ -126,9 +126,10 @@ impl Subject<'_> {
         Ok(Some(grants))
     }
 
-    /// An unauthenticated client on the loopback interface may create the cluster's first user.
+    /// An unauthenticated client on the loopback interface may set up the replica set and create
+    /// its first user.
     fn is_localhost_exception(self, needs: &Needs, request: &Request<'_>) -> bool {
-        matches!(needs, Needs::ParsedOrFirstUser)
+        matches!(needs, Needs::ParsedOrFirstUser | Needs::ClusterOrNoUsers(_))
             && request.database == DATABASE
             && self.identity.peer.ip().is_loopback()
             && !users::ever_existed(&self.security.database.node.reader().snapshot())

@@ -18,6 +18,8 @@ pub(crate) enum Needs {
     /// Actions on the command's database.
     Database(Actions),
     Cluster(Actions),
+    /// Like `Cluster`, but a local client needs no authentication until there is a user.
+    ClusterOrNoUsers(Actions),
     /// Actions on several resources.
     Several(fn() -> Need),
     /// Authentication, then what the command derives from its parsed arguments.

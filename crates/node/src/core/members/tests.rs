@@ -9,6 +9,7 @@ use crate::config::{Addresses, FEATURE_LEVEL};
 use crate::core::tests::{LATER, OTHER, OWN, core_with, from_other, lead, step};
 use crate::events::{ApplyWork, Event, MembershipOutcome};
 
+mod configured;
 mod non_voting;
 
 const THIRD: NodeId = NodeId(3);

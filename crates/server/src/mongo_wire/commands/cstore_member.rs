@@ -9,30 +9,27 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bson::raw::RawBsonRef;
 use database::{Acknowledgement, values};
 use document::raw::DocumentWriter;
 use node::{
-    FEATURE_LEVEL_NON_VOTING, MemberContext, MembershipChange, MembershipOutcome,
-    MembershipRefusal, NodeId, NodeStatus, RoleName, VOTERS_MAX,
+    FEATURE_LEVEL_NON_VOTING, MemberContext, MembershipChange, MembershipRefusal, NodeId,
+    NodeStatus, RoleName,
 };
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::timeout;
 
 use super::{Command, CommandFuture};
 use crate::diagnostics::cluster_status;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::replica_set::changes::{
+    ANSWER_TIMEOUT, change_members, explain, leading, refused, require_member, settled, under_way,
+};
 use crate::mongo_wire::server::Server;
 use crate::request::Fields;
 use crate::security::{Needs, actions};
 
-/// How long a command waits for what it asked for; then it says that it is under way, and is to be
-/// asked again. Whoever asks thus notices soon when this member is cut off.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-const RETRY_PERIOD: Duration = Duration::from_millis(20);
 /// Most members that one command names.
 const NAMED_MAX: usize = 64;
 
@@ -230,53 +227,6 @@ fn id_of(field: &str, value: RawBsonRef<'_>) -> Result<NodeId, Failure> {
     Ok(NodeId(values::count(field, value)?))
 }
 
-/// The status of this member, if it leads.
-fn leading(server: &Server) -> Result<Arc<NodeStatus>, Failure> {
-    let status = server.node.status();
-    match status.writable {
-        true => Ok(status),
-        false => Err(database::ErrorKind::NotLeader.into()),
-    }
-}
-
-/// The status of this member, if it leads, once no change is under way: one that is not committed
-/// may still come to nothing.
-async fn settled(server: &Server) -> Result<Arc<NodeStatus>, Failure> {
-    let give_up = Instant::now() + ANSWER_TIMEOUT;
-    loop {
-        let status = leading(server)?;
-        if status.settled {
-            return Ok(status);
-        }
-        if Instant::now() >= give_up {
-            return Err(under_way(
-                "a membership change is still in progress, probably because a majority is unreachable",
-            ));
-        }
-        sleep(RETRY_PERIOD).await;
-    }
-}
-
-fn under_way(text: impl Into<String>) -> Failure {
-    Failure::new(Code::ExceededTimeLimit, text)
-}
-
-fn require_member(status: &NodeStatus, id: NodeId) -> Result<(), Failure> {
-    if status.membership.members.contains_key(&id) {
-        return Ok(());
-    }
-    let all = status.membership.members.keys();
-    let all: Vec<String> = all.map(|id| id.0.to_string()).collect();
-    Err(Failure::new(
-        Code::NodeNotFound,
-        format!(
-            "there is no member {}; the members are {}",
-            id.0,
-            all.join(", ")
-        ),
-    ))
-}
-
 /// Members that are not there must have been: to remove them again is no error.
 fn require_given_out(status: &NodeStatus, gone: &BTreeSet<NodeId>) -> Result<(), Failure> {
     let never = |id: &&NodeId| id.0 >= status.membership.next_node_id || id.0 == 0;
@@ -408,105 +358,6 @@ async fn hand_over(server: &Server, to: Option<NodeId>) -> Result<(), Failure> {
             "no member has taken over yet: one must be reachable and caught up with the leader",
         )),
     }
-}
-
-/// Makes a change. Returns the index at which it is in force for good.
-async fn change_members(server: &Server, change: MembershipChange) -> Result<u64, Failure> {
-    let give_up = Instant::now() + ANSWER_TIMEOUT;
-    loop {
-        let (sender, receiver) = oneshot::channel();
-        let asked_in = server.database.topology.view();
-        server.node.change_membership(
-            change.clone(),
-            Box::new(move |outcome| {
-                // The asker may have given up.
-                let _ = sender.send(outcome);
-            }),
-        );
-        let Ok(outcome) = timeout_at(give_up, receiver).await else {
-            return Err(under_way(
-                "the change is in the leader's log and a majority has not confirmed it yet",
-            ));
-        };
-        match outcome.unwrap_or(MembershipOutcome::Stopping) {
-            MembershipOutcome::Applied { index } => return Ok(index),
-            MembershipOutcome::Refused(
-                MembershipRefusal::ChangeInProgress | MembershipRefusal::LeaderNotReady,
-            ) if Instant::now() < give_up => sleep(RETRY_PERIOD).await,
-            MembershipOutcome::Refused(
-                refusal @ (MembershipRefusal::ChangeInProgress | MembershipRefusal::LeaderNotReady),
-            ) => return Err(under_way(refusal.to_string())),
-            MembershipOutcome::Refused(refusal) => return Err(explain(server, refusal)),
-            MembershipOutcome::NotLeader { .. } => {
-                server.database.topology.settle(&asked_in).await;
-                return Err(database::ErrorKind::NotLeader.into());
-            }
-            MembershipOutcome::Unknown => {
-                server.database.topology.settle(&asked_in).await;
-                return Err(database::ErrorKind::OutcomeUnknown.into());
-            }
-            MembershipOutcome::TooOld {
-                member,
-                level,
-                needed,
-            } => {
-                return Err(refused(format!(
-                    "member {} runs a version that cannot read this change (feature level {level}, {needed} is \
-                     needed); upgrade every member first, or change one member at a time",
-                    member.0
-                )));
-            }
-            MembershipOutcome::Stopping => return Err(database::ErrorKind::ShuttingDown.into()),
-        }
-    }
-}
-
-/// What the operator is told of a refusal: why, and what to do.
-fn explain(server: &Server, refusal: MembershipRefusal) -> Failure {
-    let text = match refusal {
-        MembershipRefusal::UnknownMember(id) => {
-            return require_member(&server.node.status(), id)
-                .err()
-                .unwrap_or_else(|| refused(format!("there is no member {}", id.0)));
-        }
-        MembershipRefusal::LastVoter(id) => format!(
-            "member {} is the last voter and cannot be removed. To discard the cluster, stop its \
-             process and delete its data directory",
-            id.0
-        ),
-        MembershipRefusal::TooManyVoters => format!(
-            "the cluster already has the maximum of {VOTERS_MAX} voters; remove or demote one first (`cstore member remove`, `cstore member demote`)"
-        ),
-        MembershipRefusal::Unreachable(id) => format!(
-            "member {} is unreachable and cannot be promoted; start it first",
-            id.0
-        ),
-        MembershipRefusal::NotCaughtUp(id) if server.node.status().is_non_voting(id) => format!(
-            "member {} is too far behind to vote; retry when `cstore status` shows that it has \
-             caught up",
-            id.0
-        ),
-        MembershipRefusal::NotCaughtUp(id) => format!(
-            "member {} is still catching up and cannot vote yet; it will be promoted \
-             automatically, and `cstore status` shows its progress",
-            id.0
-        ),
-        MembershipRefusal::WouldLoseQuorum { reachable, needed } => format!(
-            "the cluster would lose its quorum: {needed} of the remaining voters are required and \
-             only {reachable} can be reached. Restart or remove the unreachable members first"
-        ),
-        MembershipRefusal::NobodyCampaigns => {
-            "every remaining voter has election priority 0, so no leader could be elected; \
-             restart one with a higher --priority first"
-                .to_owned()
-        }
-        other => other.to_string(),
-    };
-    refused(text)
-}
-
-fn refused(text: impl Into<String>) -> Failure {
-    Failure::new(Code::NewReplicaSetConfigurationIncompatible, text)
 }
 
 fn put_ids(fields: &mut DocumentWriter, name: &str, ids: &BTreeSet<NodeId>) {

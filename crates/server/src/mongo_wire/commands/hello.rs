@@ -22,8 +22,10 @@ use crate::command_entry::{Class, Threads};
 use crate::failure::{Code, Failure};
 use crate::limits;
 use crate::mongo_wire::invocation::{Answer, Invocation, Watch};
-use crate::mongo_wire::member_collections::write_tags;
 use crate::mongo_wire::read_point;
+use crate::mongo_wire::replica_set::config::write_tags;
+use crate::mongo_wire::replica_set::discovery::PEER_FIELD;
+use crate::mongo_wire::replica_set::is_standalone;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::session::Session;
 use crate::request::{Request, bounded_name};
@@ -98,6 +100,9 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let view = server.database.topology.view();
         let mut fields = DocumentWriter::new();
         write(server, &view, legacy, invocation.session.id, &mut fields);
+        if has(PEER_FIELD) {
+            fields.string(PEER_FIELD, &server.settings.peer_advertise);
+        }
         write_compression(request.body, &mut fields)?;
         write_mechanisms(invocation, &mut fields)?;
         write_first_step(invocation, &mut fields).await;
@@ -277,7 +282,9 @@ fn write(
         view.is_primary(),
     );
     server.write_topology_version(fields, view);
-    write_membership(server, view, fields);
+    if !is_standalone(server) {
+        write_membership(server, view, fields);
+    }
     fields.i32("maxBsonObjectSize", limits::DOCUMENT_BYTES_MAX as i32);
     fields.i32("maxMessageSizeBytes", limits::MESSAGE_BYTES_MAX as i32);
     fields.i32("maxWriteBatchSize", limits::WRITE_BATCH_MAX as i32);
@@ -297,9 +304,8 @@ fn write(
 
 fn write_membership(server: &Server, view: &View, fields: &mut DocumentWriter) {
     fields.bool("secondary", view.kind == Kind::Secondary);
-    if view.kind == Kind::Outside {
-        fields.bool("isreplicaset", true);
-        fields.string("info", "this node has not been admitted to a cluster yet");
+    if !view.is_member() {
+        write_no_config(fields);
         return;
     }
     fields.string("setName", &server.settings.replica_set);
@@ -309,6 +315,12 @@ fn write_membership(server: &Server, view: &View, fields: &mut DocumentWriter) {
         fields.object_id("electionId", election_id(view));
     }
     write_last_write(server, view, fields);
+}
+
+/// Marks a node that is in no replica set, in the words that scripts look for.
+pub(super) fn write_no_config(fields: &mut DocumentWriter) {
+    fields.bool("isreplicaset", true);
+    fields.string("info", "Does not have a valid replica set config");
 }
 
 /// The members that drivers may use, and this member's place among them.

@@ -70,6 +70,7 @@ mod rename_collection;
 mod repl_set_freeze;
 mod repl_set_get_config;
 mod repl_set_get_status;
+mod repl_set_reconfig;
 mod repl_set_step_down;
 mod roles;
 mod sasl;
@@ -210,6 +211,8 @@ pub(super) static COMMANDS: &[&Command] = &[
     &repl_set_freeze::COMMAND,
     &repl_set_get_config::COMMAND,
     &repl_set_get_status::COMMAND,
+    &repl_set_reconfig::INITIATE,
+    &repl_set_reconfig::RECONFIG,
     &repl_set_step_down::COMMAND,
     &server_status::COMMAND,
     &set_parameter::COMMAND,

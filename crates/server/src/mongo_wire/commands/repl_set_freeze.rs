@@ -6,6 +6,7 @@ use document::raw::DocumentWriter;
 use super::{Command, CommandFuture};
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::replica_set::require_config;
 use crate::request::Fields;
 use crate::security::{Needs, actions};
 
@@ -25,6 +26,7 @@ pub(super) static COMMAND: Command = Command {
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
+        require_config(invocation.server)?;
         match values::integer("replSetFreeze", invocation.request.target)? {
             0 => Ok(DocumentWriter::new().into()),
             _ => Err(Failure::not_supported("freezing a member")),

@@ -4,7 +4,7 @@ use document::raw::DocumentWriter;
 
 use super::{Command, CommandFuture};
 use crate::mongo_wire::invocation::Invocation;
-use crate::mongo_wire::member_collections::replica_set_config;
+use crate::mongo_wire::replica_set::{config, require_config};
 use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -19,9 +19,12 @@ pub(super) static COMMAND: Command = Command {
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
-        let config = replica_set_config(invocation.server);
+        require_config(invocation.server)?;
         let mut fields = DocumentWriter::new();
-        fields.document("config", &config);
+        fields.document("config", &config::document(invocation.server));
+        if invocation.request.boolean("commitmentStatus")? {
+            fields.bool("commitmentStatus", invocation.server.node.status().settled);
+        }
         Ok(fields.into())
     })
 }

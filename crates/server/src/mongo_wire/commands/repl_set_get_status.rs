@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use database::topology::Kind;
 use database::wall_ms;
 use document::raw::DocumentWriter;
 use node::NodeId;
@@ -12,6 +13,8 @@ use crate::diagnostics::cluster_status;
 use crate::diagnostics::elections::ElectionTimes;
 use crate::diagnostics::member_status::MemberStatus;
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::replica_set::parse::invalid;
+use crate::mongo_wire::replica_set::{config, require_config};
 use crate::mongo_wire::server::Server;
 use crate::security::{Needs, actions};
 
@@ -20,7 +23,7 @@ pub(super) static COMMAND: Command = Command {
     ..Command::lenient(
         "replSetGetStatus",
         "report each member's replication progress",
-        Needs::Cluster(actions!("replSetGetStatus")),
+        Needs::ClusterOrNoUsers(actions!("replSetGetStatus")),
         run,
     )
 };
@@ -61,16 +64,23 @@ fn write_election(fields: &mut DocumentWriter, won: &ElectionTimes, timeout_ms: 
 }
 
 /// Whom a member has its entries from: nobody but the leader sends any.
-fn write_source(fields: &mut DocumentWriter, report: &MemberStatus, leader: Option<&MemberStatus>) {
-    let source = leader.filter(|leader| leader.id != report.id && report.reachable);
-    let id = source.map_or(-1, |source| i32::try_from(source.id).unwrap_or(i32::MAX));
-    let host = source.map_or("", |source| &source.listen);
+fn write_source(
+    fields: &mut DocumentWriter,
+    report: &MemberStatus,
+    leader: Option<&(i32, &MemberStatus)>,
+) {
+    let source = leader.filter(|(_, leader)| leader.id != report.id && report.reachable);
+    let (id, host) = source.map_or((-1, ""), |(id, source)| (*id, &source.listen));
     fields.string("syncSourceHost", host);
     fields.i32("syncSourceId", id);
 }
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
+        require_config(invocation.server)?;
+        if invocation.server.database.topology.view().kind == Kind::Removed {
+            return Err(invalid("this member was removed from the replica set"));
+        }
         let mut fields = DocumentWriter::new();
         write(invocation.server, &mut fields).await;
         Ok(fields.into())
@@ -100,13 +110,21 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
     if let Some(won) = server.diagnostics.elections.last() {
         write_election(fields, &won, server.settings.election_timeout_ms);
     }
-    let leader = reports.iter().find(|report| state(report).0 == 1);
+    let members = config::members(server, &status);
+    let members = members.iter().filter_map(|(node, member)| {
+        Some((
+            member.id,
+            reports.iter().find(|report| report.id == node.0)?,
+        ))
+    });
+    let members: Vec<(i32, &MemberStatus)> = members.collect();
+    let leader = members.iter().find(|(_, report)| state(report).0 == 1);
     let version = server.database.topology.view().set_version;
     fields.open_array("members");
-    for report in &reports {
+    for (id, report) in &members {
         let (state, name) = state(report);
         fields.push_open_document();
-        fields.i32("_id", i32::try_from(report.id).unwrap_or(i32::MAX));
+        fields.i32("_id", *id);
         fields.string("name", &report.listen);
         fields.double("health", f64::from(u8::from(report.reachable)));
         fields.i32("state", state);

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use super::{Command, CommandFuture};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::replica_set::require_config;
 use crate::request::Fields;
 use crate::security::{Needs, actions};
 
@@ -32,6 +33,7 @@ pub(super) static COMMAND: Command = Command {
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
+        require_config(server)?;
         let mut views = server.database.topology.subscribe();
         if !views.borrow_and_update().is_primary() {
             return Err(database::ErrorKind::NotLeader.into());

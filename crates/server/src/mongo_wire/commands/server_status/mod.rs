@@ -20,6 +20,7 @@ use crate::diagnostics::Counters;
 use crate::diagnostics::operation::ActiveCommands;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::replica_set::is_standalone;
 use crate::mongo_wire::server::Server;
 use crate::request::Request;
 use crate::security::{Needs, actions};
@@ -108,7 +109,8 @@ fn write(
         histograms,
     };
     for (name, write_section) in SECTIONS {
-        if wanted(name)? {
+        let exists = *name != "repl" || !is_standalone(server);
+        if wanted(name)? && exists {
             fields.open_document(name);
             write_section(&source, fields);
             fields.close();

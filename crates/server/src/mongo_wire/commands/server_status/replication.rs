@@ -38,12 +38,18 @@ pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
 pub(super) fn write_members(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
     let view = server.database.topology.view();
-    fields.string("setName", &server.settings.replica_set);
+    if view.is_member() {
+        fields.string("setName", &server.settings.replica_set);
+    }
     fields.bool("isWritablePrimary", view.is_primary());
     // Its older name, which `mongostat` looks for.
     fields.bool("ismaster", view.is_primary());
     fields.bool("secondary", view.kind == Kind::Secondary);
-    hello::write_listing(&view, fields);
+    if view.is_member() {
+        hello::write_listing(&view, fields);
+    } else {
+        hello::write_no_config(fields);
+    }
     let replication = &source.metrics.replication;
     fields.open_document("commitLatency");
     fields.i64("totalMicros", number(replication.total_micros));

@@ -1,0 +1,122 @@
+//! What a replica set configuration (`replSetInitiate`, `replSetReconfig`) says of one member.
+//!
+//! It is stored as `set.*` lines in the member's record, so it is replicated with the membership and
+//! changes atomically with it. Only the leader writes these lines: they outlast the member's
+//! announcements, take precedence over them, and pass to a directory that replaces the member.
+//! Values of the whole set are repeated in every record, so that any member can leave.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use super::tags::{Tags, WriteConcernModes};
+
+const PREFIX: &str = "set.";
+
+/// One member of a replica set configuration.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Configured {
+    /// Its `_id`, which is unrelated to its node id.
+    pub id: i32,
+    /// Its index in `members`.
+    pub position: u32,
+    /// Replaces the client address that it announces.
+    pub host: Option<String>,
+    /// Replaces the host of the peer address that it announces. The port may change at a restart.
+    pub peer_host: Option<String>,
+    /// Its `priority`, a decimal number.
+    pub priority: String,
+    /// An election priority that orders the members as `priority` does.
+    pub election_priority: u32,
+    /// It is not listed to drivers.
+    pub hidden: bool,
+    /// Labels for read preferences and write concerns.
+    pub tags: Tags,
+    /// The set's named write concerns.
+    pub write_concern_modes: WriteConcernModes,
+    /// The set's settings that are stored and have no effect.
+    pub settings: BTreeMap<String, i64>,
+    /// Added to the version that follows from the membership, so that later joins still raise it.
+    pub version_offset: i64,
+}
+
+impl Configured {
+    /// The peer address of a member that announces `announced`.
+    pub fn peer_address(&self, announced: &str) -> String {
+        match (&self.peer_host, announced.rsplit_once(':')) {
+            (Some(host), Some((_, port))) => format!("{host}:{port}"),
+            _ => announced.to_owned(),
+        }
+    }
+
+    pub(super) fn encode(&self) -> String {
+        let mut text = String::new();
+        let mut line = |key: &str, value: &dyn std::fmt::Display| {
+            writeln!(text, "{PREFIX}{key}={value}").expect("writing to a string cannot fail");
+        };
+        line("id", &self.id);
+        line("position", &self.position);
+        line("priority", &self.priority);
+        line("election_priority", &self.election_priority);
+        line("version_offset", &self.version_offset);
+        if let Some(host) = &self.host {
+            line("host", host);
+        }
+        if let Some(host) = &self.peer_host {
+            line("peer_host", host);
+        }
+        if self.hidden {
+            line("hidden", &"yes");
+        }
+        for (name, value) in self.tags.iter() {
+            line("tag", &format_args!("{name}={value}"));
+        }
+        for (name, counts) in self.write_concern_modes.iter() {
+            line("write_concern_mode", &format_args!("{name}={counts}"));
+        }
+        for (name, value) in &self.settings {
+            line("setting", &format_args!("{name}={value}"));
+        }
+        text
+    }
+
+    /// `None` if the record has no such lines. Missing and invalid keys keep their defaults.
+    pub(super) fn decode(record: &str) -> Option<Configured> {
+        let mut found: Option<Configured> = None;
+        let lines = record.lines().filter_map(|line| line.strip_prefix(PREFIX));
+        for (key, value) in lines.filter_map(|line| line.split_once('=')) {
+            let member = found.get_or_insert_default();
+            match key {
+                "id" => member.id = value.parse().unwrap_or_default(),
+                "position" => member.position = value.parse().unwrap_or_default(),
+                "priority" => member.priority = value.to_owned(),
+                "election_priority" => member.election_priority = value.parse().unwrap_or_default(),
+                "version_offset" => member.version_offset = value.parse().unwrap_or_default(),
+                "host" => member.host = Some(value.to_owned()),
+                "peer_host" => member.peer_host = Some(value.to_owned()),
+                "hidden" => member.hidden = value == "yes",
+                "tag" => drop(member.tags.add(value)),
+                "write_concern_mode" => drop(member.write_concern_modes.add(value)),
+                "setting" => {
+                    let setting = value.split_once('=').and_then(|(name, value)| {
+                        Some((name.to_owned(), value.parse::<i64>().ok()?))
+                    });
+                    member.settings.extend(setting);
+                }
+                _ => {}
+            }
+        }
+        found
+    }
+}
+
+/// The lines of `record` that its member announces, and the configuration's lines of `source`.
+pub(super) fn splice(record: &[u8], source: &[u8]) -> Vec<u8> {
+    let (record, source) = (
+        String::from_utf8_lossy(record),
+        String::from_utf8_lossy(source),
+    );
+    let announced = record.lines().filter(|line| !line.starts_with(PREFIX));
+    let configured = source.lines().filter(|line| line.starts_with(PREFIX));
+    let lines = announced.chain(configured).flat_map(|line| [line, "\n"]);
+    lines.collect::<String>().into_bytes()
+}

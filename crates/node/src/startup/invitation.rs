@@ -1,0 +1,155 @@
+//! A directory that waits for `replSetInitiate`, and how it becomes a member of another cluster.
+//!
+//! Such a directory is a cluster of one with the marker file `uninitiated`. The leader of another
+//! cluster first adds a learner for it, and then sends an [`Invitation`]. Once that is stored in the
+//! file `invited`, the next start moves the directory's contents to `former-<n>/` and begins an empty
+//! one with the new identity. Nothing is deleted, and after a crash the next start continues.
+
+use std::path::Path;
+
+use consensus::NodeId;
+use platform::Disk;
+
+use crate::config::{NodeConfig, StartMode};
+use crate::directory::identity::{Identity, hex, unhex};
+use crate::directory::layout;
+use crate::directory::small_file::{self, seal, unseal, value};
+use crate::error::StartError;
+use crate::monitoring::notices::Part;
+use crate::startup::repair;
+use crate::startup::start::begin_log;
+
+/// The identity that a cluster has reserved for a new directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Invitation {
+    /// The inviting cluster.
+    pub cluster_id: [u8; 16],
+    /// The learner that it has added.
+    pub node_id: NodeId,
+    /// The directory identity in that learner's record.
+    pub directory: [u8; 16],
+}
+
+impl Invitation {
+    /// Durably accepts it; the caller then restarts the node. The caller must have checked that the
+    /// directory holds no data that would be missed.
+    pub fn accept<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StartError> {
+        let text = format!(
+            "cluster_id={}\nnode_id={}\ndirectory={}\naside={}\n",
+            hex(&self.cluster_id),
+            self.node_id.0,
+            hex(&self.directory),
+            repair::free_name(disk, data_dir, layout::FORMER_PREFIX)?
+        );
+        small_file::replace(disk, data_dir, layout::INVITED, &seal(&text))
+    }
+}
+
+/// Marks a directory that is about to become a cluster of one, unless that needs no initiation.
+pub(crate) fn mark_new<D: Disk>(disk: &D, config: &NodeConfig) -> Result<(), StartError> {
+    if config.start_mode == StartMode::Automatic {
+        return Ok(());
+    }
+    small_file::replace(disk, &config.data_dir, layout::UNINITIATED, "")
+}
+
+/// Whether this start serves no data until the node has a replica set configuration.
+pub(crate) fn requires_initiation<D: Disk>(
+    disk: &D,
+    config: &NodeConfig,
+) -> Result<bool, StartError> {
+    let marker = config.data_dir.join(layout::UNINITIATED);
+    Ok(config.start_mode == StartMode::ReplicaSet && small_file::read(disk, &marker)?.is_some())
+}
+
+/// Follows an accepted invitation, if there is one.
+pub(crate) fn follow<D: Disk>(disk: &D, config: &NodeConfig) -> Result<(), StartError> {
+    let data_dir = &config.data_dir;
+    let path = data_dir.join(layout::INVITED);
+    let Some(text) = small_file::read(disk, &path)? else {
+        return Ok(());
+    };
+    let (identity, aside) = parse(&text).ok_or_else(|| StartError::Identity {
+        path: path.clone(),
+        what: "the file is corrupt; restart with an empty data directory".to_owned(),
+    })?;
+    let aside = data_dir.join(aside);
+    let others = [layout::CHANGES, layout::UNINITIATED, repair::DAMAGED];
+    let parts = [&layout::MEMBER[..], &others[..]].concat();
+    repair::move_aside(disk, data_dir, &aside, &parts)?;
+    begin_log(disk, config, &identity.directory)?;
+    identity.store(disk, data_dir)?;
+    repair::remove(disk, &path)?;
+    disk.sync_dir(data_dir)
+        .map_err(|source| StartError::io("sync", data_dir, source))?;
+    let sentence = format!(
+        "joining the replica set as member {}; the former contents of the data directory are in {}",
+        identity.node_id,
+        aside.display()
+    );
+    config.notices.say(Part::Replication, sentence);
+    Ok(())
+}
+
+fn parse(sealed: &str) -> Option<(Identity, &str)> {
+    let text = unseal(sealed)?;
+    let identity = Identity {
+        cluster_id: unhex(value(text, "cluster_id")?)?,
+        node_id: NodeId(value(text, "node_id")?.parse().ok()?),
+        directory: unhex(value(text, "directory")?)?,
+        founder: false,
+        feature_floor: None,
+    };
+    Some((identity, value(text, "aside")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use platform::OsDisk;
+
+    use super::*;
+    use crate::tests::{PATIENCE, config, start};
+
+    /// Each case is the directory after a crash with so many of the renames done.
+    #[test]
+    fn an_interrupted_join_is_completed_and_keeps_the_former_files() {
+        let renames = ["identity", "identity.copy", "wal", "engine", "uninitiated"];
+        for done in 0..=renames.len() + 1 {
+            let directory = tempfile::tempdir().expect("a temporary directory");
+            let (path, former) = (directory.path(), directory.path().join("former-1"));
+            let config = NodeConfig {
+                start_mode: StartMode::ReplicaSet,
+                ..config(path, &[])
+            };
+            let node = start(config.clone()).expect("a new directory");
+            assert!(node.wait_until(PATIENCE, |status| status.writable));
+            assert!(node.requires_initiation());
+            let invitation = Invitation {
+                cluster_id: [7; 16],
+                node_id: NodeId(5),
+                directory: [8; 16],
+            };
+            invitation.accept(&OsDisk, path).expect("writable");
+            node.stop();
+            let accepted = std::fs::read(path.join("invited")).expect("stored");
+            std::fs::create_dir(&former).expect("writable");
+            for name in renames.iter().take(done) {
+                std::fs::rename(path.join(name), former.join(name)).expect("present");
+            }
+            if done > renames.len() {
+                // Only the removal of `invited` is lost.
+                follow(&OsDisk, &config).expect("joins");
+                std::fs::write(path.join("invited"), accepted).expect("writable");
+            }
+
+            let joined = start(config).expect("joins");
+            let status = joined.status();
+            assert_eq!((status.cluster_id, status.id), ([7; 16], NodeId(5)));
+            assert!(!joined.requires_initiation() && !path.join("invited").exists());
+            joined.stop();
+            let reopened = start(crate::tests::config(&former, &[])).expect("a whole directory");
+            assert_eq!(reopened.status().cluster_id, node.status().cluster_id);
+            reopened.stop();
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Both ends of the requests with which a leader makes another process a member.
+//!
+//! They travel over the peer port, so the key file and TLS authenticate them like all traffic between
+//! members. A process accepts an invitation only if it is uninitiated and has no collections of its
+//! own, or if the inviting cluster has removed it. Its files are kept ([`node::Invitation`]).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use database::containment::blocking;
+use node::{Invitation, MemberContext, NodeId, NodeStatus, StartMode, hex};
+use platform::{Entropy, OsDisk, OsEntropy};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::discovery::Discovered;
+use crate::mongo_wire::server::Server;
+use crate::security::{DATABASE, ROLES, USERS};
+
+/// Kinds of peer requests; [`crate::diagnostics::Diagnostics::answer_member`] has the lower ones.
+const DESCRIBE: u8 = 5;
+const REACH: u8 = 6;
+const INVITE: u8 = 7;
+/// For each step of a connection.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// For requests whose answer needs a connection or a sync.
+const WORK_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A process that has answered over its peer port.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Candidate {
+    pub process: String,
+    replica_set: String,
+    cluster: String,
+    member: u64,
+    state: State,
+    /// The record of its next directory.
+    pub record: String,
+    /// Where it has answered.
+    #[serde(skip)]
+    pub peer: String,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum State {
+    /// Uninitiated, without collections.
+    Empty,
+    /// Uninitiated, with this collection among others.
+    HasData(String),
+    /// Starting, initiating or joining.
+    Busy,
+    /// It is or was a member, and can follow an invitation after its removal.
+    Initiated,
+    /// It was not started with `--replSet`.
+    Unavailable,
+}
+
+/// What a [`Candidate`] is to this cluster.
+pub(super) enum Standing {
+    Member(NodeId),
+    Joinable,
+    /// Ask again soon.
+    Busy,
+    Refused(String),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Reach {
+    peer: String,
+    process: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Invite {
+    process: String,
+    cluster: [u8; 16],
+    member: u64,
+    directory: [u8; 16],
+}
+
+impl Candidate {
+    /// Asks a discovered process at each of its possible peer addresses.
+    pub(super) async fn find(server: &Server, found: &Discovered) -> Result<Candidate, String> {
+        let mut reasons = Vec::new();
+        for peer in &found.peers {
+            let answer = ask(server, peer, DESCRIBE, Vec::new(), DESCRIBE_TIMEOUT).await;
+            match answer.and_then(|answer| decode::<Candidate>(&answer)) {
+                Ok(candidate) if candidate.process == found.process => {
+                    let peer = peer.clone();
+                    return Ok(Candidate { peer, ..candidate });
+                }
+                Ok(_) => reasons.push(format!("another process answers at {peer}")),
+                Err(reason) => reasons.push(reason),
+            }
+        }
+        Err(format!(
+            "its peer port cannot be used: {}",
+            reasons.join("; ")
+        ))
+    }
+
+    /// [`Standing::Joinable`] is reliable only for the settled `status` of the leader.
+    pub(super) fn standing(&self, server: &Server, status: &NodeStatus) -> Standing {
+        let (id, membership) = (NodeId(self.member), &status.membership);
+        let is_ours = self.cluster == hex(&status.cluster_id);
+        let level = MemberContext::decode(self.record.as_bytes()).feature_level;
+        Standing::Refused(match &self.state {
+            _ if is_ours && membership.members.contains_key(&id) => return Standing::Member(id),
+            _ if self.replica_set != server.settings.replica_set => {
+                format!("its replica set name is {:?}", self.replica_set)
+            }
+            _ if level < status.feature_level => format!(
+                "it is at feature level {level}, and the set at {}; upgrade it",
+                status.feature_level
+            ),
+            State::Empty => return Standing::Joinable,
+            State::Initiated if is_ours && id.0 < membership.next_node_id => {
+                return Standing::Joinable;
+            }
+            State::Busy => return Standing::Busy,
+            State::HasData(namespace) => format!(
+                "it has data of its own ({namespace}), which joining would replace; initiate the \
+                 set on that member, or restart it with an empty data directory"
+            ),
+            State::Initiated => "it is already initiated, in another replica set".to_owned(),
+            State::Unavailable => {
+                "it was started by `cstore serve`; add such a node with --join".to_owned()
+            }
+        })
+    }
+
+    /// Checks that the candidate reaches this process at the peer address `peer`.
+    pub(super) async fn reaches(&self, server: &Server, peer: &str) -> Result<(), String> {
+        let request = encode(&Reach {
+            peer: peer.to_owned(),
+            process: server.process_id.to_hex(),
+        })?;
+        let answer = ask(server, &self.peer, REACH, request, WORK_TIMEOUT).await;
+        answer.map(drop)
+    }
+
+    /// Invites it to become `member`, whose record must be committed.
+    pub(super) async fn invite(&self, server: &Server, member: NodeId) -> Result<(), String> {
+        let request = encode(&Invite {
+            process: self.process.clone(),
+            cluster: server.node.status().cluster_id,
+            member: member.0,
+            directory: MemberContext::decode(self.record.as_bytes()).directory,
+        })?;
+        let answer = ask(server, &self.peer, INVITE, request, WORK_TIMEOUT).await;
+        answer.map(drop)
+    }
+}
+
+/// Answers other members' requests from now on, each on the thread of its connection.
+pub(crate) fn answer_members(server: &Arc<Server>) {
+    let weak = Arc::downgrade(server);
+    server.node.set_request_handler(Box::new(move |kind, body| {
+        let server = weak.upgrade().ok_or("the node is stopping")?;
+        match kind {
+            DESCRIBE => encode(&describe(&server)),
+            REACH => reach(&server, &decode(body)?).map(|()| Vec::new()),
+            INVITE => accept(&server, &decode(body)?).map(|()| Vec::new()),
+            _ => server.diagnostics.answer_member(kind, body),
+        }
+    }));
+}
+
+fn describe(server: &Server) -> Candidate {
+    let status = server.node.status();
+    let mut record = server.node.announced_record().clone();
+    OsEntropy.fill(&mut record.directory);
+    let is_initiating = super::is_uninitiated(server) && server.reconfiguring.try_lock().is_err();
+    Candidate {
+        process: server.process_id.to_hex(),
+        replica_set: server.settings.replica_set.clone(),
+        cluster: hex(&status.cluster_id),
+        member: status.id.0,
+        state: if is_initiating {
+            State::Busy
+        } else {
+            state(server)
+        },
+        record: String::from_utf8_lossy(&record.encode()).into_owned(),
+        peer: String::new(),
+    }
+}
+
+fn state(server: &Server) -> State {
+    if server.node.start_mode() != StartMode::ReplicaSet {
+        return State::Unavailable;
+    }
+    if *server.invited.borrow() {
+        return State::Busy;
+    }
+    if !super::is_uninitiated(server) {
+        return State::Initiated;
+    }
+    // The catalog is incomplete until the WAL is replayed.
+    if server.node.read_index_alone().is_none() {
+        return State::Busy;
+    }
+    let snapshot = server.node.reader().snapshot();
+    let mut namespaces = snapshot.catalog().collections().map(|it| &it.namespace);
+    // Containers create the same root user on every member before the set is initiated.
+    let own = namespaces.find(|it| match (&*it.database, &*it.collection) {
+        (DATABASE, USERS | ROLES) => false,
+        _ => **it != state_machine::Namespace::settings(),
+    });
+    own.map_or(State::Empty, |it| {
+        State::HasData(format!("{}.{}", it.database, it.collection))
+    })
+}
+
+fn reach(server: &Server, request: &Reach) -> Result<(), String> {
+    let node = &server.node;
+    let answer = node.ask_peer(&request.peer, DESCRIBE, &[], DESCRIBE_TIMEOUT)?;
+    if decode::<Candidate>(&answer)?.process != request.process {
+        return Err(format!("another process answers at {}", request.peer));
+    }
+    Ok(())
+}
+
+fn accept(server: &Server, request: &Invite) -> Result<(), String> {
+    let _turn = server.reconfiguring.blocking_lock();
+    let status = server.node.status();
+    let is_readmitted = request.cluster == status.cluster_id && request.member > status.id.0;
+    let may_join = match state(server) {
+        State::Empty => true,
+        State::Initiated => is_readmitted,
+        State::HasData(_) | State::Busy | State::Unavailable => false,
+    };
+    if !may_join || request.process != server.process_id.to_hex() {
+        return Err("its state has changed since it was checked".to_owned());
+    }
+    let invitation = Invitation {
+        cluster_id: request.cluster,
+        node_id: NodeId(request.member),
+        directory: request.directory,
+    };
+    let accepted = invitation.accept(&OsDisk, &server.settings.data_dir);
+    accepted.map_err(|error| error.to_string())?;
+    server.invited.send_replace(true);
+    Ok(())
+}
+
+async fn ask(
+    server: &Server,
+    peer: &str,
+    kind: u8,
+    body: Vec<u8>,
+    timeout: Duration,
+) -> Result<Vec<u8>, String> {
+    let (node, peer) = (server.node.clone(), peer.to_owned());
+    let asking = move || node.ask_peer(&peer, kind, &body, timeout);
+    let answer = blocking(&server.database, "a replica set request", asking).await;
+    answer.map_err(|error| error.to_string())?
+}
+
+fn encode(message: &impl Serialize) -> Result<Vec<u8>, String> {
+    bson::serialize_to_vec(message).map_err(|error| error.to_string())
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    bson::deserialize_from_slice(bytes).map_err(|_| "malformed message".to_owned())
+}

@@ -1,0 +1,73 @@
+//! mongod's replica set administration, mapped onto membership changes.
+//!
+//! - `config` shows the membership as a configuration, and `parse` reads one from a client.
+//! - `reconfigure` carries out `replSetInitiate` and `replSetReconfig`, with the steps in `changes`.
+//! - `discovery` finds the process behind a configured host, and `invitation` makes it a member.
+//! - `upkeep` finds members again after a restart, and finishes interrupted joins.
+//!
+//! The configuration is stored only in the membership ([`node::Configured`]). An uninitiated member
+//! is a running cluster of one, so that authentication works, but it serves no data.
+
+pub(super) mod changes;
+pub(super) mod config;
+pub(super) mod discovery;
+pub(crate) mod invitation;
+pub(super) mod parse;
+pub(super) mod reconfigure;
+pub(crate) mod upkeep;
+
+use database::read_point;
+use database::topology::Kind;
+use node::StartMode;
+
+use super::server::Server;
+use crate::command_entry::{Access, Entry};
+use crate::failure::{Code, Failure};
+use crate::request::Request;
+
+/// Whether drivers see this server as a standalone.
+pub(super) fn is_standalone(server: &Server) -> bool {
+    server.node.start_mode() == StartMode::Standalone
+}
+
+/// Fails on a server that has no replica set configuration.
+pub(super) fn require_config(server: &Server) -> Result<(), Failure> {
+    if is_standalone(server) {
+        return Err(Failure::new(
+            Code::NoReplicationEnabled,
+            "not running with --replSet",
+        ));
+    }
+    match server.database.topology.view().kind {
+        Kind::Uninitiated | Kind::Outside => Err(Failure::new(
+            Code::NotYetInitialized,
+            "no replset config has been received",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Whether this member waits for `replSetInitiate` or an invitation.
+pub(super) fn is_uninitiated(server: &Server) -> bool {
+    server.node.requires_initiation() && server.database.topology.view().kind == Kind::Uninitiated
+}
+
+/// Rejects reads and writes on an uninitiated member, whose own node would accept them. Scripts
+/// read `local.system.replset` to learn whether they must initiate.
+pub(super) fn check_access(
+    server: &Server,
+    command: &Entry,
+    request: &Request<'_>,
+) -> Result<(), Failure> {
+    if !is_uninitiated(server) {
+        return Ok(());
+    }
+    let writes = command.writes_if.is_some_and(|writes| writes(request));
+    if writes || command.access == Access::Write {
+        return Err(database::ErrorKind::NotLeader.into());
+    }
+    if command.access == Access::Read && request.database != "local" {
+        return Err(read_point::not_readable(&server.database.topology.view()).into());
+    }
+    Ok(())
+}

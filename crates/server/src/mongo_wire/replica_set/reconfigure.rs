@@ -1,0 +1,484 @@
+//! Carries out `replSetInitiate` and `replSetReconfig` on the leader.
+//!
+//! Every new host is checked before anything changes. Then members are removed and demoted, and one
+//! log entry stores the configuration and its version and adds the new members as learners. A command
+//! that fails before that entry can be repeated; after it, `upkeep` finishes the joins.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use database::Acknowledgement;
+use database::topology::{membership_version, set_version};
+use node::{
+    Configured, FEATURE_LEVEL_CONFIGURATION, MembershipChange, NodeId, NodeStatus, Part, StartMode,
+    configured_record,
+};
+use platform::{Entropy, OsEntropy};
+use tokio::time::{Instant, sleep};
+
+use super::changes::{change_members, refused, settled};
+use super::config::{self, MemberConfig, SetConfig};
+use super::discovery::{self, discover, host_name};
+use super::invitation::{Candidate, Standing};
+use super::parse::{Proposal, invalid, validate};
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::server::Server;
+use crate::request::bounded_name;
+
+/// How long a command waits for a host that is starting, or that is being initiated as well.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest pause between two attempts. Random pauses let one of several initiators win.
+const BUSY_PAUSE_MS_MAX: u64 = 300;
+/// How long the reply waits for new voters, so that a script finds a small set complete.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_PERIOD: Duration = Duration::from_millis(20);
+const NOT_LISTED: &str = "no host in the new configuration maps to this node";
+const NOT_ELECTABLE: &str = "this node is not electable under the new configuration";
+
+/// The command that proposes a configuration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// Without `pins_host`, the only member keeps following its advertised address.
+    Initiate { pins_host: bool },
+    /// `force` waives the version check and allows new `_id`s. A majority is still required.
+    Reconfigure { force: bool },
+}
+
+/// One member of the new configuration.
+struct Seat<'a> {
+    config: &'a MemberConfig,
+    occupant: Occupant,
+    /// See [`Configured::host`] and [`Configured::peer_host`].
+    host: Option<String>,
+    peer_host: Option<String>,
+}
+
+enum Occupant {
+    Member(NodeId),
+    New(Candidate),
+}
+
+/// Makes `proposal` the configuration.
+pub(crate) async fn run(
+    server: &Server,
+    action: Action,
+    mut proposal: Proposal,
+) -> Result<(), Failure> {
+    let defaults = config::default_settings(server);
+    let settings = &mut proposal.config.settings;
+    settings.retain(|name, value| !defaults.contains(&(name.as_str(), *value)));
+    action.check_identity(server, &proposal)?;
+    let give_up = Instant::now() + BUSY_TIMEOUT;
+    loop {
+        let outcome = attempt(server, action, &proposal).await;
+        let is_busy = |failure: &Failure| failure.code == Code::ConflictingOperationInProgress;
+        if !outcome.as_ref().is_err_and(is_busy) || Instant::now() >= give_up {
+            return outcome;
+        }
+        let pause_ms = OsEntropy.next_u64() % BUSY_PAUSE_MS_MAX;
+        sleep(Duration::from_millis(pause_ms)).await;
+    }
+}
+
+/// Fails unless this member can be initiated.
+pub(crate) fn require_uninitiated(server: &Server) -> Result<(), Failure> {
+    if super::is_standalone(server) {
+        return super::require_config(server);
+    }
+    if !super::is_uninitiated(server) || *server.invited.borrow() {
+        // Tools compare this text.
+        return Err(Failure::new(
+            Code::AlreadyInitialized,
+            "already initialized",
+        ));
+    }
+    Ok(())
+}
+
+impl Action {
+    /// mongod's error for a well-formed configuration that cannot be used.
+    fn rejection(self, message: impl Into<String>) -> Failure {
+        match self {
+            Action::Initiate { .. } => invalid(message),
+            Action::Reconfigure { .. } => refused(message),
+        }
+    }
+
+    /// The error for a configuration under which this member could not be the primary.
+    fn unseated(self, code: Code, reason: &str) -> Failure {
+        match self {
+            Action::Initiate { .. } => invalid(format!("{reason}; initiate on another member")),
+            Action::Reconfigure { .. } => {
+                Failure::new(code, format!("{reason}; run rs.stepDown() first"))
+            }
+        }
+    }
+
+    fn check_identity(self, server: &Server, proposal: &Proposal) -> Result<(), Failure> {
+        if proposal.name != server.settings.replica_set {
+            return Err(invalid(format!(
+                "the configuration is for the set {:?}, but this member was started for {:?}",
+                bounded_name(&proposal.name),
+                server.settings.replica_set
+            )));
+        }
+        let own = config::replica_set_id(&server.node.status());
+        if proposal.replica_set_id.is_some_and(|id| id != own) {
+            return Err(self.rejection("replicaSetId cannot be set or changed; remove the field"));
+        }
+        Ok(())
+    }
+
+    /// The version of the new configuration.
+    fn version(self, given: Option<i32>, current: i32) -> Result<i32, Failure> {
+        match (self, given) {
+            (Action::Initiate { .. }, None | Some(1)) => Ok(1),
+            (Action::Initiate { .. }, Some(other)) => Err(invalid(format!(
+                "the first configuration must have version 1, not {other}"
+            ))),
+            (Action::Reconfigure { .. }, Some(given)) if given > current => Ok(given),
+            (Action::Reconfigure { force: true }, _) => Ok(current.saturating_add(1)),
+            (Action::Reconfigure { .. }, Some(given)) => Err(refused(format!(
+                "the new configuration's version, {given}, must be greater than {current}"
+            ))),
+            (Action::Reconfigure { .. }, None) => Err(invalid(
+                "BSON field 'ReplSetConfig.version' is missing but a required field",
+            )),
+        }
+    }
+}
+
+async fn attempt(server: &Server, action: Action, proposal: &Proposal) -> Result<(), Failure> {
+    let config = &proposal.config;
+    let turn = server.reconfiguring.lock().await;
+    match action {
+        Action::Initiate { .. } => require_uninitiated(server)?,
+        Action::Reconfigure { force: false } => {}
+        // mongodb-memory-server sends this to any member after a restart.
+        Action::Reconfigure { .. }
+            if *config == SetConfig::current(server, &server.node.status()) =>
+        {
+            return Ok(());
+        }
+        Action::Reconfigure { .. } if !server.node.status().writable => {
+            return Err(Failure::new(
+                Code::NotWritablePrimary,
+                "a forced reconfiguration needs the primary and a majority too; if the majority \
+                 is permanently lost, stop this member and run `cstore recover`",
+            ));
+        }
+        Action::Reconfigure { .. } => {}
+    }
+    let status = ready(server, action).await?;
+    let version = action.version(proposal.version, set_version(&status))?;
+    let current = SetConfig::current(server, &status);
+    validate(config, &current).map_err(|reason| action.rejection(reason))?;
+    require_default_mode(server, config, &current)?;
+
+    let mut seats = Vec::new();
+    for member in &config.members {
+        seats.push(Seat::find(server, action, &status, config, member).await?);
+    }
+    let own = check_seats(server, action, &status, &seats)?;
+    seats[own].peer_host = own_peer_host(server, &seats, own).await?;
+
+    shrink(server, &status, &seats).await?;
+    let joining = store(server, config, version, &seats).await?;
+    drop(turn);
+    warn_of_settings(server, config, &current);
+    await_members(server, &joining, &seats).await;
+    Ok(())
+}
+
+/// The leader's settled status. A member that has just started first has to elect itself and
+/// announce its feature level.
+async fn ready(server: &Server, action: Action) -> Result<Arc<NodeStatus>, Failure> {
+    let status = server.node.status();
+    let is_announced = status
+        .member(status.id)
+        .is_some_and(|it| !it.addresses.peer.is_empty());
+    let is_initiation = matches!(action, Action::Initiate { .. });
+    if (status.writable && !is_announced) || (is_initiation && !status.writable) {
+        return Err(busy("this member"));
+    }
+    let status = settled(server).await?;
+    if status.feature_level < FEATURE_LEVEL_CONFIGURATION {
+        return Err(action.rejection(format!(
+            "a replica set configuration requires feature level {FEATURE_LEVEL_CONFIGURATION} on \
+             every member; finish the upgrade, and restart without --hold-feature-level"
+        )));
+    }
+    Ok(status)
+}
+
+/// Without the mode that the default write concern names, every write would report an error.
+fn require_default_mode(server: &Server, new: &SetConfig, old: &SetConfig) -> Result<(), Failure> {
+    let (defaults, _) = server.concern_defaults.current(&server.node)?;
+    if let Some(Acknowledgement::Tagged(name)) = defaults.write.as_ref().map(|it| &it.meant.w)
+        && old.modes.get(name).is_some()
+        && new.modes.get(name).is_none()
+    {
+        return Err(refused(format!(
+            "the mode {name:?} is the default write concern; change that with setDefaultRWConcern"
+        )));
+    }
+    Ok(())
+}
+
+impl<'a> Seat<'a> {
+    /// Identifies the process at a member's host. Unchanged hosts are not contacted: they may be down.
+    async fn find(
+        server: &Server,
+        action: Action,
+        status: &NodeStatus,
+        set: &SetConfig,
+        config: &'a MemberConfig,
+    ) -> Result<Seat<'a>, Failure> {
+        let host = &config.host;
+        let configured = |id| status.member(id).and_then(|it| it.configured);
+        let members = config::members(server, status);
+        if let Some((id, _)) = members.iter().find(|(_, old)| old.host == *host) {
+            let old = configured(*id).unwrap_or_default();
+            let is_pinned = old.host.is_some() || action == Action::Initiate { pins_host: true };
+            return Ok(Seat {
+                config,
+                occupant: Occupant::Member(*id),
+                host: is_pinned.then(|| host.clone()),
+                peer_host: old.peer_host,
+            });
+        }
+        let seat = |occupant, peer: Option<&str>| Seat {
+            config,
+            occupant,
+            host: Some(host.clone()),
+            peer_host: peer.map(|peer| host_name(peer).to_owned()),
+        };
+        let found = match discover(server, host).await {
+            Ok(found) => found,
+            Err(_) if set.members.len() == 1 && discovery::is_local(server, host).await => {
+                return Ok(seat(Occupant::Member(status.id), None));
+            }
+            Err(reason) if set.members.len() == 1 && matches!(action, Action::Initiate { .. }) => {
+                return Err(invalid(format!(
+                    "{NOT_LISTED}: {host} failed with: {reason}"
+                )));
+            }
+            Err(reason) => return Err(not_found(host, &reason)),
+        };
+        let has_peer_host = |id| configured(id).is_some_and(|it| it.peer_host.is_some());
+        if found.process == server.process_id.to_hex() && !has_peer_host(status.id) {
+            return Ok(seat(Occupant::Member(status.id), None));
+        }
+        let candidate = Candidate::find(server, &found).await;
+        let candidate = candidate.map_err(|reason| not_found(host, &reason))?;
+        let peer = candidate.peer.clone();
+        match candidate.standing(server, status) {
+            Standing::Member(id) => Ok(seat(
+                Occupant::Member(id),
+                has_peer_host(id).then_some(&*peer),
+            )),
+            Standing::Joinable => Ok(seat(Occupant::New(candidate), Some(&peer))),
+            Standing::Busy => Err(busy(host)),
+            Standing::Refused(reason) => Err(not_found(host, &reason)),
+        }
+    }
+
+    fn member(&self) -> Option<NodeId> {
+        match self.occupant {
+            Occupant::Member(id) => Some(id),
+            Occupant::New(_) => None,
+        }
+    }
+
+    fn candidate(&self) -> Option<&Candidate> {
+        match &self.occupant {
+            Occupant::Member(_) => None,
+            Occupant::New(candidate) => Some(candidate),
+        }
+    }
+}
+
+/// Returns the position of this member, which must stay electable, as in mongod.
+fn check_seats(
+    server: &Server,
+    action: Action,
+    status: &NodeStatus,
+    seats: &[Seat<'_>],
+) -> Result<usize, Failure> {
+    let members = config::members(server, status);
+    for (at, seat) in seats.iter().enumerate() {
+        let is_same = |other: &&Seat<'_>| match (seat.candidate(), other.candidate()) {
+            (Some(one), Some(other)) => one.process == other.process,
+            _ => seat.member() == other.member(),
+        };
+        if let Some(other) = seats[..at].iter().find(is_same) {
+            let (one, other) = (&seat.config.host, &other.config.host);
+            return Err(action.rejection(format!("{other} and {one} map to the same node")));
+        }
+        let old = members.iter().find(|(id, _)| Some(*id) == seat.member());
+        if let Some((_, old)) = old
+            && old.id != seat.config.id
+            && action == (Action::Reconfigure { force: false })
+        {
+            return Err(refused(format!(
+                "{} is the member with _id {}, which cannot be changed",
+                seat.config.host, old.id
+            )));
+        }
+    }
+    match seats.iter().position(|it| it.member() == Some(status.id)) {
+        Some(own) if seats[own].config.priority > 0.0 => Ok(own),
+        Some(_) => Err(action.unseated(Code::NodeNotElectable, NOT_ELECTABLE)),
+        None => Err(action.unseated(Code::NodeNotFound, NOT_LISTED)),
+    }
+}
+
+/// This member's [`Configured::peer_host`], under which every new member must reach it.
+async fn own_peer_host(
+    server: &Server,
+    seats: &[Seat<'_>],
+    own: usize,
+) -> Result<Option<String>, Failure> {
+    let (own, advertised) = (&seats[own], &server.settings.peer_advertise);
+    let mut choices = vec![own.peer_host.clone()];
+    // Other members rely on the current address.
+    let is_alone = seats.iter().filter_map(Seat::member).count() == 1;
+    if is_alone && seats.len() > 1 && server.node.start_mode() == StartMode::ReplicaSet {
+        let hosts = [&own.config.host, advertised];
+        choices = hosts.map(|it| Some(host_name(it).to_owned())).to_vec();
+    }
+    let mut failures = Vec::new();
+    'choices: for peer_host in choices {
+        let choice = Configured {
+            peer_host,
+            ..Configured::default()
+        };
+        let peer = choice.peer_address(advertised);
+        for seat in seats {
+            if let Some(candidate) = seat.candidate()
+                && let Err(reason) = candidate.reaches(server, &peer).await
+            {
+                let reason = format!("it cannot reach the peer port of this member: {reason}");
+                failures.push(not_found(&seat.config.host, &reason));
+                continue 'choices;
+            }
+        }
+        return Ok(choice.peer_host);
+    }
+    Err(failures.remove(0))
+}
+
+/// Removes and demotes members. Consensus refuses a step that would lose the quorum.
+async fn shrink(server: &Server, status: &NodeStatus, seats: &[Seat<'_>]) -> Result<(), Failure> {
+    let mut remove: BTreeSet<NodeId> = status.membership.members.keys().copied().collect();
+    remove.retain(|id| seats.iter().all(|seat| seat.member() != Some(*id)));
+    if !remove.is_empty() {
+        let promote = BTreeSet::new();
+        change_members(server, MembershipChange::Reconfigure { promote, remove }).await?;
+    }
+    let non_voters = seats.iter().filter(|seat| !seat.config.votes);
+    for id in non_voters.filter_map(Seat::member) {
+        if let Some(demotion) = status.demotion(id).filter(|_| !status.is_non_voting(id)) {
+            change_members(server, demotion).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Commits the configuration, and invites the new members. Returns their ids.
+async fn store(
+    server: &Server,
+    config: &SetConfig,
+    version: i32,
+    seats: &[Seat<'_>],
+) -> Result<Vec<NodeId>, Failure> {
+    let status = settled(server).await?;
+    let added = seats.iter().filter_map(Seat::candidate).count() as i64;
+    let (mut members, mut learners) = (BTreeMap::new(), BTreeMap::new());
+    for (position, seat) in (0..).zip(seats) {
+        let configured = Configured {
+            id: seat.config.id,
+            position,
+            host: seat.host.clone(),
+            peer_host: seat.peer_host.clone(),
+            priority: seat.config.priority.to_string(),
+            election_priority: config.election_priority(seat.config.priority),
+            hidden: seat.config.hidden,
+            tags: seat.config.tags.clone(),
+            write_concern_modes: config.modes.clone(),
+            settings: config.settings.clone(),
+            version_offset: i64::from(version) - membership_version(&status) - added,
+        };
+        let record = |old: &[u8]| configured_record(old, &configured, !seat.config.votes);
+        match &seat.occupant {
+            Occupant::Member(id) => {
+                let old = status.membership.members.get(id);
+                let old = old.ok_or_else(|| busy(&seat.config.host))?;
+                members.insert(*id, record(&old.context));
+            }
+            Occupant::New(candidate) => {
+                let id = NodeId(status.membership.next_node_id + learners.len() as u64);
+                learners.insert(id, record(candidate.record.as_bytes()));
+            }
+        }
+    }
+    let joining: Vec<NodeId> = learners.keys().copied().collect();
+    change_members(server, MembershipChange::Update { members, learners }).await?;
+    for (id, candidate) in joining.iter().zip(seats.iter().filter_map(Seat::candidate)) {
+        if let Err(reason) = candidate.invite(server, *id).await {
+            let sentence = format!("member {id} has not confirmed its invitation: {reason}");
+            server.diagnostics.notices.warn(Part::Replication, sentence);
+        }
+    }
+    Ok(joining)
+}
+
+fn warn_of_settings(server: &Server, new: &SetConfig, old: &SetConfig) {
+    let changed = new.settings.iter();
+    let changed = changed.filter(|(name, value)| old.settings.get(*name) != Some(value));
+    let names: Vec<&str> = changed.map(|(name, _)| name.as_str()).collect();
+    if !names.is_empty() {
+        let names = names.join(", ");
+        let sentence = format!("replica set settings stored without effect: {names}");
+        server.diagnostics.notices.warn(Part::Replication, sentence);
+    }
+}
+
+/// Waits briefly until new members are connected, and reachable learners that are to vote do.
+async fn await_members(server: &Server, joining: &[NodeId], seats: &[Seat<'_>]) {
+    let ids = seats
+        .iter()
+        .filter_map(Seat::member)
+        .chain(joining.iter().copied());
+    let ids: Vec<NodeId> = ids.collect();
+    let give_up = Instant::now() + CATCH_UP_TIMEOUT;
+    while Instant::now() < give_up {
+        let (status, health) = (server.node.status(), server.node.peer_health());
+        let is_done = |id: &NodeId| {
+            if health.get(id).is_some_and(|peer| peer.connected) {
+                status.membership.is_voter(*id) || status.is_non_voting(*id)
+            } else {
+                !joining.contains(id)
+            }
+        };
+        if !status.writable || (status.settled && ids.iter().all(is_done)) {
+            return;
+        }
+        sleep(POLL_PERIOD).await;
+    }
+}
+
+fn busy(host: &str) -> Failure {
+    Failure::new(
+        Code::ConflictingOperationInProgress,
+        format!("{host} is starting, or is being initiated or reconfigured; try again"),
+    )
+}
+
+fn not_found(host: &str, reason: &str) -> Failure {
+    Failure::new(
+        Code::NodeNotFound,
+        format!("quorum check failed, and nothing was changed: {host} failed with: {reason}"),
+    )
+}

@@ -1,0 +1,93 @@
+//! Background work that mongod does with its heartbeats.
+//!
+//! A configuration names members by their client addresses. While one is disconnected, this task
+//! looks for it there: its peer port may have changed, its join may have been interrupted, or it may
+//! have restarted with an empty directory. In the last two cases the leader invites it again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use node::{Configured, MembershipChange, NodeId, Part, StartMode, configured_record};
+
+use super::changes::{change_members, settled};
+use super::discovery::{discover, host_name};
+use super::invitation::{Candidate, Standing};
+use crate::mongo_wire::server::Server;
+
+const SEARCH_PERIOD: Duration = Duration::from_secs(1);
+
+/// Looks for disconnected members until the task is dropped.
+pub(crate) async fn find_members(server: Arc<Server>) {
+    let mut reported = BTreeMap::new();
+    loop {
+        tokio::time::sleep(SEARCH_PERIOD).await;
+        let (status, health) = (server.node.status(), server.node.peer_health());
+        let is_disconnected = |id: &NodeId| health.get(id).is_some_and(|peer| !peer.connected);
+        reported.retain(|id, _| is_disconnected(id));
+        let is_mongod = server.node.start_mode() == StartMode::ReplicaSet;
+        for (id, member) in status.members().filter(|(id, _)| is_disconnected(id)) {
+            let has_host = member.configured.is_some_and(|it| it.host.is_some());
+            if status.removed || !(is_mongod || has_host) {
+                continue;
+            }
+            let host = &member.addresses.client;
+            if let Err(reason) = find_member(&server, id, host).await
+                && reported.insert(id, reason.clone()).as_ref() != Some(&reason)
+            {
+                let sentence = format!("{host} cannot rejoin the replica set: {reason}");
+                server.diagnostics.notices.warn(Part::Replication, sentence);
+            }
+        }
+    }
+}
+
+/// A member that is down is no error: the node reports that.
+async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), String> {
+    let Ok(found) = discover(server, host).await else {
+        return Ok(());
+    };
+    // Taken first, so that the answer cannot predate an invitation from a command.
+    let _turn = server.reconfiguring.lock().await;
+    let candidate = Candidate::find(server, &found).await?;
+    let status = settled(server).await;
+    let standing = candidate.standing(server, status.as_ref().unwrap_or(&server.node.status()));
+    let status = match (standing, status) {
+        (Standing::Member(member), _) => {
+            server.node.introduce(member, candidate.peer);
+            return Ok(());
+        }
+        (Standing::Refused(reason), Ok(_)) => return Err(reason),
+        (Standing::Joinable, Ok(status)) => status,
+        _ => return Ok(()),
+    };
+    let is_connected = server
+        .node
+        .peer_health()
+        .get(&id)
+        .is_some_and(|it| it.connected);
+    let member = status.member(id).filter(|it| it.addresses.client == host);
+    let Some(configured) = member
+        .and_then(|it| it.configured)
+        .filter(|_| !is_connected)
+    else {
+        return Ok(());
+    };
+    let configured = Configured {
+        host: Some(host.to_owned()),
+        peer_host: Some(host_name(&candidate.peer).to_owned()),
+        ..configured
+    };
+    let non_voting = status.is_non_voting(id);
+    let record = configured_record(candidate.record.as_bytes(), &configured, non_voting);
+    let successor = NodeId(status.membership.next_node_id);
+    let change = MembershipChange::Replace {
+        id: successor,
+        context: record.context,
+        priority: record.priority,
+        removes: id,
+    };
+    let replaced = change_members(server, change).await;
+    replaced.map_err(|failure| failure.message)?;
+    candidate.invite(server, successor).await
+}

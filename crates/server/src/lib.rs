@@ -43,6 +43,8 @@ mod settings;
 
 pub use database::time_series::buckets::unpack as unpack_bucket;
 pub use mongo_wire::{DryRunCollection, DryRunError, RefusedOption, refused_options};
-pub use program_log::{BadLevel, Level, LevelOption, Levels, LogFormat, ProgramLog};
+pub use program_log::{
+    BadLevel, Level, LevelOption, Levels, LogFile, LogFormat, ProgramLog, Rotation, RotationError,
+};
 pub use running::RunningServer;
 pub use settings::Settings;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use node::Node;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,6 +30,7 @@ const DRAIN_PERIOD: Duration = Duration::from_millis(5);
 pub struct RunningServer {
     server: Arc<Server>,
     accepting: JoinHandle<()>,
+    shutdown: watch::Receiver<bool>,
 }
 
 impl RunningServer {
@@ -48,8 +50,19 @@ impl RunningServer {
         server.database.start_background_tasks();
         tokio::spawn(admin_http::serve(diagnostics.clone(), admins));
         tokio::spawn(activity::run(diagnostics.clone()));
+        let shutdown = server.shutdown.subscribe();
         let accepting = tokio::spawn(listener::accept(server.clone(), clients));
-        RunningServer { server, accepting }
+        RunningServer {
+            server,
+            accepting,
+            shutdown,
+        }
+    }
+
+    /// Completes once a client has run `shutdown`. The caller then calls [`RunningServer::stop`].
+    pub async fn shutdown_requested(&self) {
+        // The sender is part of the server, which outlives this call.
+        let _ = self.shutdown.clone().wait_for(|requested| *requested).await;
     }
 
     /// Hands leadership over, tells clients, and lets the commands under way end. The node goes on:

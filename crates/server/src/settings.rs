@@ -1,12 +1,13 @@
 //! What a server is told when it starts. Checked by who makes it; the server takes it as it is.
 
-use std::fs::File;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use node::MemoryBudget;
+
+use crate::program_log::LogFile;
 
 /// What the server tells clients of this member, and how much it may take.
 #[derive(Debug, Clone)]
@@ -42,7 +43,7 @@ pub struct Settings {
     /// Whether clients must log in, and may do only what their roles say.
     pub auth: bool,
     /// Where logins, refusals, and changes of users, roles and members are noted, a line of JSON each.
-    pub audit_log: Option<Arc<File>>,
+    pub audit_log: Option<Arc<LogFile>>,
     /// What whoever asks the admin port for more than the member's health has to show.
     pub admin_token: Option<String>,
     /// Whether the admin port serves only the health routes without TLS.

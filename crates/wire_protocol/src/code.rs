@@ -62,6 +62,7 @@ codes! {
     IndexNotFound = 27,
     PathNotViable = 28,
     RoleNotFound = 31,
+    FileRenameFailed = 37,
     ConflictingUpdateOperators = 40,
     CursorNotFound = 43,
     NoMatchingDocument = 47,

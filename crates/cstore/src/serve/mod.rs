@@ -3,6 +3,7 @@
 mod addresses;
 mod journal;
 mod log_dir;
+mod log_output;
 mod options;
 mod process;
 mod security;
@@ -41,15 +42,13 @@ pub(crate) fn run(flags: ServeFlags) -> ExitCode {
     match process::run(settings) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            match log.format() {
-                LogFormat::Text => {
-                    eprintln!("{}cstore: {error}", journal::prefix(Severity::Error));
-                }
-                LogFormat::Json => log.notices().tell(&Notice::new(
-                    Severity::Error,
-                    Part::Control,
-                    error.to_string(),
-                )),
+            let (is_text, has_file) = (log.format() == LogFormat::Text, log.file().is_some());
+            if is_text || has_file {
+                eprintln!("{}cstore: {error}", journal::prefix(Severity::Error));
+            }
+            if !is_text || has_file {
+                let notice = Notice::new(Severity::Error, Part::Control, error.to_string());
+                log.notices().tell(&notice);
             }
             ExitCode::FAILURE
         }

@@ -16,6 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 use super::log_dir::{self, LogDirError};
+use super::log_output;
 use super::settings::Settings;
 
 /// Connections that may wait to be accepted.
@@ -70,6 +71,8 @@ async fn serve(settings: Settings) -> Result<(), ServeError> {
     let clients = listen("clients", "listen", settings.server.listen)?;
     let admins = listen("health and metrics", "admin-listen", settings.admin_listen)?;
     let mut stop = StopSignals::new().map_err(ServeError::Signals)?;
+    log_output::rotate_on_signal(settings.log.clone(), settings.server.audit_log.clone())
+        .map_err(ServeError::Signals)?;
     let peer_listen = settings.node.peer_listen.clone();
     let log_dir = settings.log_dir;
     let starting =
@@ -108,6 +111,7 @@ async fn serve(settings: Settings) -> Result<(), ServeError> {
             Ok(reason) => Err(ServeError::Ended(reason)),
         },
         () = stop.received() => {}
+        () = server.shutdown_requested() => {}
         Ok(text) = removed => announce(&settings.log, text),
     }
     server.stop().await;
@@ -146,9 +150,11 @@ fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<Node, ServeE
 
 /// Says on standard output what scripts wait for; with a log of JSON, that has it.
 fn announce(log: &Arc<ProgramLog>, text: String) {
-    match log.format() {
-        LogFormat::Text => println!("{text}"),
-        LogFormat::Json => log.notices().say(Part::Control, text),
+    if log.format() == LogFormat::Text {
+        println!("{text}");
+    }
+    if log.format() == LogFormat::Json || log.file().is_some() {
+        log.notices().say(Part::Control, text);
     }
 }
 

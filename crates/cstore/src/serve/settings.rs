@@ -1,9 +1,6 @@
 //! What one node is started with: the options checked, and told to its parts.
 
-use std::fs::{File, OpenOptions};
-use std::io::Write as _;
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +8,11 @@ use std::time::Duration;
 use node::{
     HistoryLimits, MEMORY_BYTES_MIN, MemoryBudget, NodeConfig, Notices, PeerCompression, TagError,
 };
-use server::{BadLevel, Levels, LogFormat, ProgramLog};
+use server::{BadLevel, ProgramLog};
 
 use super::addresses::NodeAddresses;
-use super::journal;
-use super::options::{
-    ConfigError, LogFormatOption, PeerCompressionOption, ServeOptions, TransactionLevel,
-};
+use super::log_output;
+use super::options::{ConfigError, PeerCompressionOption, ServeOptions, TransactionLevel};
 use super::security::{Protection, ProtectionError};
 
 /// Length of a consensus tick.
@@ -116,7 +111,7 @@ impl Settings {
         let data_dir = options.data_dir.clone().ok_or(SettingsError::NoDataDir)?;
         let addresses = NodeAddresses::resolve(options)?;
         check_limits(options)?;
-        let log = program_log(options)?;
+        let log = log_output::server_log(options)?;
         let Protection {
             encryption,
             members,
@@ -140,11 +135,7 @@ impl Settings {
                 heartbeat_ms: options.heartbeat_ms,
                 memory: memory(options),
                 auth: options.auth,
-                audit_log: options
-                    .audit_log
-                    .as_deref()
-                    .map(open_audit_log)
-                    .transpose()?,
+                audit_log: log_output::audit_log(options)?,
                 admin_token: options
                     .admin_token_file
                     .as_deref()
@@ -237,21 +228,6 @@ fn parse_each<T: Default>(
     Ok(all)
 }
 
-fn program_log(options: &ServeOptions) -> Result<Arc<ProgramLog>, BadLevel> {
-    let format = match options.log_format {
-        LogFormatOption::Text => LogFormat::Text,
-        LogFormatOption::Json => LogFormat::Json,
-    };
-    let levels = options.log_level.iter().map(|level| level.parse());
-    let levels = levels.collect::<Result<Vec<_>, _>>()?;
-    // A log that cannot be written, on a full disk maybe, ends nothing.
-    let write = |severity, line: &str| {
-        let prefix = journal::prefix(severity);
-        drop(writeln!(std::io::stderr().lock(), "{prefix}{line}"));
-    };
-    Ok(ProgramLog::new(format, Levels::of(&levels), write))
-}
-
 /// The memory the node may take.
 fn memory(options: &ServeOptions) -> MemoryBudget {
     let mut budget = MemoryBudget::new(mib(options.memory_mib));
@@ -262,17 +238,6 @@ fn memory(options: &ServeOptions) -> MemoryBudget {
         budget = budget.with_memtables(kib(memtable));
     }
     budget
-}
-
-/// Only its owner may read it: it names users.
-fn open_audit_log(path: &Path) -> Result<Arc<File>, SettingsError> {
-    let mut options = OpenOptions::new();
-    let opened = options.create(true).append(true).mode(0o600).open(path);
-    opened.map(Arc::new).map_err(|error| SettingsError::File {
-        flag: "audit-log",
-        path: path.to_owned(),
-        reason: error.to_string(),
-    })
 }
 
 fn read_token(path: &Path) -> Result<String, SettingsError> {

@@ -77,6 +77,18 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         r#"replica_set: "rs0""#,
     ),
     (
+        "--log-file=FILES/a.log",
+        r#"log_file = "FILES/a.log""#,
+        r#"log_file = "FILES/b.log""#,
+        r#""FILES/a.log" Rename"#,
+    ),
+    (
+        "--log-rotate=reopen",
+        r#"log_rotate = "reopen""#,
+        r#"log_rotate = "rename""#,
+        r#""FILES/a.log" Reopen"#,
+    ),
+    (
         "--enable-test-commands",
         "enable_test_commands = true",
         "enable_test_commands = false",
@@ -341,6 +353,7 @@ fn each_option_is_a_flag_and_a_key_and_the_flag_wins() {
         // Without it no node starts.
         let base: &[&str] = match *flag {
             "--data-dir=a" => &[],
+            "--log-rotate=reopen" => &["--data-dir=d", "--log-file=FILES/a.log"],
             "--tls-mode=require" => &[
                 "--data-dir=d",
                 "--tls-certificate-key-file=FILES/a.pem",

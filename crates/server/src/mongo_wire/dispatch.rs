@@ -499,6 +499,7 @@ fn write_concern_error(fields: &mut DocumentWriter, error: &WriteConcernError, c
 
 fn succeeded(server: &Server, mut answer: Answer, context: &Context) -> Reply {
     let then = match (answer.stream, answer.repeat) {
+        _ if answer.closes => NextStep::Close,
         (Some(watch), _) => NextStep::Stream(watch),
         (None, Some(cursor)) => NextStep::Repeat(cursor),
         (None, None) => NextStep::Continue,

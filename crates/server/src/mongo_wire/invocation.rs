@@ -82,6 +82,8 @@ pub(crate) struct Answer {
     pub opened_cursor: Option<i64>,
     /// A command that usually reads has written: its write concern counts.
     pub wrote: bool,
+    /// The connection is closed instead of replying.
+    pub closes: bool,
 }
 
 impl From<DocumentWriter> for Answer {
@@ -93,6 +95,7 @@ impl From<DocumentWriter> for Answer {
             repeat: None,
             opened_cursor: None,
             wrote: false,
+            closes: false,
         }
     }
 }

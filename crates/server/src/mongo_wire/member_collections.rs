@@ -1,6 +1,6 @@
 //! Collections that every member has for itself: the profile of each database, `system.profile`,
-//! and in `local` the configuration, `system.replset`. They are made when they are read, and take
-//! every query and pipeline; `local.oplog.rs`, the third kind, is read as [`super::oplog`] says.
+//! `local.system.replset` and `admin.system.version`. They are generated when they are read, and
+//! support every query and pipeline. [`super::oplog`] reads `local.oplog.rs`.
 
 use bson::oid::ObjectId;
 use bson::{RawDocumentBuf, rawdoc};
@@ -9,6 +9,7 @@ use node::{NodeStatus, Tags};
 use state_machine::{ExtendedSnapshot, Namespace, Snapshot};
 
 use super::server::Server;
+use super::system_version;
 use crate::command_entry::{Access, Entry};
 use crate::failure::{Code, Failure};
 use crate::request::Request;
@@ -62,6 +63,14 @@ pub(crate) fn size(
             bytes_max: None,
         });
     }
+    if system_version::is_meant(database, collection) {
+        let documents = system_version::documents(&server.node.reader().snapshot()).ok()?;
+        return Some(MemberCollectionSize {
+            documents: Some(documents.len() as u64),
+            bytes: documents.iter().map(|it| it.as_bytes().len() as u64).sum(),
+            bytes_max: None,
+        });
+    }
     if is_oplog(database, collection) {
         let history = server.node.change_history();
         return Some(MemberCollectionSize {
@@ -85,6 +94,7 @@ pub(crate) fn extend(
         _ if is_configuration(database, collection) => {
             vec![replica_set_config(server)]
         }
+        _ if system_version::is_meant(database, collection) => system_version::documents(below)?,
         _ => return Ok(None),
     };
     let namespace = Namespace::new(database, collection);
@@ -141,6 +151,7 @@ pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failur
         PROFILE => "the profiler's records",
         _ if is_configuration(request.database, collection) => "the members",
         _ if is_oplog(request.database, collection) => "the replicated log",
+        _ if system_version::is_meant(request.database, collection) => "the cluster's versions",
         _ => return Ok(()),
     };
     let name = format!("{}.{collection}", request.database);

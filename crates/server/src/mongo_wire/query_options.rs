@@ -8,6 +8,7 @@ use query::Hint;
 use query_language::Context;
 
 use super::server::Server;
+use super::system_version;
 use crate::failure::Failure;
 use crate::request::Request;
 
@@ -40,10 +41,13 @@ pub(crate) fn spilling(
 
 /// `hint` of any command that reads.
 pub(crate) fn hint(request: &Request<'_>) -> Result<Option<Hint>, Failure> {
-    match request.field("hint")? {
-        Some(value) => Ok(Hint::parse(value)?),
-        None => Ok(None),
-    }
+    let Some(value) = request.field("hint")? else {
+        return Ok(None);
+    };
+    // That collection lists an `_id` index, which dump tools name, but is generated without one.
+    let collection = request.target.as_str().unwrap_or_default();
+    let is_generated = system_version::is_meant(request.database, collection);
+    Ok(Hint::parse(value)?.filter(|_| !is_generated))
 }
 
 /// The request's `collation`: outer `None` if it names none, inner if that is the simple one.

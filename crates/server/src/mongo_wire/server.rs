@@ -11,6 +11,7 @@ use document::raw::DocumentWriter;
 use node::Node;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 
 use super::budget::Budget;
 use super::clients::Clients;
@@ -30,6 +31,8 @@ pub(crate) struct Server {
     pub settings: Settings,
     pub security: Security,
     pub diagnostics: Arc<Diagnostics>,
+    /// Set by the `shutdown` command, for the program that subscribes to it.
+    pub shutdown: watch::Sender<bool>,
     pub(super) clients: Clients,
     pub(super) budget: Arc<Budget>,
     /// Present with `--enable-test-commands`.
@@ -66,6 +69,7 @@ impl Server {
             diagnostics: Diagnostics::new(database.clone(), settings.clone(), log, move || {
                 messages.taken()
             }),
+            shutdown: watch::Sender::new(false),
             clients: Clients::default(),
             fail_points: settings.enable_test_commands.then(FailPoints::new),
             concern_defaults: ConcernDefaults::new(),

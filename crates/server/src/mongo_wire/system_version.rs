@@ -1,9 +1,11 @@
-//! `admin.system.version`: says in which form users and roles are kept, which is MongoDB's. Its tools
-//! look there before they restore users from a dump. Made when it is read; it is there as soon as there
-//! are users or roles, and nobody can write to it.
+//! `admin.system.version`: the feature compatibility version and, once there are users or roles,
+//! the version of their schema, which MongoDB's tools check before they restore users.
+//!
+//! The collection is generated when it is read, and is read-only. A compatibility version that a
+//! client has set is stored in `config.settings`.
 
+use bson::raw::RawBsonRef;
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
-use query_language::filter::Filter;
 use state_machine::{Namespace, Snapshot};
 
 use crate::failure::Failure;
@@ -12,29 +14,56 @@ use crate::security::{DATABASE, ROLES, USERS, VERSION};
 pub(crate) const NAME: &str = VERSION;
 /// MongoDB's number for users with SCRAM credentials.
 pub(crate) const SCHEMA: i32 = 5;
+/// The `_id` of the feature compatibility version, here and in `config.settings`.
+pub(crate) const COMPATIBILITY_ID: &str = "featureCompatibilityVersion";
 
-/// Whether this names it.
-pub(crate) fn is_meant(namespace: &Namespace) -> bool {
-    namespace.database == DATABASE && namespace.collection == NAME
+/// The feature compatibility versions that MongoDB 8.0 can be set to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CompatibilityVersion {
+    Previous,
+    Latest,
 }
 
-/// Whether there is anything that it is about.
-pub(crate) fn exists(snapshot: &Snapshot) -> bool {
-    let of = |name| snapshot.collection(&Namespace::new(DATABASE, name));
-    of(USERS).or_else(|| of(ROLES)).is_some()
+impl CompatibilityVersion {
+    /// The version in a state; the latest unless another was set.
+    pub(crate) fn of(snapshot: &Snapshot) -> Result<Self, Failure> {
+        let Some(settings) = snapshot.collection(&Namespace::settings()) else {
+            return Ok(Self::Latest);
+        };
+        let Some(stored) = snapshot.get(settings.id, RawBsonRef::String(COMPATIBILITY_ID))? else {
+            return Ok(Self::Latest);
+        };
+        let name = RawDocument::from_bytes(&stored)?.get_str("version");
+        Ok(name.ok().and_then(Self::named).unwrap_or(Self::Latest))
+    }
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        let all = [Self::Previous, Self::Latest];
+        all.into_iter().find(|version| version.name() == name)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Previous => "7.0",
+            Self::Latest => "8.0",
+        }
+    }
 }
 
-/// What a filter finds there.
-pub(crate) fn find(
-    snapshot: &Snapshot,
-    filter: &RawDocument,
-) -> Result<Vec<RawDocumentBuf>, Failure> {
-    let filter = Filter::parse(filter)?;
-    let schema = rawdoc! { "_id": "authSchema", "currentVersion": SCHEMA };
-    Ok(match exists(snapshot) && filter.matches(&schema) {
-        true => vec![schema],
-        false => Vec::new(),
-    })
+/// Whether these names are the collection's.
+pub(crate) fn is_meant(database: &str, collection: &str) -> bool {
+    database == DATABASE && collection == NAME
+}
+
+/// The collection's contents.
+pub(crate) fn documents(snapshot: &Snapshot) -> Result<Vec<RawDocumentBuf>, Failure> {
+    let version = CompatibilityVersion::of(snapshot)?.name();
+    let mut documents = vec![rawdoc! { "_id": COMPATIBILITY_ID, "version": version }];
+    let exists = |name| snapshot.collection(&Namespace::new(DATABASE, name));
+    if exists(USERS).or_else(|| exists(ROLES)).is_some() {
+        documents.push(rawdoc! { "_id": "authSchema", "currentVersion": SCHEMA });
+    }
+    Ok(documents)
 }
 
 /// Its row among the collections of `admin`.

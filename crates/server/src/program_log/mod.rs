@@ -2,18 +2,20 @@
 //! programs, in the shape of MongoDB's own lines.
 //!
 //! Writes what its levels let through, and keeps the latest lines in memory, for `getLog`, and what
-//! became of the cluster a good deal longer, for the dashboard. Does not rotate files: it writes to
-//! whatever the program gives it.
+//! became of the cluster a good deal longer, for the dashboard.
 
+mod file;
 mod levels;
 
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bson::{Bson, DateTime, Document, doc};
 use node::{Detail, Notice, Notices, Part, Severity};
 use parking_lot::Mutex;
 
+pub use file::{LogFile, Rotation};
 pub use levels::{BadLevel, Level, LevelOption, Levels};
 pub(crate) use levels::{components, part_of_component};
 
@@ -48,8 +50,21 @@ type WriteLine = Box<dyn Fn(Severity, &str) + Send + Sync>;
 pub struct ProgramLog {
     format: LogFormat,
     levels: Levels,
-    write: WriteLine,
+    output: Output,
     kept: Mutex<Kept>,
+}
+
+enum Output {
+    Callback(WriteLine),
+    File(LogFile),
+}
+
+/// A log file could not be rotated, and is still in use.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot rotate {}: {source}", path.display())]
+pub struct RotationError {
+    path: PathBuf,
+    source: std::io::Error,
 }
 
 #[derive(Default)]
@@ -68,12 +83,61 @@ impl ProgramLog {
         levels: Levels,
         write: impl Fn(Severity, &str) + Send + Sync + 'static,
     ) -> Arc<Self> {
+        Self::with_output(format, levels, Output::Callback(Box::new(write)))
+    }
+
+    /// Writes each line to a file.
+    pub fn to_file(format: LogFormat, levels: Levels, file: LogFile) -> Arc<Self> {
+        Self::with_output(format, levels, Output::File(file))
+    }
+
+    fn with_output(format: LogFormat, levels: Levels, output: Output) -> Arc<Self> {
         Arc::new(ProgramLog {
             format,
             levels,
-            write: Box::new(write),
+            output,
             kept: Mutex::default(),
         })
+    }
+
+    /// The file that it writes to, if any.
+    pub fn file(&self) -> Option<&LogFile> {
+        match &self.output {
+            Output::File(file) => Some(file),
+            Output::Callback(_) => None,
+        }
+    }
+
+    /// Rotates every file, even after a failure, and logs each outcome.
+    pub fn rotate<'a>(
+        &self,
+        files: impl Iterator<Item = &'a LogFile>,
+    ) -> Result<(), RotationError> {
+        let mut outcome = Ok(());
+        for file in files {
+            let path = file.path().to_owned();
+            match file.rotate() {
+                Ok(()) => {
+                    let text = format!("rotated {}", path.display());
+                    self.note(&Notice::new(Severity::Info, Part::Control, text));
+                }
+                Err(source) => {
+                    let error = RotationError { path, source };
+                    let text = error.to_string();
+                    self.note(&Notice::new(Severity::Error, Part::Control, text));
+                    outcome = Err(error);
+                }
+            }
+        }
+        outcome
+    }
+
+    fn write(&self, severity: Severity, line: &str) {
+        match &self.output {
+            Output::Callback(write) => write(severity, line),
+            // A full disk must not stop the server.
+            Output::File(file) => drop(file.write_line(line)),
+        }
     }
 
     /// What parts of the program tell it through.
@@ -101,8 +165,8 @@ impl ProgramLog {
         let document = document_of(notice, at_ms);
         let json = json(&document);
         match self.format {
-            LogFormat::Text => (self.write)(notice.severity, &text(notice, at_ms)),
-            LogFormat::Json => (self.write)(notice.severity, &json),
+            LogFormat::Text => self.write(notice.severity, &text(notice, at_ms)),
+            LogFormat::Json => self.write(notice.severity, &json),
         }
         let mut kept = self.kept.lock();
         if notice.severity <= Severity::Warning && !kept.is_started {
@@ -122,7 +186,7 @@ impl ProgramLog {
     /// Writes a line that is JSON in every format, such as the one of a slow operation.
     pub(crate) fn write_document(&self, line: &Document) {
         let line = json(line);
-        (self.write)(Severity::Info, &line);
+        self.write(Severity::Info, &line);
         self.kept.lock().line(line);
     }
 
@@ -150,7 +214,7 @@ impl ProgramLog {
 
 impl std::fmt::Debug for ProgramLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:?} {:?}", self.format, self.levels)
+        write!(f, "{:?} {:?} {:?}", self.format, self.levels, self.file())
     }
 }
 

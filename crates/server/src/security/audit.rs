@@ -1,8 +1,6 @@
 //! The audit log: one line of JSON for each login, refusal, and change of users, roles and members.
 //! Names, addresses and outcomes; never a password, nor what was asked for in full.
 
-use std::fs::File;
-use std::io::Write as _;
 use std::sync::Arc;
 
 use bson::{Bson, Document, doc};
@@ -10,10 +8,11 @@ use database::wall_ms;
 use node::{Notice, Notices, Part, Severity};
 
 use super::identity::Identity;
+use crate::program_log::LogFile;
 
 /// Where lines go.
 pub(crate) struct AuditLog {
-    file: Option<Arc<File>>,
+    file: Option<Arc<LogFile>>,
     notices: Notices,
 }
 
@@ -54,7 +53,7 @@ impl Event {
 
 impl AuditLog {
     /// `None` keeps no log.
-    pub(crate) fn new(file: Option<Arc<File>>, notices: Notices) -> AuditLog {
+    pub(crate) fn new(file: Option<Arc<LogFile>>, notices: Notices) -> AuditLog {
         AuditLog { file, notices }
     }
 
@@ -79,9 +78,8 @@ impl AuditLog {
         if let Some(failure) = &event.failure {
             line.insert("why", failure.as_str());
         }
-        let line = format!("{}\n", Bson::Document(line).into_relaxed_extjson());
-        // One call, so that lines never mix.
-        if let Err(error) = (&**file).write_all(line.as_bytes()) {
+        let line = Bson::Document(line).into_relaxed_extjson().to_string();
+        if let Err(error) = file.write_line(&line) {
             self.notices.warn(
                 Part::Access,
                 format!("cannot write to the audit log: {error}"),

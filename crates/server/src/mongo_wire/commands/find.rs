@@ -8,7 +8,7 @@ use crate::command_entry::{Access, Class, InTransaction, Threads};
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::query_options::{context, hint, spilling};
-use crate::mongo_wire::{batches, oplog, read_point, system_version, tailable};
+use crate::mongo_wire::{batches, oplog, read_point, tailable};
 use crate::request::{Fields, Request, Type};
 use crate::security::{Needs, actions};
 
@@ -71,11 +71,6 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             return oplog::find(invocation, request, shape).await;
         }
         let is_tailable = tailable::is_requested(&invocation.request)?;
-        if system_version::is_meant(&request.namespace) && !is_tailable {
-            let snapshot = read_point::snapshot(invocation).await?;
-            let found = system_version::find(&snapshot, &request.filter)?;
-            return batches::of_documents(invocation, system_version::NAME, found);
-        }
         request.context = spilling(invocation.server, &invocation.request, request.context)?;
         let view = read_point::early_view(invocation).await?;
         shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);

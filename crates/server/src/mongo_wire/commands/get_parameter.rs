@@ -9,7 +9,7 @@ use super::{Command, CommandFuture, log_verbosity};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
-use crate::mongo_wire::system_version;
+use crate::mongo_wire::system_version::{self, CompatibilityVersion};
 use crate::request::{Request, unknown_field};
 use crate::security::users::Mechanism;
 use crate::security::{Needs, actions};
@@ -111,12 +111,12 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             found = true;
             if selection.shows_details {
                 fields.open_document(name);
-                write(invocation.server, name, "value", &mut fields);
+                write(invocation.server, name, "value", &mut fields)?;
                 fields.bool("settableAtRuntime", at_runtime);
                 fields.bool("settableAtStartup", at_startup);
                 fields.close();
             } else {
-                write(invocation.server, name, name, &mut fields);
+                write(invocation.server, name, name, &mut fields)?;
             }
         }
         if found {
@@ -127,13 +127,19 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-fn write(server: &Server, name: &str, key: &str, fields: &mut DocumentWriter) {
+fn write(
+    server: &Server,
+    name: &str,
+    key: &str,
+    fields: &mut DocumentWriter,
+) -> Result<(), Failure> {
     match name {
         "authSchemaVersion" => fields.i32(key, system_version::SCHEMA),
         "enableTestCommands" => fields.bool(key, server.settings.enable_test_commands),
         "featureCompatibilityVersion" => {
+            let version = CompatibilityVersion::of(&server.node.reader().snapshot())?;
             fields.open_document(key);
-            fields.string("version", "8.0");
+            fields.string("version", version.name());
             fields.close();
         }
         "authenticationMechanisms" => {
@@ -154,4 +160,5 @@ fn write(server: &Server, name: &str, key: &str, fields: &mut DocumentWriter) {
         }
         _ => fields.i32(key, crate::limits::SESSION_TIMEOUT_MINUTES),
     }
+    Ok(())
 }

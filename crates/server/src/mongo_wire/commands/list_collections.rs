@@ -70,7 +70,7 @@ pub(super) fn rows<'a>(
     name_only: bool,
 ) -> Result<Vec<(&'a str, RawDocumentBuf)>, Failure> {
     let mut rows = member_collections::rows(server, database, name_only)?;
-    if database == DATABASE && system_version::exists(snapshot) {
+    if database == DATABASE {
         rows.push((system_version::NAME, system_version::row(name_only)));
     }
     for collection in snapshot.catalog().collections_of(database) {

@@ -60,6 +60,7 @@ mod list_collections;
 mod list_commands;
 mod list_databases;
 mod list_indexes;
+mod log_rotate;
 mod log_verbosity;
 mod member_collection_stats;
 mod merge_authz_collections;
@@ -75,7 +76,9 @@ mod roles;
 mod sasl;
 mod server_status;
 mod sessions;
+mod set_feature_compatibility_version;
 mod set_parameter;
+mod shutdown;
 mod storage_options;
 mod time_series_options;
 mod top;
@@ -196,6 +199,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &get_parameter::COMMAND,
     &host_info::COMMAND,
     &kill_op::COMMAND,
+    &log_rotate::COMMAND,
     &merge_authz_collections::COMMAND,
     &list_collections::COMMAND,
     &list_commands::COMMAND,
@@ -212,7 +216,9 @@ pub(super) static COMMANDS: &[&Command] = &[
     &repl_set_get_status::COMMAND,
     &repl_set_step_down::COMMAND,
     &server_status::COMMAND,
+    &set_feature_compatibility_version::COMMAND,
     &set_parameter::COMMAND,
+    &shutdown::COMMAND,
     &top::COMMAND,
     &validate::COMMAND,
     &validate_db_metadata::COMMAND,

@@ -20,7 +20,9 @@ fn first_message(user: &str, nonce: &str) -> Document {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn diagnostics_keep_only_the_start_of_a_long_name() {
     let log = tempfile::NamedTempFile::new().expect("a temporary file");
-    let file = Arc::new(log.reopen().expect("the file exists"));
+    let file = Arc::new(
+        crate::LogFile::open(log.path(), crate::Rotation::Reopen).expect("the file exists"),
+    );
     let mut fixture = Fixture::start_with(|settings| {
         settings.audit_log = Some(file);
         settings.slow_ms = 0;

@@ -152,7 +152,9 @@ async fn a_cursor_needs_its_foreign_collections_for_every_batch() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn merging_users_needs_global_privileges_and_is_audited() {
     let log = tempfile::NamedTempFile::new().expect("a temporary file");
-    let file = Arc::new(log.reopen().expect("the file exists"));
+    let file = Arc::new(
+        crate::LogFile::open(log.path(), crate::Rotation::Reopen).expect("the file exists"),
+    );
     let mut fixture = Fixture::start_with(|settings| settings.audit_log = Some(file)).await;
     fixture.set_roles("dbOwner@shop+readWrite@admin").await;
     let json = r#"{"insert": "tempusers", "$db": "admin",

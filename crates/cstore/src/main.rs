@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod cli;
+mod mongod;
 mod serve;
 
 #[global_allocator]

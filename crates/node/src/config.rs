@@ -16,7 +16,7 @@ use crate::monitoring::notices::Notices;
 pub struct NodeConfig {
     /// Directory that holds everything this node keeps.
     pub data_dir: PathBuf,
-    /// `HOST:PORT` the peer transport listens on.
+    /// `HOST:PORT` the peer transport listens on; empty: it does not listen.
     pub peer_listen: String,
     /// Addresses that clients and other members dial.
     pub advertise: Addresses,

@@ -56,6 +56,17 @@ pub enum StartError {
         /// The data directory.
         path: PathBuf,
     },
+    /// The directory holds MongoDB's data files.
+    #[error(
+        "{path} contains MongoDB data files (WiredTiger or MMAPv1), which Collection Store cannot \
+         open; nothing was changed. Start MongoDB on that directory and this server on an empty \
+         one, and copy the data with `cstore migrate --from MONGODB_URI --uri CSTORE_URI` (see \
+         docs/migration.md)"
+    )]
+    MongoDb {
+        /// The data directory.
+        path: PathBuf,
+    },
     /// The log or the engine is a link to a disk that is probably not mounted.
     #[error(
         "{path} is a symbolic link whose target {what}: is that disk mounted? Nothing was \

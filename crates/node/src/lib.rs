@@ -57,7 +57,9 @@ pub use consensus::{
 };
 pub use core::removed_text;
 pub use directory::identity::{Identity, hex, unhex};
-pub use directory::layout::{SPILL as SPILL_DIRECTORY, is_foreign, is_ours};
+pub use directory::layout::{
+    MONGOD_MARKER, SPILL as SPILL_DIRECTORY, is_foreign, is_mongodb, is_ours,
+};
 pub use directory::space::Space;
 pub use error::{ExitReason, StartError};
 pub use events::{

@@ -87,9 +87,36 @@ pub struct Occasion<'a> {
 impl KeyFile {
     /// Reads the secret; `tell` hears what is wrong with the file when it changes later.
     pub fn load(path: &Path, tell: Tell) -> Result<KeyFile, KeyFileError> {
+        Self::load_with(path, parse, tell)
+    }
+
+    /// Like [`KeyFile::load`], with the caller's syntax and length limits: `split` returns the
+    /// secrets in the file's text, or completes the sentence "the key file ...".
+    pub fn load_split(
+        path: &Path,
+        split: impl Fn(&str) -> Result<Vec<String>, String> + Send + Sync + 'static,
+        tell: Tell,
+    ) -> Result<KeyFile, KeyFileError> {
+        let parse = move |text: &[u8]| {
+            let text = std::str::from_utf8(text).map_err(|_| "is not text".to_owned())?;
+            let secrets = split(text)?.into_iter().map(|it| Secret(it.into_bytes()));
+            let secrets: Vec<Secret> = secrets.collect();
+            match secrets.len() {
+                1..=SECRETS_MAX => Ok(secrets),
+                count => Err(format!("contains {count} secrets (limit {SECRETS_MAX})")),
+            }
+        };
+        Self::load_with(path, parse, tell)
+    }
+
+    fn load_with(
+        path: &Path,
+        parse: impl Fn(&[u8]) -> Result<Vec<Secret>, String> + Send + Sync + 'static,
+        tell: Tell,
+    ) -> Result<KeyFile, KeyFileError> {
         let read = {
             let path = path.to_owned();
-            move || read(&path)
+            move || read(&path, &parse)
         };
         Ok(KeyFile {
             path: path.to_owned(),
@@ -141,7 +168,10 @@ impl Secret {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<Secret>, KeyFileError> {
+fn read(
+    path: &Path,
+    parse: impl Fn(&[u8]) -> Result<Vec<Secret>, String>,
+) -> Result<Vec<Secret>, KeyFileError> {
     let unreadable = |source| KeyFileError::Unreadable {
         path: path.to_owned(),
         source,

@@ -136,8 +136,8 @@ pub struct Config {
     pub node_id: NodeId,
     /// Where peers reach this node; told to those it dials.
     pub advertise: PeerAddress,
-    /// The bound socket to accept peers on; see [`bind`].
-    pub listener: TcpListener,
+    /// The bound socket to accept peers on; see [`bind`]. `None`: no peer can connect.
+    pub listener: Option<TcpListener>,
     /// The newest feature set this build can read; told to peers, compared by the host (rolling upgrades).
     pub feature_level: u32,
     /// What is asked of peers before they are listened to.

@@ -209,7 +209,7 @@ fn config(listener: TcpListener, cluster: u8, id: u64) -> Config {
                 .expect("a bound socket has an address")
                 .to_string(),
         ),
-        listener,
+        listener: Some(listener),
         feature_level: 7,
         security: Security::default(),
         compression: Compression::Never,
@@ -222,7 +222,7 @@ fn start(config: Config) -> Node {
     let recorder = Arc::new(Recorder::default());
     let transport =
         Transport::start(config, Arc::new(Host(Arc::clone(&recorder)))).expect("starts");
-    let address = PeerAddress(transport.local_address().to_string());
+    let address = PeerAddress(transport.local_address().expect("it listens").to_string());
     Node {
         transport,
         recorder,

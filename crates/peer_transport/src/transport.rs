@@ -31,7 +31,7 @@ const WAKE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Connections to and from the other members of the cluster. Cheap to share; stops when dropped.
 pub struct Transport {
     shared: Arc<Shared>,
-    address: SocketAddr,
+    address: Option<SocketAddr>,
     acceptor: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -71,10 +71,8 @@ pub struct Registration<'a> {
 impl Transport {
     /// Starts accepting peers. Nobody is dialled before [`Transport::set_peers`].
     pub fn start(config: Config, handler: Arc<dyn Handler>) -> Result<Transport, TransportError> {
-        let address = config
-            .listener
-            .local_addr()
-            .map_err(TransportError::Start)?;
+        let address = config.listener.as_ref().map(|it| it.local_addr());
+        let address = address.transpose().map_err(TransportError::Start)?;
         let shared = Arc::new(Shared {
             identity: Identity {
                 cluster_id: config.cluster_id,
@@ -92,21 +90,22 @@ impl Transport {
             peers: RwLock::new(BTreeMap::new()),
             connections: Mutex::new(Connections::default()),
         });
-        let listener = config.listener;
         let for_acceptor = Arc::clone(&shared);
-        let acceptor = spawn("peer-accept".to_owned(), move || {
-            inbound::accept(&listener, &for_acceptor)
-        })
-        .map_err(TransportError::Start)?;
+        let acceptor = config.listener.map(|listener| {
+            spawn("peer-accept".to_owned(), move || {
+                inbound::accept(&listener, &for_acceptor)
+            })
+        });
+        let acceptor = acceptor.transpose().map_err(TransportError::Start)?;
         Ok(Transport {
             shared,
             address,
-            acceptor: Mutex::new(Some(acceptor)),
+            acceptor: Mutex::new(acceptor),
         })
     }
 
     /// Where this transport accepts peers.
-    pub fn local_address(&self) -> SocketAddr {
+    pub fn local_address(&self) -> Option<SocketAddr> {
         self.address
     }
 
@@ -232,9 +231,9 @@ impl Transport {
         for stream in self.shared.connections.lock().open.values() {
             let _ = stream.shutdown(Shutdown::Both);
         }
-        if let Some(acceptor) = self.acceptor.lock().take() {
+        if let Some((acceptor, address)) = self.acceptor.lock().take().zip(self.address) {
             // The acceptor waits in `accept`: a connection wakes it.
-            let _ = TcpStream::connect_timeout(&reachable(self.address), WAKE_TIMEOUT);
+            let _ = TcpStream::connect_timeout(&reachable(address), WAKE_TIMEOUT);
             let _ = acceptor.join();
         }
     }

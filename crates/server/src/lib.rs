@@ -8,8 +8,8 @@
 //! # async fn example(
 //! #     node: node::Node,
 //! #     settings: server::Settings,
-//! #     clients: tokio::net::TcpListener,
-//! #     admins: tokio::net::TcpListener,
+//! #     clients: server::ClientListeners,
+//! #     admins: Option<tokio::net::TcpListener>,
 //! # ) {
 //! let log = server::ProgramLog::new(
 //!     server::LogFormat::Text,
@@ -30,19 +30,24 @@
 #![forbid(unsafe_code)]
 
 mod admin_http;
+mod client_listeners;
 mod command_entry;
 mod diagnostics;
 mod failure;
 mod limits;
 mod mongo_wire;
+mod mongod;
 mod program_log;
 mod request;
 mod running;
 mod security;
 mod settings;
 
+pub use client_listeners::ClientListeners;
 pub use database::time_series::buckets::unpack as unpack_bucket;
+pub use limits::MONGODB_VERSION;
 pub use mongo_wire::{DryRunCollection, DryRunError, RefusedOption, refused_options};
+pub use mongod::{MongodSettings, Readiness};
 pub use program_log::{
     BadLevel, Level, LevelOption, Levels, LogFile, LogFormat, ProgramLog, Rotation, RotationError,
 };

@@ -19,7 +19,7 @@ pub(crate) const SESSION_TIMEOUT_MINUTES: i32 = 30;
 pub(crate) const WIRE_VERSION_MIN: i32 = 0;
 pub(crate) const WIRE_VERSION_MAX: i32 = 25;
 /// The MongoDB version whose behaviour is followed.
-pub(crate) const MONGODB_VERSION: [i32; 4] = [8, 0, 0, 0];
+pub const MONGODB_VERSION: [i32; 4] = [8, 0, 0, 0];
 
 /// An idle connection keeps at most this much of each buffer.
 pub(crate) const IDLE_BUFFER_BYTES_MAX: usize = 16 * 1024;

@@ -13,8 +13,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin_http;
+use crate::client_listeners::ClientListeners;
 use crate::diagnostics::activity;
 use crate::mongo_wire::{Server, listener};
+use crate::mongod::announce_when_ready;
 use crate::program_log::ProgramLog;
 use crate::settings::Settings;
 
@@ -41,14 +43,34 @@ impl RunningServer {
         node: Node,
         settings: Settings,
         log: Arc<ProgramLog>,
-        clients: TcpListener,
-        admins: TcpListener,
+        clients: ClientListeners,
+        admins: Option<TcpListener>,
     ) -> Self {
         let server = Server::new(node, settings, log);
         let diagnostics = &server.diagnostics;
         diagnostics.answer_members();
+        if let Some(mongod) = &server.settings.mongod {
+            let database = &server.database;
+            database
+                .ttl
+                .set_pace(|pace| pace.enabled = mongod.is_ttl_enabled);
+            if let Some(lifetime) = mongod.transaction_lifetime {
+                database.transactions.set_lifetime(lifetime);
+            }
+            diagnostics
+                .slow_log
+                .set_sample_rate(mongod.slow_sample_rate);
+            let log = diagnostics.log.clone();
+            tokio::spawn(announce_when_ready(
+                mongod.clone(),
+                server.node.clone(),
+                log,
+            ));
+        }
         server.database.start_background_tasks();
-        tokio::spawn(admin_http::serve(diagnostics.clone(), admins));
+        if let Some(admins) = admins {
+            tokio::spawn(admin_http::serve(diagnostics.clone(), admins));
+        }
         tokio::spawn(activity::run(diagnostics.clone()));
         let shutdown = server.shutdown.subscribe();
         let accepting = tokio::spawn(listener::accept(server.clone(), clients));

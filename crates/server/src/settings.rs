@@ -52,4 +52,6 @@ pub struct Settings {
     pub slow_ms: i32,
     /// Time between two looks for documents that expire.
     pub ttl_period: Duration,
+    /// Present if the process was started as mongod.
+    pub mongod: Option<Arc<crate::MongodSettings>>,
 }

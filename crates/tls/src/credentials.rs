@@ -42,6 +42,12 @@ pub struct Loaded {
     pub valid_until_s: u64,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Peers {
+    Members,
+    None,
+}
+
 impl Credentials {
     /// Reads the files, and checks that they fit together: members refuse each other otherwise.
     /// `tell` hears what is wrong with them when they change later.
@@ -50,9 +56,28 @@ impl Credentials {
         ca_file: &Path,
         tell: Tell,
     ) -> Result<Credentials, TlsError> {
+        Self::load_for(Peers::Members, certificate_key_file, ca_file, tell)
+    }
+
+    /// Like [`Credentials::load`], for a server that never connects to members: its certificate
+    /// need not be valid as a client certificate of that CA.
+    pub fn load_standalone(
+        certificate_key_file: &Path,
+        ca_file: &Path,
+        tell: Tell,
+    ) -> Result<Credentials, TlsError> {
+        Self::load_for(Peers::None, certificate_key_file, ca_file, tell)
+    }
+
+    fn load_for(
+        peers: Peers,
+        certificate_key_file: &Path,
+        ca_file: &Path,
+        tell: Tell,
+    ) -> Result<Credentials, TlsError> {
         let paths = vec![certificate_key_file.to_owned(), ca_file.to_owned()];
         let (certificate, authorities) = (certificate_key_file.to_owned(), ca_file.to_owned());
-        let make = move || load(&certificate, &authorities);
+        let make = move || load(peers, &certificate, &authorities);
         Watched::load(paths, make, tell).map(Credentials)
     }
 
@@ -110,7 +135,7 @@ pub(crate) fn unusable(path: &Path, certificate: &CertificateDer<'_>, error: &Er
     }
 }
 
-fn load(certificate_key_file: &Path, ca_file: &Path) -> Result<Loaded, TlsError> {
+fn load(peers: Peers, certificate_key_file: &Path, ca_file: &Path) -> Result<Loaded, TlsError> {
     let KeyedChain { chain, key } = pem::read_keyed_chain(certificate_key_file)?;
     let own = chain[0].clone();
     let unusable = |error: Error| unusable(certificate_key_file, &own, &error);
@@ -134,9 +159,11 @@ fn load(certificate_key_file: &Path, ca_file: &Path) -> Result<Loaded, TlsError>
         .with_single_cert(chain.clone(), key.clone_key())
         .map_err(unusable)?;
     // The others would say the same, but not in this member's log.
-    of_members
-        .verify_client_cert(&own, &chain[1..], UnixTime::now())
-        .map_err(unusable)?;
+    if peers == Peers::Members {
+        of_members
+            .verify_client_cert(&own, &chain[1..], UnixTime::now())
+            .map_err(unusable)?;
+    }
     let mut members = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(tls13)
         .map_err(unusable)?

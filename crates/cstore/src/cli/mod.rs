@@ -51,6 +51,8 @@ struct CommandLine {
 enum Command {
     /// Run a database server (one cluster member)
     Serve(crate::serve::ServeFlags),
+    /// Run a database server with mongod's flags and mongod.conf; see `cstore mongod --help`
+    Mongod,
     #[command(about = "Initialize a new cluster in an empty data directory")]
     Init(init::InitFlags),
     /// Run a local development cluster, one process per node
@@ -161,6 +163,10 @@ pub(crate) enum CliError {
 /// Runs the command line and returns the process's exit code.
 pub fn main() -> ExitCode {
     platform::panics::end_process();
+    // clap cannot parse mongod's syntax; its subcommand exists for the help and the completions.
+    if let Some(arguments) = crate::mongod::arguments() {
+        return crate::mongod::run(&arguments);
+    }
     let command_line = CommandLine::try_parse().unwrap_or_else(|error| uri_parser::exit(&error));
     if !matches!(
         command_line.command,
@@ -175,6 +181,7 @@ pub fn main() -> ExitCode {
             dev::stop_with_parent();
             return crate::serve::run(flags);
         }
+        Command::Mongod => return crate::mongod::run(&[]),
         Command::Init(flags) => init::run(flags),
         Command::Dev(args) => dev::run(args),
         Command::Status(args) => status::run(&args),

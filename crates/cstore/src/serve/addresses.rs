@@ -2,22 +2,23 @@
 //!
 //! Ports that are not given derive from the client port (peer +10000, admin +1000). An address
 //! beyond loopback is refused if nobody has to prove there who he is, unless `insecure` says so.
+//! In mongod mode no port is derived: only those that are given are opened.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use node::Addresses;
 
-use super::options::{ServeOptions, TlsMode};
+use super::options::{ServeOptions, TlsMode, Topology};
 use super::settings::SettingsError;
 
-const PEER_PORT_OFFSET: u16 = 10_000;
+pub(crate) const PEER_PORT_OFFSET: u16 = 10_000;
 const ADMIN_PORT_OFFSET: u16 = 1_000;
 
 /// The sockets of one node, and what others dial to reach them.
 pub(super) struct NodeAddresses {
     pub listen: SocketAddr,
-    pub peer_listen: SocketAddr,
-    pub admin_listen: SocketAddr,
+    pub peer_listen: Option<SocketAddr>,
+    pub admin_listen: Option<SocketAddr>,
     pub advertise: Addresses,
 }
 
@@ -25,28 +26,36 @@ impl NodeAddresses {
     pub fn resolve(options: &ServeOptions) -> Result<Self, SettingsError> {
         let listen = socket_address("listen", &options.listen)?;
         let derived = |flag, given: &Option<String>, offset| match given {
-            Some(value) => socket_address(flag, value),
-            None => beside(flag, listen, offset),
+            Some(value) => socket_address(flag, value).map(Some),
+            None if options.topology == Topology::Automatic => {
+                beside(flag, listen, offset).map(Some)
+            }
+            None => Ok(None),
         };
         let peer_listen = derived("peer-listen", &options.peer_listen, PEER_PORT_OFFSET)?;
+        let peer_listen = peer_listen.filter(|_| options.topology != Topology::Standalone);
         let admin_listen = derived("admin-listen", &options.admin_listen, ADMIN_PORT_OFFSET)?;
         if !options.insecure {
             if !options.auth {
                 require_loopback("listen", listen, "--auth")?;
             }
-            if !knows_members(options) {
+            if let Some(peer_listen) = peer_listen
+                && !knows_members(options)
+            {
                 let protection = "--key-file FILE or --tls-mode require";
                 require_loopback("peer-listen", peer_listen, protection)?;
             }
-            if options.admin_token_file.is_none() {
+            if let Some(admin_listen) = admin_listen
+                && options.admin_token_file.is_none()
+            {
                 require_loopback("admin-listen", admin_listen, "--admin-token-file FILE")?;
             }
         }
         let client = advertised(options, listen)?;
         let host = client.rsplit_once(':').map_or(&*client, |(host, _)| host);
-        let or_same_host = |given: &Option<String>, listen: SocketAddr| {
-            let same_host = || format!("{host}:{}", listen.port());
-            given.clone().unwrap_or_else(same_host)
+        let or_same_host = |given: &Option<String>, listen: Option<SocketAddr>| {
+            let same_host = |port| given.clone().unwrap_or_else(|| format!("{host}:{port}"));
+            listen.map(|it| same_host(it.port())).unwrap_or_default()
         };
         let advertise = Addresses {
             peer: or_same_host(&options.peer_advertise, peer_listen),
@@ -110,10 +119,13 @@ fn require_loopback(
     }
 }
 
-/// What clients are told: the flag, else what was written for `--listen` (a name stays a name),
+/// What clients are told: the flag (with the listen port if it has none), else what was written for `--listen` (a name stays a name),
 /// unless it is the wildcard.
 fn advertised(options: &ServeOptions, listen: SocketAddr) -> Result<String, SettingsError> {
     match &options.advertise {
+        Some(host) if !host.is_empty() && (!host.contains(':') || host.ends_with(']')) => {
+            Ok(format!("{}:{}", host.to_ascii_lowercase(), listen.port()))
+        }
         Some(value) => {
             check_host_port("advertise", value)?;
             Ok(value.to_ascii_lowercase())
@@ -152,8 +164,8 @@ mod tests {
     #[test]
     fn ports_derive_from_the_client_port() {
         let addresses = NodeAddresses::resolve(&options("127.0.0.1:27018")).expect("valid");
-        assert_eq!(addresses.peer_listen.port(), 37018);
-        assert_eq!(addresses.admin_listen.port(), 28018);
+        assert_eq!(addresses.peer_listen.map(|it| it.port()), Some(37018));
+        assert_eq!(addresses.admin_listen.map(|it| it.port()), Some(28018));
         assert_eq!(addresses.advertise.client, "127.0.0.1:27018");
         assert_eq!(addresses.advertise.peer, "127.0.0.1:37018");
     }

@@ -38,8 +38,9 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "HOST:PORT")]
     #[arg(help_heading = "Network")]
     pub admin_listen: Option<String>,
-    /// Client address advertised to drivers and members [default: the listen address].
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Client address advertised to drivers and members [default: $CSTORE_ADVERTISE, or the listen
+    /// address].
+    #[arg(long, value_name = "HOST[:PORT]")]
     #[arg(help_heading = "Network")]
     pub advertise: Option<String>,
     /// Peer address advertised to members [default: the advertised host with the peer port].
@@ -100,7 +101,8 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "FILE")]
     #[arg(help_heading = "Security")]
     pub tls_ca_file: Option<PathBuf>,
-    /// Allow listening on non-loopback addresses without authentication.
+    /// Allow listening on non-loopback addresses without authentication; also set by
+    /// CSTORE_INSECURE=1.
     #[arg(long)]
     #[arg(help_heading = "Security")]
     pub insecure: bool,
@@ -219,6 +221,10 @@ pub(crate) struct ServeOptions {
     #[arg(skip)]
     #[serde(skip)]
     pub log_to_stdout: bool,
+    /// Reads the key file in mongod's syntax and with its limits; set by `cstore mongod`.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub split_key_file: Option<SplitKeyFile>,
     /// Set by `cstore mongod`.
     #[arg(skip)]
     #[serde(skip)]
@@ -259,6 +265,9 @@ pub(crate) struct ServeOptions {
     #[arg(help_heading = "Resources")]
     pub memtable_kib: Option<u64>,
 }
+
+/// Returns the secrets in the text of a key file.
+pub(crate) type SplitKeyFile = fn(&str) -> Result<Vec<String>, String>;
 
 /// How a member comes to belong to a replica set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -326,6 +335,15 @@ pub(crate) enum TlsMode {
     Require,
 }
 
+/// A boolean as environment variables and mongod's files spell it.
+pub(crate) fn parse_switch(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "1" | "yes" | "on" => Some(true),
+        "false" | "0" | "no" | "off" => Some(false),
+        _ => None,
+    }
+}
+
 fn worker_threads() -> usize {
     std::thread::available_parallelism()
         .map_or(1, usize::from)
@@ -350,6 +368,8 @@ pub(crate) enum ConfigError {
     },
     #[error("the configuration file {path} is not valid: {message}")]
     Invalid { path: PathBuf, message: String },
+    #[error("CSTORE_INSECURE expects true or false, not {0:?}")]
+    Insecure(String),
 }
 
 impl ServeOptions {
@@ -388,8 +408,23 @@ fn empty_path(text: &str, flags: &ArgMatches) -> Option<String> {
 pub(crate) struct ServeFlags(ArgMatches);
 
 impl ServeFlags {
-    /// Flags over the configuration file over defaults.
-    pub(crate) fn options(mut self) -> Result<ServeOptions, ConfigError> {
+    /// Flags over the environment over the configuration file over defaults.
+    pub(crate) fn options(self) -> Result<ServeOptions, ConfigError> {
+        let variable = |id: &str| {
+            let value = std::env::var(format!("CSTORE_{}", id.to_uppercase())).ok();
+            let has_flag = self.0.value_source(id) == Some(ValueSource::CommandLine);
+            value.filter(|value| !value.is_empty() && !has_flag)
+        };
+        let (insecure, advertise) = (variable("insecure"), variable("advertise"));
+        let mut options = self.with_file()?;
+        if let Some(value) = insecure {
+            options.insecure = parse_switch(&value).ok_or(ConfigError::Insecure(value))?;
+        }
+        options.advertise = advertise.or(options.advertise);
+        Ok(options)
+    }
+
+    fn with_file(mut self) -> Result<ServeOptions, ConfigError> {
         let options = ServeOptions::from_arg_matches(&self.0).expect("clap has checked them");
         let Some(path) = &options.config else {
             return Ok(options);

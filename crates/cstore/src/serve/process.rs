@@ -3,7 +3,6 @@
 //! The ports are taken before the data directory is opened, so that a taken port is reported at
 //! once. On a signal the server stops first, then the node, which flushes.
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,35 +10,23 @@ use std::time::Duration;
 use node::{ExitReason, Node, NodeConfig, Part, Platform, StartError};
 use platform::{OsClock, OsDisk, OsEntropy};
 use server::{LogFormat, ProgramLog, RunningServer};
-use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
+use super::listeners::{self, ListenError};
 use super::log_dir::{self, LogDirError};
 use super::log_output;
 use super::settings::Settings;
 
-/// Connections that may wait to be accepted.
-const BACKLOG: u32 = 4_096;
 /// Between two looks for a disk that is not mounted.
 const LOOK_PAUSE_MIN: Duration = Duration::from_secs(1);
 const LOOK_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Why a node's process ends with an error.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ServeError {
-    #[error(
-        "cannot listen for {whom} on {address}: {source}; if another process uses the port, \
-         choose a different one with --{flag}{hint}"
-    )]
-    Listen {
-        whom: &'static str,
-        flag: &'static str,
-        address: SocketAddr,
-        source: std::io::Error,
-        /// What else may have taken it.
-        hint: String,
-    },
+pub(crate) enum ServeError {
+    #[error(transparent)]
+    Listen(#[from] ListenError),
     #[error("cannot start threads: {0}")]
     Runtime(std::io::Error),
     #[error("cannot install signal handlers: {0}")]
@@ -53,7 +40,7 @@ pub(super) enum ServeError {
 }
 
 /// Runs a node until it is told to stop or fails.
-pub(super) fn run(settings: Settings) -> Result<(), ServeError> {
+pub(crate) fn run(settings: Settings) -> Result<(), ServeError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(settings.worker_threads)
         .thread_name("client")
@@ -67,13 +54,17 @@ pub(super) fn run(settings: Settings) -> Result<(), ServeError> {
     result
 }
 
-async fn serve(settings: Settings) -> Result<(), ServeError> {
-    let clients = listen("clients", "listen", settings.server.listen)?;
-    let admins = listen("health and metrics", "admin-listen", settings.admin_listen)?;
+async fn serve(mut settings: Settings) -> Result<(), ServeError> {
+    let sockets = listeners::open(&mut settings)?;
+    let (clients, admins) = sockets.for_server().map_err(ServeError::Runtime)?;
     let mut stop = StopSignals::new().map_err(ServeError::Signals)?;
     log_output::rotate_on_signal(settings.log.clone(), settings.server.audit_log.clone())
         .map_err(ServeError::Signals)?;
-    let peer_listen = settings.node.peer_listen.clone();
+    if settings.server.mongod.is_some() {
+        // mongod ignores SIGHUP. The handler stays installed when its stream is dropped.
+        drop(signal(SignalKind::hangup()).map_err(ServeError::Signals)?);
+    }
+    let serves = listeners::describe(&settings);
     let log_dir = settings.log_dir;
     let starting =
         tokio::task::spawn_blocking(move || start_node(&settings.node, log_dir.as_deref()));
@@ -82,19 +73,6 @@ async fn serve(settings: Settings) -> Result<(), ServeError> {
         // A joining node may wait long to be admitted; nothing of it needs a clean stop.
         () = stop.received() => return Ok(()),
     };
-    let scheme = if settings.server.admin_require_tls {
-        "https"
-    } else {
-        "http"
-    };
-    let serves = format!(
-        "cstore {} serves clients on {} (replica set {}), members on {}, dashboard on {scheme}://{}/",
-        env!("CARGO_PKG_VERSION"),
-        settings.server.advertise,
-        settings.server.replica_set,
-        peer_listen,
-        settings.admin_listen,
-    );
     announce(&settings.log, serves);
     let server = RunningServer::start(
         node.clone(),
@@ -114,6 +92,7 @@ async fn serve(settings: Settings) -> Result<(), ServeError> {
         () = server.shutdown_requested() => {}
         Ok(text) = removed => announce(&settings.log, text),
     }
+    drop(sockets);
     server.stop().await;
     let stopping = tokio::task::spawn_blocking(move || node.stop());
     match stopping.await.expect("stopping a node does not panic") {
@@ -171,31 +150,6 @@ fn removal(node: &Node) -> oneshot::Receiver<String> {
         }
     }));
     receiver
-}
-
-fn listen(
-    whom: &'static str,
-    flag: &'static str,
-    address: SocketAddr,
-) -> Result<TcpListener, ServeError> {
-    let bind = || -> std::io::Result<TcpListener> {
-        let socket = if address.is_ipv4() {
-            TcpSocket::new_v4()?
-        } else {
-            TcpSocket::new_v6()?
-        };
-        // A port whose last connections are still closing is free.
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        socket.listen(BACKLOG)
-    };
-    bind().map_err(|source| ServeError::Listen {
-        whom,
-        flag,
-        address,
-        source,
-        hint: platform::taken_port_hint(address.port()),
-    })
 }
 
 fn platform() -> Platform<OsDisk, OsClock> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use node::{KeyFile, KeyFileError, NothingTellsMembers, Notices, Part, Security};
 use tls::{Credentials, Encryption, Tell, TlsError};
 
-use super::options::{ServeOptions, TlsMode};
+use super::options::{ServeOptions, TlsMode, Topology};
 
 /// What protects the ports of one node.
 pub(super) struct Protection {
@@ -41,10 +41,17 @@ impl Protection {
         let encryption = encryption(options, notices)?;
         let key_file = options.key_file.as_deref();
         let key_file = key_file
-            .map(|path| KeyFile::load(path, tell(notices)))
+            .map(|path| match options.split_key_file {
+                Some(split) => KeyFile::load_split(path, split, tell(notices)),
+                None => KeyFile::load(path, tell(notices)),
+            })
             .transpose()?;
+        // A standalone has no peer port, so its certificate need not identify a member.
+        let for_members = encryption
+            .clone()
+            .filter(|_| options.topology != Topology::Standalone);
         Ok(Protection {
-            members: Security::new(encryption.clone(), key_file)?,
+            members: Security::new(for_members, key_file)?,
             encryption,
         })
     }
@@ -89,12 +96,12 @@ fn encryption(
         "tls-ca-file",
         "the CA certificates that verify other members",
     )?;
+    let load = match options.topology {
+        Topology::Standalone => Credentials::load_standalone,
+        Topology::Automatic | Topology::ReplicaSet => Credentials::load,
+    };
     Ok(Some(Encryption {
-        credentials: Arc::new(Credentials::load(
-            &certificate,
-            &authorities,
-            tell(notices),
-        )?),
+        credentials: Arc::new(load(&certificate, &authorities, tell(notices))?),
         is_required: options.tls_mode == TlsMode::Require,
     }))
 }

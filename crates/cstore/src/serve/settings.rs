@@ -11,6 +11,7 @@ use node::{
 use server::{BadLevel, ProgramLog};
 
 use super::addresses::NodeAddresses;
+use super::listeners::Sockets;
 use super::log_output;
 use super::options::{ConfigError, PeerCompressionOption, ServeOptions, TransactionLevel};
 use super::security::{Protection, ProtectionError};
@@ -25,7 +26,9 @@ const SIZE_KIB_MIN: u64 = 16;
 /// Everything one node needs to know to start.
 pub(crate) struct Settings {
     /// Where health and metrics are served.
-    pub admin_listen: SocketAddr,
+    pub admin_listen: Option<SocketAddr>,
+    /// The client sockets, if mongod mode has opened them.
+    pub sockets: Sockets,
     /// Threads that serve client connections.
     pub worker_threads: usize,
     /// Where the write-ahead log is to be, if not in the data directory.
@@ -59,7 +62,8 @@ pub(crate) enum SettingsError {
     },
     #[error(
         "--{flag} {address} would accept remote connections without authentication; set \
-         {protection}, listen on a loopback address, or accept the risk with --insecure"
+         {protection}, listen on a loopback address, or accept the risk with --insecure or \
+         CSTORE_INSECURE=1"
     )]
     Insecure {
         flag: &'static str,
@@ -119,6 +123,7 @@ impl Settings {
         let advertise = addresses.advertise.clone();
         Ok(Settings {
             admin_listen: addresses.admin_listen,
+            sockets: Sockets::default(),
             worker_threads: options.worker_threads,
             log_dir: options.log_dir.clone(),
             server: server::Settings {
@@ -145,6 +150,7 @@ impl Settings {
                 strict_transactions: options.transactions == TransactionLevel::Strict,
                 slow_ms: options.slow_ms,
                 ttl_period: Duration::from_secs(options.ttl_seconds.into()),
+                mongod: None,
             },
             node: NodeConfig {
                 security: members,
@@ -177,7 +183,8 @@ fn node_config(
     let ticks =
         |milliseconds: u64| u32::try_from(milliseconds.div_ceil(TICK_MS)).unwrap_or(u32::MAX / 4);
     let election_ticks_min = ticks(election_timeout_ms(options));
-    let peer_listen = addresses.peer_listen.to_string();
+    let peer_listen = addresses.peer_listen.map(|it| it.to_string());
+    let peer_listen = peer_listen.unwrap_or_default();
     let mut config = NodeConfig::new(data_dir, peer_listen, addresses.advertise);
     config.set_memory(memory(options));
     NodeConfig {

@@ -340,7 +340,7 @@ fn started_with(flags: &[&str], file: &str) -> Result<String, String> {
         "{:?} {:?} admin on {} {} threads log in {:?} write-ahead log in {:?}",
         settings.node,
         settings.server,
-        settings.admin_listen,
+        settings.admin_listen.expect("`serve` has an admin port"),
         settings.worker_threads,
         settings.log,
         settings.log_dir

@@ -20,6 +20,8 @@ pub(crate) const JOINING: &str = "joining";
 pub const SPILL: &str = "spill";
 /// Made by file systems, not by us: a directory may be the root of one.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
+/// Marks a directory that was claimed in mongod mode. As with mongod, it may hold other files.
+pub const MONGOD_MARKER: &str = "cstore.mongod";
 
 /// The parts of a directory that make it the member it is.
 pub(crate) const MEMBER: [&str; 5] = [
@@ -54,7 +56,18 @@ pub(crate) fn tells_of_member(name: &str) -> bool {
 
 /// Whether a directory with these names in it is somebody else's.
 pub fn is_foreign<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> bool {
-    !names.clone().any(tells_of_member) && !names.all(is_ours)
+    let is_claimed = |name| tells_of_member(name) || name == MONGOD_MARKER;
+    is_mongodb(names.clone()) || (!names.clone().any(is_claimed) && !names.all(is_ours))
+}
+
+/// Whether a directory with these names holds MongoDB's data files, and no member's.
+pub fn is_mongodb<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> bool {
+    let is_data_file = |name: &str| {
+        name.starts_with("WiredTiger")
+            || name == "storage.bson"
+            || [".wt", ".ns"].iter().any(|suffix| name.ends_with(suffix))
+    };
+    !names.clone().any(tells_of_member) && names.any(is_data_file)
 }
 
 #[cfg(test)]

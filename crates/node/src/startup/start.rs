@@ -75,7 +75,8 @@ impl Node {
         platform: &Platform<D, C>,
     ) -> Result<Node, StartError> {
         let lock = take_directory(&platform.disk, &config.data_dir)?;
-        let listener = peer_transport::bind(&config.peer_listen)?;
+        let address = Some(&*config.peer_listen).filter(|it| !it.is_empty());
+        let listener = address.map(peer_transport::bind).transpose()?;
         let entropy = platform.entropy.clone();
         let security = config.security.clone();
         let machine = Machine {
@@ -159,6 +160,11 @@ pub(crate) fn refuse_unusable<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), 
         });
     }
     let names = entries.iter().map(|entry| entry.name.as_str());
+    if layout::is_mongodb(names.clone()) {
+        return Err(StartError::MongoDb {
+            path: data_dir.to_owned(),
+        });
+    }
     let known = names.clone().any(layout::tells_of_member);
     if layout::is_foreign(names) {
         return Err(StartError::Foreign {
@@ -405,7 +411,7 @@ pub(crate) fn random_id(entropy: &dyn Entropy) -> [u8; 16] {
 fn start_transport<D: Disk>(
     identity: &Identity,
     node: &NodeConfig,
-    listener: TcpListener,
+    listener: Option<TcpListener>,
     entropy: Arc<dyn Entropy + Send + Sync>,
     limits: peer_transport::Limits,
     inbound: Inbound<D>,

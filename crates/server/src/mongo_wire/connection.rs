@@ -155,9 +155,11 @@ impl Connection<'_> {
         let Some(encryption) = &self.server.settings.encryption else {
             return Ok(());
         };
+        let mongod = self.server.settings.mongod.as_ref();
         // Boxed to keep the handshake's state out of the connection's.
         match Box::pin(encryption::agree(
             encryption,
+            mongod.is_some_and(|it| it.requires_client_certificate),
             self.io.stream,
             &mut self.io.input,
         ))

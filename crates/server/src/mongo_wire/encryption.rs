@@ -48,6 +48,7 @@ struct Coder {
 /// error is the reason for rejecting the client.
 pub(crate) async fn agree(
     encryption: &Encryption,
+    requires_certificate: bool,
     stream: &TcpStream,
     input: &mut BytesMut,
 ) -> Result<Option<Agreed>, String> {
@@ -66,6 +67,14 @@ pub(crate) async fn agree(
     };
     if agreed.is_none() && encryption.is_required {
         return Err("the server requires TLS; add tls=true to the connection string".to_owned());
+    }
+    let is_anonymous = |agreed: &Agreed| agreed.client.certificate_subject.is_none();
+    if requires_certificate && agreed.as_ref().is_some_and(is_anonymous) {
+        return Err(
+            "the client presented no certificate; give it one, or start the server with \
+                    --tlsAllowConnectionsWithoutCertificates"
+                .to_owned(),
+        );
     }
     Ok(agreed)
 }

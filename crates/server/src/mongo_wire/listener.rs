@@ -7,16 +7,17 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use tokio::io::Interest;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
 use super::connection;
 use super::server::Server;
+use crate::client_listeners::ClientListeners;
 use crate::diagnostics::Counters;
 use crate::limits::DISCONNECT_CHECK_PERIOD;
 
 /// Accepts clients, and interrupts the reads of those that disconnect, until the task is
 /// dropped. Drop it before [`Server::close_connections`], which looks like a disconnect.
-pub(crate) async fn accept(server: Arc<Server>, listener: TcpListener) {
+pub(crate) async fn accept(server: Arc<Server>, listener: ClientListeners) {
     tokio::join!(
         accept_connections(&server, listener),
         watch_disconnects(&server)
@@ -41,7 +42,7 @@ async fn watch_disconnects(server: &Server) {
     }
 }
 
-async fn accept_connections(server: &Arc<Server>, listener: TcpListener) {
+async fn accept_connections(server: &Arc<Server>, mut listener: ClientListeners) {
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => admit(server.clone(), stream, peer),

@@ -158,11 +158,19 @@ impl ProgramLog {
 
     /// Writes a notice, if its part's level lets it through.
     fn note(&self, notice: &Notice) {
-        if !self.levels.lets_through(notice.part, notice.severity) {
-            return;
+        if self.levels.lets_through(notice.part, notice.severity) {
+            self.write_notice(None, notice);
         }
+    }
+
+    /// Writes a line that tools recognize, with the `id` that it has in mongod, at any level.
+    pub fn write_event(&self, id: i32, notice: &Notice) {
+        self.write_notice(Some(id), notice);
+    }
+
+    fn write_notice(&self, id: Option<i32>, notice: &Notice) {
         let at_ms = wall_ms();
-        let document = document_of(notice, at_ms);
+        let document = document_of(id, notice, at_ms);
         let json = json(&document);
         match self.format {
             LogFormat::Text => self.write(notice.severity, &text(notice, at_ms)),
@@ -258,14 +266,17 @@ fn letter(severity: Severity) -> &'static str {
     }
 }
 
-fn document_of(notice: &Notice, at_ms: i64) -> Document {
+fn document_of(id: Option<i32>, notice: &Notice, at_ms: i64) -> Document {
     let mut line = doc! {
         "t": DateTime::from_millis(at_ms),
         "s": letter(notice.severity),
         "c": levels::name(notice.part),
-        "ctx": "cstore",
-        "msg": notice.sentence.as_str(),
     };
+    if let Some(id) = id {
+        line.insert("id", id);
+    }
+    line.insert("ctx", "cstore");
+    line.insert("msg", notice.sentence.as_str());
     if !notice.details.is_empty() {
         let details = notice.details.iter().map(|(name, detail)| {
             let detail = match detail {

@@ -130,6 +130,7 @@ impl Subject<'_> {
     fn is_localhost_exception(self, needs: &Needs, request: &Request<'_>) -> bool {
         matches!(needs, Needs::ParsedOrFirstUser)
             && request.database == DATABASE
+            && self.security.has_localhost_exception
             && self.identity.peer.ip().is_loopback()
             && !users::ever_existed(&self.security.database.node.reader().snapshot())
     }

@@ -39,6 +39,7 @@ pub(crate) struct Security {
     database: Arc<Database>,
     /// Whether the server runs with `--auth`.
     is_enforced: bool,
+    has_localhost_exception: bool,
     pub logins: login::Logins,
     audit: audit::AuditLog,
 }
@@ -47,6 +48,8 @@ impl Security {
     pub(crate) fn new(database: Arc<Database>, settings: &Settings) -> Self {
         Security {
             is_enforced: settings.auth,
+            has_localhost_exception: (settings.mongod.as_ref())
+                .is_none_or(|it| it.has_localhost_exception),
             logins: login::Logins::new(),
             audit: audit::AuditLog::new(settings.audit_log.clone(), database.notices.clone()),
             database,

@@ -79,6 +79,8 @@ impl Plan {
             .args(["--admin-listen", &self.admin()])
             .args(&self.further_flags)
             .env(STOP_WITH_PARENT, "1")
+            // Each node advertises its own loopback address.
+            .env_remove("CSTORE_ADVERTISE")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

@@ -20,6 +20,13 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let settings = &invocation.server.settings;
         let mut fields = DocumentWriter::new();
+        if let Some(mongod) = &settings.mongod {
+            fields.open_array("argv");
+            mongod.argv.iter().for_each(|word| fields.push_string(word));
+            fields.close();
+            fields.document("parsed", &mongod.parsed);
+            return Ok(fields.into());
+        }
         fields.open_array("argv");
         for argument in std::env::args_os() {
             fields.push_string(&argument.to_string_lossy());

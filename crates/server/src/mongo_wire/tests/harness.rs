@@ -80,6 +80,7 @@ impl TestServer {
             admin_require_tls: false,
             strict_transactions: false,
             ttl_period: Duration::from_secs(60),
+            mongod: None,
         };
         change(&mut settings);
         let advertise = Addresses {
@@ -109,7 +110,7 @@ impl TestServer {
         let server = Server::new(node, settings, log);
         tokio::spawn(crate::mongo_wire::listener::accept(
             server.clone(),
-            listener,
+            listener.into(),
         ));
         let mut views = server.database.topology.subscribe();
         let ready = views.wait_for(|view| view.is_primary());

@@ -1,0 +1,147 @@
+//! `--dbpath`: checked, locked and claimed before anything is written, the log file included.
+//!
+//! Adds two files to a data directory. `mongod.lock` is locked while the server runs and holds its
+//! process ID, as scripts expect. [`node::MONGOD_MARKER`] allows other files in the directory, and
+//! records the peer port so that it survives restarts.
+
+use std::fs::{File, OpenOptions, TryLockError};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use node::{MONGOD_MARKER, StartError};
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::error::Error;
+
+const LOCK: &str = "mongod.lock";
+const LOCK_POLL_PERIOD: Duration = Duration::from_millis(20);
+
+/// A data directory that this process has locked.
+pub(super) struct DataDirectory {
+    path: PathBuf,
+    lock: File,
+}
+
+impl DataDirectory {
+    /// Changes nothing in a directory that it rejects.
+    pub fn claim(path: &Path) -> Result<DataDirectory, Error> {
+        let shown = path.display();
+        let is_marked = check(path)?;
+        let failed =
+            |error: io::Error| Error::Data(format!("cannot write to --dbpath {shown}: {error}"));
+        let mut options = OpenOptions::new();
+        let options = options.write(true).create(true).truncate(false);
+        let mut lock = options.open(path.join(LOCK)).map_err(failed)?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => Error::Data(format!(
+                "another server is already running on {shown}; stop it, or choose another --dbpath"
+            )),
+            TryLockError::Error(error) => failed(error),
+        })?;
+        lock.set_len(0).map_err(failed)?;
+        // Only `--shutdown` needs this, and a full disk must not prevent a restart.
+        let _ = lock.write_all(format!("{}\n", std::process::id()).as_bytes());
+        if !is_marked {
+            File::create(path.join(MONGOD_MARKER)).map_err(failed)?;
+        }
+        Ok(DataDirectory {
+            path: path.to_owned(),
+            lock,
+        })
+    }
+
+    /// The peer port of the last run with this client port.
+    pub fn peer_port(&self, port: u16) -> Option<u16> {
+        let text = std::fs::read_to_string(self.path.join(MONGOD_MARKER)).ok()?;
+        let value = text.strip_prefix(&format!("port={port}\npeer_port="))?;
+        value.strip_suffix('\n')?.parse().ok().filter(|it| *it != 0)
+    }
+
+    /// Not synced: the record is a preference, and a member may change its peer port.
+    pub fn record_peer_port(&self, port: u16, peer_port: u16) -> Result<(), Error> {
+        if self.peer_port(port) == Some(peer_port) {
+            return Ok(());
+        }
+        let path = self.path.join(MONGOD_MARKER);
+        std::fs::write(&path, format!("port={port}\npeer_port={peer_port}\n"))
+            .map_err(|error| Error::Data(format!("cannot write {}: {error}", path.display())))
+    }
+}
+
+impl Drop for DataDirectory {
+    /// An empty file means a clean exit; its lock is what counts.
+    fn drop(&mut self) {
+        let _ = self.lock.set_len(0);
+    }
+}
+
+/// `--shutdown`: stops the server that runs on `path`, and waits until it has released it.
+pub(super) fn shut_down(path: &Path) -> Result<(), Error> {
+    let absent = || {
+        Error::Setup(format!(
+            "no server is running on --dbpath {}",
+            path.display()
+        ))
+    };
+    let lock = File::open(path.join(LOCK)).map_err(|_| absent())?;
+    let is_held = || matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
+    // Without the lock the ID is stale, and may be another process's by now.
+    if !is_held() {
+        return Err(absent());
+    }
+    let id = io::read_to_string(&lock)
+        .ok()
+        .and_then(|text| text.trim().parse::<i32>().ok());
+    let id = id
+        .filter(|id| *id > 0)
+        .and_then(Pid::from_raw)
+        .ok_or_else(absent)?;
+    let _ = writeln!(
+        io::stdout(),
+        "Killing process with pid: {}",
+        id.as_raw_nonzero()
+    );
+    kill_process(id, Signal::TERM)
+        .map_err(|error| Error::Setup(format!("cannot stop the server: {error}")))?;
+    while is_held() {
+        std::thread::sleep(LOCK_POLL_PERIOD);
+    }
+    Ok(())
+}
+
+/// Rejects a directory that cannot be used; returns whether it has the marker.
+fn check(path: &Path) -> Result<bool, Error> {
+    let shown = path.display();
+    let entries = std::fs::read_dir(path).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => Error::Data(format!(
+            "data directory {shown} not found; create it, or set --dbpath (storage.dbPath)"
+        )),
+        _ => Error::Data(format!("cannot read --dbpath {shown}: {error}")),
+    })?;
+    let names = entries
+        .flatten()
+        .map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let names: Vec<String> = names.collect();
+    let names = names.iter().map(String::as_str);
+    // Name by name: if MongoDB has also run on our directory, its data may be the newer.
+    if names
+        .clone()
+        .any(|name| node::is_mongodb(std::iter::once(name)))
+    {
+        let path = path.to_owned();
+        return Err(Error::Data(StartError::MongoDb { path }.to_string()));
+    }
+    let mut clashing = names
+        .clone()
+        .filter(|name| node::is_ours(name) && *name != "lost+found");
+    if node::is_foreign(names.clone().filter(|name| *name != LOCK))
+        && let Some(name) = clashing.next()
+    {
+        return Err(Error::Data(format!(
+            "{shown} is not a data directory, and contains {name}, which the server would \
+             overwrite; choose another --dbpath"
+        )));
+    }
+    Ok(names.into_iter().any(|name| name == MONGOD_MARKER))
+}

@@ -1,0 +1,214 @@
+//! mongod mode: `cstore mongod`, or this program under a name such as `mongod`.
+//!
+//! Takes mongod's command line and `mongod.conf`, translates them into the options of
+//! `cstore serve`, and behaves as scripts and tools expect of mongod: its exit codes, its JSON log
+//! on standard output, `--fork` and the process ID files. `table` lists every option.
+//!
+//! All options are checked before anything is written, and the data directory before the log file
+//! is opened, because that file may be inside it or belong to a server that is still running.
+
+mod command_line;
+mod config_file;
+mod daemon;
+mod data_directory;
+mod error;
+mod given;
+mod help;
+mod network;
+mod own_options;
+mod parameters;
+mod security;
+mod table;
+#[cfg(test)]
+mod tests;
+mod translate;
+mod yaml;
+
+use std::ffi::{OsStr, OsString};
+use std::io::Write;
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use data_directory::DataDirectory;
+use error::Error;
+use given::Given;
+use node::{Notice, Part, Severity};
+use server::{Levels, LogFormat, ProgramLog};
+use translate::Translation;
+
+use crate::serve;
+
+/// The systemd units of MongoDB's packages set this to keep the server in the foreground.
+const NO_FORK: &str = "MONGODB_CONFIG_OVERRIDE_NOFORK";
+const EXCEPTION_LOG_ID: i32 = 20557;
+
+/// mongod's arguments, if the process was started as `mongod` or as `cstore mongod`.
+pub(crate) fn arguments() -> Option<Vec<OsString>> {
+    let mut words = std::env::args_os();
+    let is_mongod = is_mongod_name(&words.next()?) || words.next()? == "mongod";
+    is_mongod.then(|| words.collect())
+}
+
+/// Runs mongod mode with the arguments that follow the program's name, until the server stops.
+pub(crate) fn run(arguments: &[OsString]) -> ExitCode {
+    // Data files hold password hashes.
+    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+    dispatch(arguments).unwrap_or_else(|error| {
+        let mut stderr = std::io::stderr().lock();
+        // A closed pipe must not replace the exit code with a panic's.
+        let _ = writeln!(stderr, "{}mongod: {error}", serve::error_prefix());
+        if matches!(error, Error::Usage(_)) {
+            let _ = writeln!(stderr, "try 'mongod --help' for more information");
+        }
+        ExitCode::from(error.exit_code())
+    })
+}
+
+/// `mongod`, or a name that download tools give it, such as `mongod-x64-debian-8.0.0`.
+fn is_mongod_name(program: &OsStr) -> bool {
+    let name = Path::new(program).file_name().and_then(OsStr::to_str);
+    let rest = name.and_then(|name| name.strip_prefix("mongod"));
+    rest.is_some_and(|rest| !rest.starts_with(char::is_alphabetic))
+}
+
+fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
+    let command_line::CommandLine {
+        given: flags,
+        shown,
+    } = command_line::parse(arguments)?;
+    if flags.is_on("help") {
+        return Ok(print(&help::help()));
+    }
+    if flags.is_on("version") {
+        return Ok(print(&help::version()));
+    }
+    let variable = |name: &str| std::env::var(name).ok();
+    let config = match flags.text("config") {
+        Some(_) if daemon::is_child() => daemon::config_from_parent()?,
+        Some(path) => config_file::read(path)?,
+        None => String::new(),
+    };
+    let given = merge(flags, &config, variable)?;
+    if given.is_on("shutdown") {
+        data_directory::shut_down(&translate::db_path(&given))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let program = std::env::args_os().next().unwrap_or_default();
+    let argv = std::iter::once(program.to_string_lossy().into_owned()).chain(shown);
+    let mut translation = translate::translate(&given, argv.collect())?;
+    if given.is_on("outputConfig") {
+        return Ok(print(&help::yaml(&given.document(), 0)));
+    }
+    let plan = network::Plan::resolve(&given, &translation.options)?;
+    if given.is_on("processManagement.fork") && variable(NO_FORK).as_deref() != Some("1") {
+        let Some(log_file) = &translation.options.log_file else {
+            return Err(Error::usage(
+                given.name("processManagement.fork"),
+                "requires --logpath",
+            ));
+        };
+        if !daemon::is_child() {
+            return daemon::fork(arguments, &config);
+        }
+        translation.mongod.readiness.then = daemon::detach(log_file);
+    }
+    let log_file = translation.options.log_file.clone();
+    // The log file of a rejected directory may be inside it.
+    let directory = DataDirectory::claim(&translate::db_path(&given)).inspect_err(|error| {
+        if log_file.is_none() {
+            log_failure(None, error);
+        }
+    })?;
+    serve(&given, translation, plan, &directory)
+        .inspect_err(|error| log_failure(log_file.as_deref(), error))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Flags override the environment, which overrides the file with the text `config`.
+fn merge(
+    flags: Given,
+    config: &str,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<Given, Error> {
+    let mut given = config_file::parse(flags.text("config").unwrap_or_default(), config)?;
+    if given.is_on("net.bindIpAll")
+        && given.entry("net.bindIp").is_some()
+        && flags.entry("net.bindIp").is_none()
+    {
+        return Err(Error::usage(
+            given.name("net.bindIpAll"),
+            format!("conflicts with {}", given.name("net.bindIp")),
+        ));
+    }
+    given.override_with(own_options::from_environment(variable)?);
+    given.override_with(flags);
+    Ok(given)
+}
+
+fn serve(
+    given: &Given,
+    translation: Translation,
+    mut plan: network::Plan,
+    directory: &DataDirectory,
+) -> Result<(), Error> {
+    let Translation {
+        mut options,
+        mut mongod,
+        ignored,
+    } = translation;
+    let network::Bound {
+        sockets,
+        port,
+        names,
+        files: _socket_files,
+    } = plan.bind()?;
+    plan.set_addresses(port, directory, &mut options)?;
+    mongod.readiness.addresses = names;
+    mongod.readiness.port = port;
+    let mut settings = serve::prepare(&options)?;
+    settings.server.mongod = Some(Arc::new(mongod));
+    settings.sockets = sockets;
+    if let Some(path) = given.text("processManagement.pidFilePath") {
+        daemon::write_pid_file(path)?;
+    }
+    let notices = settings.log.notices();
+    if !ignored.is_empty() {
+        let names = ignored.join(", ");
+        notices.warn(
+            Part::Control,
+            format!("ignoring options that have no effect in Collection Store: {names}"),
+        );
+    }
+    for warning in security::warnings(given, &options) {
+        notices.warn(Part::Access, warning);
+    }
+    for warning in plan.warnings {
+        notices.warn(Part::Network, warning);
+    }
+    Ok(serve::run_until_stopped(settings)?)
+}
+
+/// Tools look for the cause in the log, which may not have been opened yet.
+fn log_failure(file: Option<&Path>, error: &Error) {
+    let file = file.map(Path::to_owned);
+    let log = ProgramLog::new(LogFormat::Json, Levels::default(), move |_, line| {
+        // The error also goes to standard error.
+        let _ = match &file {
+            Some(path) => std::fs::File::options()
+                .create(true)
+                .append(true)
+                .open(path)
+                .and_then(|mut file| writeln!(file, "{line}")),
+            None => writeln!(std::io::stdout(), "{line}"),
+        };
+    });
+    let notice = Notice::new(Severity::Error, Part::Control, error.log_message());
+    log.write_event(EXCEPTION_LOG_ID, &notice);
+}
+
+fn print(text: &str) -> ExitCode {
+    // `mongod --version | head -1` closes the pipe early.
+    let _ = std::io::stdout().write_all(text.as_bytes());
+    ExitCode::SUCCESS
+}

@@ -1,0 +1,156 @@
+//! The options of `cstore serve` in mongod mode: as the same flags, as keys of the `cstore:`
+//! section, and as `CSTORE_*` environment variables.
+//!
+//! They are derived from [`ServeOptions`], so a new option needs no entry here unless mongod has a
+//! name for it.
+
+use std::sync::LazyLock;
+
+use bson::Bson;
+use clap::{ArgAction, Args, Command, FromArgMatches};
+
+use super::error::Error;
+use super::given::{self, Given, OWN};
+use super::table::Type;
+use crate::serve::ServeOptions;
+
+/// The flags of `cstore serve` that mongod mode does not take, and what it takes instead.
+pub(super) const COUNTERPARTS: &[(&str, &str)] = &[
+    ("data-dir", "--dbpath"),
+    ("listen", "--bind_ip and --port"),
+    ("config", "--config"),
+    ("replica-set", "--replSet"),
+    ("auth", "--auth"),
+    ("key-file", "--keyFile"),
+    ("audit-log", "--auditPath"),
+    ("tls-mode", "--tlsMode"),
+    ("tls-certificate-key-file", "--tlsCertificateKeyFile"),
+    ("tls-ca-file", "--tlsCAFile"),
+    ("connections-max", "--maxConns"),
+    ("slow-ms", "--slowms"),
+    ("log-file", "--logpath"),
+    ("log-rotate", "--logRotate"),
+    ("change-history-mib", "--oplogSize"),
+    ("enable-test-commands", "--setParameter enableTestCommands"),
+    ("ttl-seconds", "--setParameter ttlMonitorSleepSecs"),
+    ("join", "rs.add()"),
+    ("priority", "rs.reconfig()"),
+    ("learner", "rs.reconfig()"),
+    ("hidden", "rs.reconfig()"),
+    ("tag", "rs.reconfig()"),
+];
+
+/// One option of `cstore serve`.
+pub(super) struct OwnOption {
+    /// Its key in a configuration file, such as `memory_mib`.
+    key: String,
+    /// Its flag without dashes, such as `memory`.
+    pub flag: String,
+    pub is_switch: bool,
+    is_repeatable: bool,
+}
+
+/// The options that mongod mode takes.
+pub(super) static OPTIONS: LazyLock<Vec<OwnOption>> = LazyLock::new(|| {
+    let command = serve_command();
+    let options = command.get_arguments().filter_map(|argument| {
+        let flag = argument
+            .get_long()
+            .filter(|flag| counterpart(flag).is_none())?;
+        Some(OwnOption {
+            key: argument.get_id().to_string(),
+            flag: flag.to_owned(),
+            is_switch: !argument.get_action().takes_values(),
+            is_repeatable: matches!(argument.get_action(), ArgAction::Append),
+        })
+    });
+    options.collect()
+});
+
+/// The option with this flag or key.
+pub(super) fn find(name: &str) -> Option<&'static OwnOption> {
+    OPTIONS.iter().find(|it| it.flag == name || it.key == name)
+}
+
+/// The error for the option `name`, which may be the flag or key `own` of `cstore serve`.
+pub(super) fn unknown(name: &str, own: &str) -> Error {
+    match counterpart(&own.replace('_', "-")) {
+        Some(instead) => Error::usage(name, format!("belongs to `cstore serve`; use {instead}")),
+        None => Error::Usage(format!("unrecognized option '{name}'")),
+    }
+}
+
+/// The options that environment variables set; an empty variable sets nothing.
+pub(super) fn from_environment(variable: impl Fn(&str) -> Option<String>) -> Result<Given, Error> {
+    let mut given = Given::default();
+    for option in OPTIONS.iter() {
+        let name = format!("CSTORE_{}", option.flag.to_uppercase().replace('-', "_"));
+        if let Some(value) = variable(&name).filter(|value| !value.is_empty()) {
+            option.set(&mut given, &name, &value)?;
+        }
+    }
+    Ok(given)
+}
+
+/// The defaults of `cstore serve`, with those of its options that were given.
+pub(super) fn serve_options(given: &Given) -> ServeOptions {
+    let mut words = Vec::new();
+    for option in OPTIONS.iter() {
+        match given.entry(&option.full_key()).map(|entry| &entry.value) {
+            Some(Bson::Boolean(true)) => words.push(format!("--{}", option.flag)),
+            Some(Bson::String(text)) => words.extend(text.lines().map(|it| option.word(it))),
+            _ => {}
+        }
+    }
+    let matches = serve_command().try_get_matches_from(words);
+    let options = matches.and_then(|matches| ServeOptions::from_arg_matches(&matches));
+    options.expect("each value was checked when it was set")
+}
+
+impl OwnOption {
+    /// Checks a value and sets it. The values of a repeatable option are kept as lines.
+    pub fn set(&self, given: &mut Given, name: &str, value: &str) -> Result<(), Error> {
+        if self.is_switch {
+            return given.insert(
+                self.full_key(),
+                name,
+                given::parse(Type::Bool, name, value)?,
+            );
+        }
+        let is_valid = !value.is_empty()
+            && !value.contains(['\n', '\r'])
+            && serve_command()
+                .try_get_matches_from([self.word(value)])
+                .is_ok();
+        if !is_valid {
+            let see = format!("see --{} in `cstore serve --help`", self.flag);
+            return Err(Error::usage(name, format!("cannot be {value:?}; {see}")));
+        }
+        match given.text(&self.full_key()).filter(|_| self.is_repeatable) {
+            Some(earlier) => {
+                let mut longer = Given::default();
+                longer.insert(self.full_key(), name, format!("{earlier}\n{value}").into())?;
+                given.override_with(longer);
+                Ok(())
+            }
+            None => given.insert(self.full_key(), name, value.into()),
+        }
+    }
+
+    fn full_key(&self) -> String {
+        format!("{OWN}{}", self.key)
+    }
+
+    fn word(&self, value: &str) -> String {
+        format!("--{}={value}", self.flag)
+    }
+}
+
+pub(super) fn counterpart(flag: &str) -> Option<&'static str> {
+    let found = COUNTERPARTS.iter().find(|(own, _)| *own == flag);
+    found.map(|(_, instead)| *instead)
+}
+
+fn serve_command() -> Command {
+    ServeOptions::augment_args(Command::new("serve").no_binary_name(true))
+}

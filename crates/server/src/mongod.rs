@@ -1,0 +1,98 @@
+//! What differs for a server that was started as mongod: the options that only that command line
+//! has, and the log lines that tools wait for, with mongod's ids and texts.
+
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
+use bson::RawDocumentBuf;
+use node::{Node, NodeStatus, Notice, Part, Severity};
+
+use crate::program_log::ProgramLog;
+
+const LISTENING_ON: i32 = 23015;
+const WAITING_FOR_CONNECTIONS: i32 = 23016;
+
+/// The settings of mongod mode that `cstore serve` does not have.
+#[derive(Debug)]
+pub struct MongodSettings {
+    /// `argv` of `getCmdLineOpts`, without secrets.
+    pub argv: Vec<String>,
+    /// `parsed` of `getCmdLineOpts`, without secrets.
+    pub parsed: RawDocumentBuf,
+    /// Whether TLS clients must present a certificate.
+    pub requires_client_certificate: bool,
+    /// `enableLocalhostAuthBypass`: whether a local client may create the first user.
+    pub has_localhost_exception: bool,
+    /// `ttlMonitorEnabled`.
+    pub is_ttl_enabled: bool,
+    /// `transactionLifetimeLimitSeconds`, if given.
+    pub transaction_lifetime: Option<Duration>,
+    /// `--slowOpSampleRate`, from 0 to 1.
+    pub slow_sample_rate: f64,
+    /// What is announced once commands succeed.
+    pub readiness: Readiness,
+}
+
+/// The announcement that the process accepts commands.
+#[derive(Debug)]
+pub struct Readiness {
+    /// The addresses and socket paths that it listens on.
+    pub addresses: Vec<String>,
+    /// The client port.
+    pub port: u16,
+    /// Whether TLS is offered.
+    pub has_tls: bool,
+    /// Called after the lines are written.
+    pub then: fn(),
+    /// Makes the announcement happen once in a process.
+    pub once: Once,
+}
+
+impl Readiness {
+    /// Writes "Waiting for connections", unless that has been done.
+    fn announce(&self, log: &ProgramLog) {
+        self.once.call_once(|| {
+            let line = |text| Notice::new(Severity::Info, Part::Network, text);
+            for address in &self.addresses {
+                let listening = line("Listening on").with("address", address.as_str());
+                log.write_event(LISTENING_ON, &listening);
+            }
+            let waiting = line("Waiting for connections")
+                .with("port", u64::from(self.port))
+                .with("ssl", if self.has_tls { "on" } else { "off" });
+            log.write_event(WAITING_FOR_CONNECTIONS, &waiting);
+            (self.then)();
+        });
+    }
+}
+
+/// Announces readiness as soon as the node is ready.
+pub(crate) async fn announce_when_ready(
+    settings: Arc<MongodSettings>,
+    node: Node,
+    log: Arc<ProgramLog>,
+) {
+    let (ready, mut is_now_ready) = tokio::sync::watch::channel(false);
+    // The topology's observer was registered earlier, so `hello` already reflects this status.
+    node.on_change(Box::new(move |status| {
+        if is_ready(status) {
+            ready.send_replace(true);
+        }
+    }));
+    if is_now_ready.wait_for(|is_ready| *is_ready).await.is_ok() {
+        settings.readiness.announce(&log);
+    }
+}
+
+/// The only member is ready once it accepts writes. A member of a larger set is ready at once, as in
+/// mongod: scripts start the next member only after this one, so it cannot wait for an election.
+fn is_ready(status: &NodeStatus) -> bool {
+    if !status.membership.members.keys().eq([&status.id]) {
+        return true;
+    }
+    // The founder's first membership change records its addresses and feature level.
+    let own = status.member(status.id).unwrap_or_default();
+    let is_recorded = status.settled && !own.addresses.client.is_empty();
+    // With a full disk, an operator has to connect in order to free space.
+    (is_recorded && status.writable) || status.disk_full.is_some()
+}

@@ -1,6 +1,6 @@
 //! Collections that every member has for itself: the profile of each database, `system.profile`,
-//! and in `local` the configuration, `system.replset`. They are made when they are read, and take
-//! every query and pipeline; `local.oplog.rs`, the third kind, is read as [`super::oplog`] says.
+//! `local.system.replset` and `admin.system.version`. They are generated when they are read, and
+//! support every query and pipeline. [`super::oplog`] reads `local.oplog.rs`.
 
 use bson::{RawDocumentBuf, rawdoc};
 use document::raw::DocumentWriter;
@@ -8,6 +8,7 @@ use state_machine::{ExtendedSnapshot, Namespace, Snapshot};
 
 use super::replica_set::{self, config};
 use super::server::Server;
+use super::system_version;
 use crate::command_entry::{Access, Entry};
 use crate::failure::{Code, Failure};
 use crate::request::Request;
@@ -66,6 +67,14 @@ pub(crate) fn size(
             bytes_max: None,
         });
     }
+    if system_version::is_meant(database, collection) {
+        let documents = system_version::documents(&server.node.reader().snapshot()).ok()?;
+        return Some(MemberCollectionSize {
+            documents: Some(documents.len() as u64),
+            bytes: documents.iter().map(|it| it.as_bytes().len() as u64).sum(),
+            bytes_max: None,
+        });
+    }
     if is_oplog(database, collection) {
         let history = server.node.change_history();
         return Some(MemberCollectionSize {
@@ -87,6 +96,7 @@ pub(crate) fn extend(
     let documents = match collection {
         PROFILE => server.diagnostics.profiler.operations(database),
         _ if is_configuration(database, collection) => Vec::from_iter(configuration(server)),
+        _ if system_version::is_meant(database, collection) => system_version::documents(below)?,
         _ => return Ok(None),
     };
     let namespace = Namespace::new(database, collection);
@@ -143,6 +153,7 @@ pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failur
         PROFILE => "the profiler's records",
         _ if is_configuration(request.database, collection) => "the members",
         _ if is_oplog(request.database, collection) => "the replicated log",
+        _ if system_version::is_meant(request.database, collection) => "the cluster's versions",
         _ => return Ok(()),
     };
     let name = format!("{}.{collection}", request.database);

@@ -27,8 +27,8 @@ const NEW: &str = "wal.new";
 /// In the log's directory: the path of the data directory, and a newline.
 const OWNER: &str = "owner";
 const OWNER_NEW: &str = "owner.new";
-/// Before the number of a directory in which a repair has put things aside.
-const ASIDE_PREFIX: &str = "damaged-";
+/// Before the number of a directory in which a repair, or a join, has put things aside.
+const ASIDE_PREFIXES: [&str; 2] = ["damaged-", "former-"];
 /// Where the process that has a data directory open holds it.
 const LOCK: &str = "LOCK";
 /// Made by file systems: a directory may be the root of one.
@@ -207,7 +207,7 @@ fn put_damaged_log_aside(data_dir: &Path, wanted: &Path) -> Result<(), LogDirErr
 }
 
 fn is_aside(name: &str) -> bool {
-    let number = name.strip_prefix(ASIDE_PREFIX);
+    let number = ASIDE_PREFIXES.iter().find_map(|it| name.strip_prefix(it));
     number.is_some_and(|number| number.parse::<u64>().is_ok())
 }
 

@@ -60,6 +60,7 @@ mod list_collections;
 mod list_commands;
 mod list_databases;
 mod list_indexes;
+mod log_rotate;
 mod log_verbosity;
 mod member_collection_stats;
 mod merge_authz_collections;
@@ -76,7 +77,9 @@ mod roles;
 mod sasl;
 mod server_status;
 mod sessions;
+mod set_feature_compatibility_version;
 mod set_parameter;
+mod shutdown;
 mod storage_options;
 mod time_series_options;
 mod top;
@@ -197,6 +200,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &get_parameter::COMMAND,
     &host_info::COMMAND,
     &kill_op::COMMAND,
+    &log_rotate::COMMAND,
     &merge_authz_collections::COMMAND,
     &list_collections::COMMAND,
     &list_commands::COMMAND,
@@ -215,7 +219,9 @@ pub(super) static COMMANDS: &[&Command] = &[
     &repl_set_reconfig::RECONFIG,
     &repl_set_step_down::COMMAND,
     &server_status::COMMAND,
+    &set_feature_compatibility_version::COMMAND,
     &set_parameter::COMMAND,
+    &shutdown::COMMAND,
     &top::COMMAND,
     &validate::COMMAND,
     &validate_db_metadata::COMMAND,

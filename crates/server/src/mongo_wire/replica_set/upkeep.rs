@@ -1,4 +1,4 @@
-//! Background work that mongod does with its heartbeats.
+//! Background work that mongod does with its heartbeats, and the log lines that tools wait for.
 //!
 //! A configuration names members by their client addresses. While one is disconnected, this task
 //! looks for it there: its peer port may have changed, its join may have been interrupted, or it may
@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::{Configured, MembershipChange, NodeId, Part, StartMode, configured_record};
+use database::topology::Kind;
+use node::{
+    Configured, MembershipChange, NodeId, Notice, Part, Severity, StartMode, configured_record,
+};
 
 use super::changes::{change_members, settled};
 use super::discovery::{discover, host_name};
@@ -16,6 +19,9 @@ use super::invitation::{Candidate, Standing};
 use crate::mongo_wire::server::Server;
 
 const SEARCH_PERIOD: Duration = Duration::from_secs(1);
+/// mongod's log ids.
+const STATE_TRANSITION: i32 = 21358;
+const PRIMARY_COMPLETE: i32 = 21331;
 
 /// Looks for disconnected members until the task is dropped.
 pub(crate) async fn find_members(server: Arc<Server>) {
@@ -90,4 +96,41 @@ async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), Stri
     let replaced = change_members(server, change).await;
     replaced.map_err(|failure| failure.message)?;
     candidate.invite(server, successor).await
+}
+
+/// Logs changes of the member state with mongod's ids and texts, until the task is dropped.
+pub(crate) async fn log_transitions(server: Arc<Server>) {
+    if server.node.start_mode() != StartMode::ReplicaSet {
+        return;
+    }
+    let log = &server.diagnostics.log;
+    let line = |text| Notice::new(Severity::Info, Part::Replication, text);
+    let mut views = server.database.topology.subscribe();
+    let mut old = "STARTUP";
+    loop {
+        let kind = views.borrow_and_update().kind;
+        let new = match kind {
+            Kind::Primary => "PRIMARY",
+            Kind::Secondary => "SECONDARY",
+            Kind::Recovering => "RECOVERING",
+            Kind::Learner => "STARTUP2",
+            Kind::Outside | Kind::Uninitiated => "STARTUP",
+            Kind::Removed => "REMOVED",
+        };
+        if new != old {
+            let transition = line("Replica set state transition");
+            log.write_event(
+                STATE_TRANSITION,
+                &transition.with("newState", new).with("oldState", old),
+            );
+            if kind == Kind::Primary {
+                let text = "Transition to primary complete; database writes are now permitted";
+                log.write_event(PRIMARY_COMPLETE, &line(text));
+            }
+            old = new;
+        }
+        if views.changed().await.is_err() {
+            return;
+        }
+    }
 }

@@ -43,7 +43,12 @@ orders.insertOne({ _id: 2 }, { writeConcern: { w: "reported" } });
 
 rs.remove(hosts[1]);
 assert.equal(column(rs.conf(), "_id"), "0,2,3");
-assert.throws(() => rs.addArb(hosts[1]), /arbiters are not supported/);
+try {
+  rs.addArb(hosts[1]);
+  assert.fail("an arbiter was added");
+} catch (error) {
+  assert.match(error.message, /arbiters are not supported/);
+}
 rs.add({ host: hosts[1], priority: 0 });
 orders.insertOne({ _id: 3 }, { writeConcern: { w: 4 } });
 assert.equal(rs.conf().version, 5);

@@ -84,7 +84,7 @@ pub(crate) fn follow<D: Disk>(disk: &D, config: &NodeConfig) -> Result<(), Start
         .map_err(|source| StartError::io("sync", data_dir, source))?;
     let sentence = format!(
         "joining the replica set as member {}; the former contents of the data directory are in {}",
-        identity.node_id,
+        identity.node_id.0,
         aside.display()
     );
     config.notices.say(Part::Replication, sentence);

@@ -473,7 +473,8 @@ fn demand_proof_once_all_can(node: &Node, transport: Weak<Transport>, config: &N
             // A founder's first record says nothing of it yet, not even where it is.
             *id == status.id || said.has_key_file || said.addresses.peer.is_empty()
         });
-        transport.demand_proof(all_can);
+        // A removed member never learns of the others' key files, and accepts invitations.
+        transport.demand_proof(all_can || status.removed);
         if said.lock().replace(all_can) != Some(all_can) {
             let sentence = match all_can {
                 true => {

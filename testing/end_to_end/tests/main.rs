@@ -20,6 +20,7 @@ mod file_modes;
 mod files;
 mod full_disk;
 mod membership;
+mod mongod;
 mod natural_order;
 mod network;
 mod non_voting;

@@ -6,6 +6,7 @@
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};
+use std::mem::ManuallyDrop;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,7 +21,9 @@ const LOCK_POLL_PERIOD: Duration = Duration::from_millis(20);
 /// A data directory that this process has locked.
 pub(super) struct DataDirectory {
     path: PathBuf,
-    lock: File,
+    /// Closed by the process's exit, so that `--shutdown` returns only once the ports and the
+    /// node's own lock are free too.
+    lock: ManuallyDrop<File>,
 }
 
 impl DataDirectory {
@@ -47,7 +50,7 @@ impl DataDirectory {
         }
         Ok(DataDirectory {
             path: path.to_owned(),
-            lock,
+            lock: ManuallyDrop::new(lock),
         })
     }
 

@@ -3,10 +3,9 @@
 use bson::{Bson, Document};
 
 use super::own_options;
-use super::table::{Argument, Class, ROWS, Row};
+use super::table::{Argument, Class, ROWS};
 
-const WIDTH: usize = 100;
-const FLAG_COLUMN: usize = 34;
+const FLAG_COLUMN: usize = 28;
 
 /// Tools parse the first line; it and `version` agree with `buildInfo`.
 pub(super) fn version() -> String {
@@ -23,45 +22,32 @@ pub(super) fn version() -> String {
     format!("db version v{version}\nBuild Info: {info:#}\n")
 }
 
+/// Each flag begins a line, the unsupported ones too: launchers such as mlaunch drop the arguments
+/// that they do not find there, and a dropped security option must not go unnoticed.
 pub(super) fn help() -> String {
     let mut text = "Collection Store (cstore), started with mongod's options.\n\n\
-        Usage: mongod [OPTIONS]\n       cstore mongod [OPTIONS]\n\nOptions:\n"
+        Usage: mongod [OPTIONS]\n       cstore mongod [OPTIONS]\n"
         .to_owned();
-    for row in ROWS {
-        if let (Class::Mapped(help), Some((_, argument))) = (row.class, row.flags().next()) {
-            let value = if argument == Argument::Required {
-                " arg"
-            } else {
-                ""
-            };
-            let flags = flags(row).collect::<Vec<_>>().join(", ") + value;
-            if flags.len() < FLAG_COLUMN && FLAG_COLUMN + help.len() < WIDTH {
-                text += &format!("  {flags:FLAG_COLUMN$}{help}\n");
-            } else {
-                text += &format!("  {flags}\n      {help}\n");
-            }
-        }
+    text += &section("Options:", |class| match class {
+        Class::Mapped(help) => Some(help.to_owned()),
+        Class::Satisfied => Some("Accepted; needs no change of behaviour".to_owned()),
+        Class::Ignored | Class::Only(..) => None,
+    });
+    text += "\nOptions of `cstore serve` (see its --help). Each is also a key of the `cstore:` section in\n\
+        the configuration file, and an environment variable such as CSTORE_INSECURE:\n";
+    for option in own_options::OPTIONS.iter() {
+        text += &line(&option.flag, !option.is_switch, "");
     }
-    let of_class = |is_wanted: fn(Class) -> bool| {
-        let rows = ROWS.iter().filter(move |row| is_wanted(row.class));
-        rows.flat_map(flags)
-    };
-    text += &paragraph(
-        "Options of `cstore serve` (see its --help); also as keys of a `cstore:` section in the\n\
-         configuration file, and as environment variables such as CSTORE_INSECURE=1:",
-        own_options::OPTIONS
-            .iter()
-            .map(|it| format!("--{}", it.flag)),
-    );
-    text += &paragraph(
-        "Accepted, without effect:",
-        of_class(|it| matches!(it, Class::Satisfied)),
-    );
-    text += &paragraph(
-        "Ignored with a warning:",
-        of_class(|it| matches!(it, Class::Ignored)),
-    );
-    text + "\nOther options are errors, unless they ask for what the server does anyway (--journal).\n"
+    text += &section("Ignored, with a warning:", |class| {
+        matches!(class, Class::Ignored).then(String::new)
+    });
+    text + &section(
+        "Errors, unless they ask for what the server does anyway:",
+        |class| match class {
+            Class::Only(_, reason) => Some(reason.to_owned()),
+            _ => None,
+        },
+    )
 }
 
 /// The options as a YAML file.
@@ -78,23 +64,30 @@ pub(super) fn yaml(document: &Document, indent: usize) -> String {
     lines.collect()
 }
 
-/// Without the `--ssl*` spellings.
-fn flags(row: &Row) -> impl Iterator<Item = String> {
-    let names = row.flags().map(|(name, _)| name);
-    let names = names.filter(|name| !name.starts_with("ssl"));
-    names.map(|name| format!("{}{name}", if name.len() == 1 { "-" } else { "--" }))
+/// One line for each long flag of the options for which `describe` has a text.
+fn section(heading: &str, describe: fn(Class) -> Option<String>) -> String {
+    let mut text = format!("\n{heading}\n");
+    for row in ROWS {
+        let Some(mut help) = describe(row.class) else {
+            continue;
+        };
+        for (name, argument) in row.flags().filter(|(name, _)| name.len() > 1) {
+            text += &line(name, argument == Argument::Required, &help);
+            if matches!(row.class, Class::Mapped(_)) {
+                help = format!(
+                    "See --{}",
+                    row.flags().next().map_or(name, |(first, _)| first)
+                );
+            }
+        }
+    }
+    text
 }
 
-fn paragraph(heading: &str, words: impl Iterator<Item = String>) -> String {
-    let mut text = format!("\n{heading}");
-    let mut column = WIDTH;
-    for word in words {
-        if column + 1 + word.len() > WIDTH {
-            text += "\n ";
-            column = 1;
-        }
-        text += &format!(" {word}");
-        column += 1 + word.len();
-    }
-    text + "\n"
+fn line(flag: &str, takes_value: bool, help: &str) -> String {
+    let flag = format!("--{flag}{}", if takes_value { " arg" } else { "" });
+    format!("  {flag:FLAG_COLUMN$} {help}")
+        .trim_end()
+        .to_owned()
+        + "\n"
 }

@@ -116,9 +116,9 @@ const HTTP: Class = never("use --admin-listen for the dashboard and metrics");
 
 #[rustfmt::skip]
 pub(super) static ROWS: &[Row] = &[
-    row("help=true h=true", "help", Bool, Mapped("Show this help")),
+    row("help=true h=true", "help", Bool, Mapped("Show this help; also -h")),
     row("version=true", "version", Bool, Mapped("Show the version")),
-    row("config f", "config", Text, Mapped("Read options from this file; flags override it")),
+    row("config f", "config", Text, Mapped("Read options from this file, which flags override; also -f")),
     row("configExpand", "configExpand", Text, Only(&["none"], "__exec and __rest are not expanded")),
     row("outputConfig=true", "outputConfig", Bool, Mapped("Print the options as YAML and exit")),
     row("sysinfo=true", "sysinfo", Bool, never("use the hostInfo command")),
@@ -126,7 +126,7 @@ pub(super) static ROWS: &[Row] = &[
     row("dbpath", "storage.dbPath", Text, Mapped("Data directory, which must exist [default: /data/db]")),
     row("storageEngine", "storage.engine", Text, Mapped("wiredTiger; ephemeralForTest and mmapv1 are ignored")),
     row("wiredTigerCacheSizeGB", "storage.wiredTiger.engineConfig.cacheSizeGB", Float, Mapped("Size of the block cache")),
-    row("journal=true nojournal=false dur=true nodur=false", "storage.journal.enabled", Bool, Only(&["true"], "every write is logged and synced; remove the option")),
+    row("journal=true nojournal=false dur=true nodur=false", "storage.journal.enabled", Bool, Only(&["true"], "every write is always logged and synced")),
     // Writes are synced before they are acknowledged, which is sooner than any interval.
     row("journalCommitInterval", "storage.journal.commitIntervalMs", Int, Ignored),
     row("syncdelay", "storage.syncPeriodSecs", Float, Ignored),
@@ -161,9 +161,9 @@ pub(super) static ROWS: &[Row] = &[
     row("notablescan=true", "notablescan", Bool, never("collection scans cannot be forbidden")),
 
     row("port", "net.port", Int, Mapped("Client port; 0 picks a free one [default: 27017]")),
-    row("bind_ip", "net.bindIp", Text, Mapped("Comma-separated addresses, host names and socket paths [default: localhost]")),
+    row("bind_ip", "net.bindIp", Text, Mapped("List of addresses, host names and socket paths [default: localhost]")),
     row("bind_ip_all=true", "net.bindIpAll", Bool, Mapped("Listen on all addresses")),
-    row("ipv6=true", "net.ipv6", Bool, Mapped("Also listen on the IPv6 addresses of host names and of --bind_ip_all")),
+    row("ipv6=true", "net.ipv6", Bool, Mapped("Enable IPv6 for --bind_ip and --bind_ip_all")),
     row("maxConns", "net.maxIncomingConnections", Int, Mapped("Maximum number of client connections [default: 20000]")),
     row("nounixsocket=false", "net.unixDomainSocket.enabled", Bool, Mapped("Do not listen on a Unix domain socket")),
     row("unixSocketPrefix", "net.unixDomainSocket.pathPrefix", Text, Mapped("Directory of mongodb-PORT.sock [default: /tmp]")),
@@ -193,7 +193,7 @@ pub(super) static ROWS: &[Row] = &[
     row("maintenanceMode", "maintenanceMode", Text, SHARDING),
     row("moveParanoia=true noMoveParanoia=false", "sharding.archiveMovedChunks", Bool, SHARDING),
 
-    row("auth=enabled noauth=disabled", "security.authorization", Text, Mapped("Require authentication, or do not")),
+    row("auth=enabled noauth=disabled", "security.authorization", Text, Mapped("Require authentication (--noauth: do not)")),
     row("keyFile", "security.keyFile", Text, Mapped("Shared secret of the members; implies --auth")),
     row("clusterAuthMode", "security.clusterAuthMode", Text, Mapped("keyFile or x509; implies --auth")),
     row("transitionToAuth=true", "security.transitionToAuth", Bool, never("authentication is either required or off")),
@@ -244,7 +244,7 @@ pub(super) static ROWS: &[Row] = &[
     row("logappend=true", "systemLog.logAppend", Bool, Mapped("Append to an existing log file instead of renaming it")),
     row("logRotate", "systemLog.logRotate", Text, Mapped("rename or reopen")),
     row("syslog=syslog", "systemLog.destination", Text, Mapped("Ignored: the log goes to standard output")),
-    row("verbose?v v?v", "systemLog.verbosity", Int, Mapped("Log more; up to -vvvvv")),
+    row("verbose?v v?v", "systemLog.verbosity", Int, Mapped("Log more; also -v to -vvvvv")),
     // Connections, which this option hides in mongod, are only logged with -v.
     row("quiet=true", "systemLog.quiet", Bool, Satisfied),
     row("syslogFacility", "systemLog.syslogFacility", Text, Ignored),

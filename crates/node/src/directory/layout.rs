@@ -92,6 +92,17 @@ mod tests {
         }
     }
 
+    #[test]
+    fn mongodb_files_are_foreign_and_other_files_only_without_the_marker() {
+        let foreign = |names: &[&str]| is_foreign(names.iter().copied());
+        assert!(foreign(&["mongod.log"]));
+        assert!(!foreign(&["mongod.log", MONGOD_MARKER]));
+        for name in ["WiredTiger.turtle", "collection-0-1.wt", "local.ns"] {
+            assert!(foreign(&[name, MONGOD_MARKER]), "{name}");
+            assert!(!foreign(&[name, identity::FILE]), "{name}");
+        }
+    }
+
     /// Who empties a member's directory may leave what is there while it runs.
     #[test]
     fn a_directory_with_nothing_but_what_a_member_leaves_is_begun_anew() {

@@ -271,7 +271,10 @@ fn failures_have_the_exit_codes_of_mongod() {
             "Address already in use",
         ),
     ] {
-        assert_fails(&machine.run(line), code, words);
+        let output = machine.run(line);
+        assert_fails(&output, code, words);
+        let logged = String::from_utf8_lossy(&output.stdout).contains(words);
+        assert!(logged || line.contains("--logpath"), "{output:?}");
     }
     assert!(
         machine

@@ -25,7 +25,7 @@ mod translate;
 mod yaml;
 
 use std::ffi::{OsStr, OsString};
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -55,6 +55,9 @@ pub(crate) fn run(arguments: &[OsString]) -> ExitCode {
     // Data files hold password hashes.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     dispatch(arguments).unwrap_or_else(|error| {
+        if !std::io::stdout().is_terminal() {
+            log_failure(std::io::stdout(), &error);
+        }
         let mut stderr = std::io::stderr().lock();
         // A closed pipe must not replace the exit code with a panic's.
         let _ = writeln!(stderr, "{}mongod: {error}", serve::error_prefix());
@@ -114,14 +117,19 @@ fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
         translation.mongod.readiness.then = daemon::detach(log_file);
     }
     let log_file = translation.options.log_file.clone();
-    // The log file of a rejected directory may be inside it.
-    let directory = DataDirectory::claim(&translate::db_path(&given)).inspect_err(|error| {
-        if log_file.is_none() {
-            log_failure(None, error);
+    let directory = DataDirectory::claim(&translate::db_path(&given))?;
+    serve(&given, translation, plan, &directory).inspect_err(|error| {
+        // Not earlier: the log file may be inside a rejected directory.
+        let open = |path| {
+            std::fs::File::options()
+                .create(true)
+                .append(true)
+                .open(path)
+        };
+        if let Some(Ok(file)) = log_file.map(open) {
+            log_failure(file, error);
         }
     })?;
-    serve(&given, translation, plan, &directory)
-        .inspect_err(|error| log_failure(log_file.as_deref(), error))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -190,19 +198,11 @@ fn serve(
 }
 
 /// Tools look for the cause in the log, which may not have been opened yet.
-fn log_failure(file: Option<&Path>, error: &Error) {
-    let file = file.map(Path::to_owned);
-    let log = ProgramLog::new(LogFormat::Json, Levels::default(), move |_, line| {
-        // The error also goes to standard error.
-        let _ = match &file {
-            Some(path) => std::fs::File::options()
-                .create(true)
-                .append(true)
-                .open(path)
-                .and_then(|mut file| writeln!(file, "{line}")),
-            None => writeln!(std::io::stdout(), "{line}"),
-        };
-    });
+fn log_failure(output: impl Write + Send + 'static, error: &Error) {
+    let output = parking_lot::Mutex::new(output);
+    // The error also goes to standard error.
+    let write = move |_, line: &str| drop(writeln!(output.lock(), "{line}"));
+    let log = ProgramLog::new(LogFormat::Json, Levels::default(), write);
     let notice = Notice::new(Severity::Error, Part::Control, error.log_message());
     log.write_event(EXCEPTION_LOG_ID, &notice);
 }

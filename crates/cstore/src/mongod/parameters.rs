@@ -28,6 +28,7 @@ const FIXED: &[(&str, &str)] = &[
     ("auditAuthorizationSuccess", "false"),
     ("honorSystemUmask", "false"),
     ("notablescan", "false"),
+    ("ocspEnabled", "false"),
     ("recoverFromOplogAsStandalone", "false"),
     ("redactClientLogData", "false"),
     ("requireApiVersion", "false"),
@@ -42,20 +43,23 @@ const TUNING: &str = "\
     balancer* autoMerger* rangeDeleter* orphanCleanup* migrat* *enantMigration* queryAnalysis* \
     ttl* cursor* clientCursor* planCache* batchedDeletes* maxIndexBuild* maxValidate* dbCheck* \
     *ogicalSession* maxSessions *Timeout* *Millis *MS *Ms *Secs *Sec *Seconds *Minutes \
-    *BatchSize* *ThreadCount *PoolSize *CacheSize *ConnectionLogging *JavaScript* js* \
+    *BatchSize* *Size *Bytes *KB *Count *Limit *Entries *Threshold *Concurrency *Percentage \
+    *Metrics *ConnectionLogging *JavaScript* js* writeConflict* upsertMaxRetry* deprioritize* \
+    batchUserMultiDeletes readHedgingMode enableOverrideClusterChainingSetting \
+    disabledSecureAllocatorDomains disableSplitHorizonIPCheck disableResumableRangeDeleter \
     enableFlowControl enableElectionHandoff enableAutoCompaction enableDiagnosticLogging \
-    enableDetailedConnectionHealthMetricLogLines maxNumActiveUserIndexBuilds maxLogSizeKB \
+    enableDetailedConnectionHealthMetricLogLines maxNumActiveUserIndexBuilds \
     maxBSONDepth indexBuildMinAvailableDiskSpaceMB indexMaxNumGeneratedKeysPerDocument \
     mirrorReads writePeriodicNoops createRollbackDataFiles journalCommitInterval syncdelay quiet \
-    traceExceptions traceWriteConflictExceptions transactionSizeLimitBytes \
-    transactionTooLargeForCacheThreshold temporarilyUnavailable* failIndexKeyTooLong \
+    traceExceptions traceWriteConflictExceptions \
+    temporarilyUnavailable* failIndexKeyTooLong \
     suppressNoTLSPeerCertificateWarning tlsX509ExpirationWarningThresholdDays \
     reportOpWriteConcernCountersInServerStatus allowMultipleArbiters backtraceLogFile \
     testingDiagnosticsEnabled";
 
 /// Parameters that a tuning pattern could match, although they promise security or durability.
 const GUARANTEES: &str = "ldap* oidc* kmip* audit* ocsp* tlsOCSP* sasl* scram* recover* \
-    watchdog* failpoint.* *ncrypt* *Password*";
+    watchdog* failpoint.* *ncrypt* *Password* *Auth*";
 
 /// Checks all parameters, and returns the names of those that are ignored.
 pub(super) fn classify(given: &Given) -> Result<Vec<String>, Error> {

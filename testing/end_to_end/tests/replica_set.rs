@@ -30,7 +30,7 @@ impl Mongod {
     fn start(arguments: &[&str]) -> Mongod {
         let mut mongod = Mongod {
             directory: tempfile::tempdir().expect("a temporary directory"),
-            port: loopback_ports::reserve_with_offsets(&[1_000, 10_000]),
+            port: loopback_ports::reserve_with_offsets(&[0, 10_000]),
             process: None,
             login: None,
             tls: None,

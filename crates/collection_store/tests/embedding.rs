@@ -1,13 +1,11 @@
 //! The library as a guest in a process: its resources, its threads, and its failures.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use collection_store::{Bson, Database, Document, Error, Isolation, Result, doc};
 
-use crate::{PATIENCE, ids, open, wait_until};
+use crate::{PATIENCE, ids, open};
 
 fn entries(directory: impl AsRef<Path>) -> Vec<PathBuf> {
     let listed = std::fs::read_dir(directory).expect("readable");
@@ -29,6 +27,11 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 #[test]
 #[cfg(target_os = "linux")]
 fn it_opens_no_socket_installs_no_hook_and_leaves_nothing_behind() -> Result<()> {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use crate::wait_until;
+
     const IS_CHILD: &str = "COLLECTION_STORE_TEST_CHILD";
     if std::env::var_os(IS_CHILD).is_none() {
         let name = std::thread::current().name().expect("named").to_owned();

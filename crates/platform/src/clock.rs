@@ -60,6 +60,7 @@ fn since_boot() -> Duration {
     // The ordinary monotonic clock stands still while a Linux machine is suspended, and a lease would outlast it.
     #[cfg(target_os = "linux")]
     const CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
+    // On macOS this one continues during sleep, unlike the clock behind `Instant`.
     #[cfg(not(target_os = "linux"))]
     const CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
     let time = rustix::time::clock_gettime(CLOCK);
@@ -114,6 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn turns_on_a_processor_are_counted() {
         let clock = OsClock::new();
         let before = clock.processor_wait();

@@ -3,13 +3,16 @@
 //! Durability rules callers live by: bytes are on disk after `sync_data`, a file's name (created, renamed or
 //! removed) after `sync_dir` of its directory. After a failed sync the bytes may be gone though a later sync
 //! succeeds: stop, restart and recover.
+//!
+//! On macOS, `fsync` leaves the data in the drive's cache. Every sync therefore goes through the standard
+//! library, which uses `F_FULLFSYNC` there, for files and directories alike.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use rustix::fs::{FallocateFlags, FlockOperation};
+use rustix::fs::FlockOperation;
 
 /// How to open a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -227,7 +230,9 @@ impl DiskFile for OsFile {
             return Ok(());
         }
         // Reserving first keeps the blocks together and finds a full disk early; not every file system can.
-        match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), 0, len) {
+        // On macOS the writes below have to do: its call counts from the end of the file, and APFS is copy-on-write.
+        #[cfg(target_os = "linux")]
+        match rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, len) {
             Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}
             Err(error) => return Err(error.into()),
         }

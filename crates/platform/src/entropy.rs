@@ -8,7 +8,7 @@ pub trait Entropy {
     fn fill(&self, bytes: &mut [u8]);
 }
 
-/// The kernel's generator (`getrandom`).
+/// The operating system's generator.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsEntropy;
 
@@ -20,17 +20,6 @@ impl Entropy for OsEntropy {
     }
 
     fn fill(&self, bytes: &mut [u8]) {
-        let mut filled = 0;
-        while filled < bytes.len() {
-            match rustix::rand::getrandom(
-                &mut bytes[filled..],
-                rustix::rand::GetRandomFlags::empty(),
-            ) {
-                Ok(count) => filled += count,
-                Err(rustix::io::Errno::INTR) => {}
-                // Only a kernel without the call (before 3.17) can answer otherwise.
-                Err(error) => panic!("cannot read random bytes from the kernel: {error}"),
-            }
-        }
+        getrandom::fill(bytes).expect("every supported system has a random source");
     }
 }

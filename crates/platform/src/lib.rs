@@ -12,6 +12,10 @@
 mod clock;
 mod disk;
 mod entropy;
+#[cfg(target_os = "macos")]
+#[allow(unsafe_code)]
+mod macos;
+mod memory;
 pub mod panics;
 // Another: what the process has taken of the machine.
 #[allow(unsafe_code)]
@@ -28,6 +32,7 @@ mod write_back;
 pub use clock::{Clock, OsClock, ProcessorWait};
 pub use disk::{DirEntry, Disk, DiskFile, OpenOptions, OsDisk, OsFile, OsLock};
 pub use entropy::{Entropy, OsEntropy};
+pub use memory::{ProcessMemory, memory_limit_bytes, process_memory};
 pub use process_usage::{ProcessUsage, process_usage};
 pub use resources::{
     FileSystemSpace, file_system_space, open_files_max, raise_open_files_max, runnable_threads,

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// macOS reports `ru_maxrss` in bytes, Linux in KiB.
+const MAXRSS_UNITS_PER_KIB: u64 = if cfg!(target_os = "macos") { 1024 } else { 1 };
+
 /// Counts of `getrusage(2)`; 0 where the system does not keep them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessUsage {
@@ -41,7 +44,7 @@ pub fn process_usage() -> Option<ProcessUsage> {
     Some(ProcessUsage {
         user_time: time(usage.ru_utime),
         system_time: time(usage.ru_stime),
-        resident_kib_max: count(usage.ru_maxrss),
+        resident_kib_max: count(usage.ru_maxrss) / MAXRSS_UNITS_PER_KIB,
         blocks_read: count(usage.ru_inblock),
         blocks_written: count(usage.ru_oublock),
         page_reclaims: count(usage.ru_minflt),
@@ -64,6 +67,9 @@ mod tests {
         }
         let after = process_usage().expect("it still does");
         assert!(after.resident_kib_max >= 8 << 10, "{after:?}");
+        let memory = crate::process_memory().expect("the system counts");
+        assert!(memory.resident_bytes >= 8 << 20, "{memory:?}");
+        assert!(Some(after.resident_kib_max << 10) < crate::memory_limit_bytes());
         assert!(after.page_reclaims > before.page_reclaims);
     }
 }

@@ -1,9 +1,13 @@
 //! How much the machine has left: disk space, open files, ports, CPUs.
 
 use std::io::{self, Read};
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+#[cfg(target_os = "macos")]
+use crate::macos::sysctl;
 
 /// Most files that [`raise_open_files_max`] asks for: clients, tables and what else a server has open.
 const OPEN_FILES: u64 = 65_536;
@@ -28,16 +32,25 @@ pub fn file_system_space(path: &Path) -> io::Result<FileSystemSpace> {
 
 /// How many files this process may have open; as many as one can count if nothing limits that.
 pub fn open_files_max() -> u64 {
-    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+    within_kernel_limit(getrlimit(Resource::Nofile).current)
+}
+
+/// An open-files limit as it takes effect. On macOS the hard limit is usually infinite, but the kernel enforces
+/// `kern.maxfilesperproc`, and some versions reject a soft limit above it.
+fn within_kernel_limit(limit: Option<u64>) -> u64 {
+    #[cfg(target_os = "macos")]
+    let limit = limit
+        .into_iter()
+        .chain(sysctl(c"kern.maxfilesperproc"))
+        .min();
+    limit.unwrap_or(u64::MAX)
 }
 
 /// Has the system let this process have 65,536 files open, or as many as it allows without privileges. Many start programs with
-/// 1,024.
+/// 1,024, macOS with 256.
 pub fn raise_open_files_max() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
-    let wanted = limit
-        .maximum
-        .map_or(OPEN_FILES, |most| most.min(OPEN_FILES));
+    let wanted = within_kernel_limit(limit.maximum).min(OPEN_FILES);
     if limit.current.is_some_and(|current| current < wanted) {
         let current = Some(wanted);
         setrlimit(Resource::Nofile, Rlimit { current, ..limit })?;
@@ -65,22 +78,31 @@ pub fn user_id() -> u32 {
 /// What else may hold a port that no server listens on: the system gives those of a range to outgoing connections, of any
 /// program. Empty for a port outside of it.
 pub fn taken_port_hint(port: u16) -> String {
-    let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range");
-    hint(port, &range.unwrap_or_default())
+    ephemeral_ports().map_or_else(String::new, |range| hint(port, &range))
 }
 
-fn hint(port: u16, range: &str) -> String {
-    let ends: Vec<u16> = range
-        .split_whitespace()
-        .filter_map(|end| end.parse().ok())
-        .collect();
-    match ends[..] {
-        [first, last] if (first..=last).contains(&port) => format!(
-            ". The port is in the ephemeral range {first} to {last}, so an outgoing connection \
-             may be using it temporarily; a port below {first} avoids this"
-        ),
-        _ => String::new(),
+#[cfg(target_os = "macos")]
+fn ephemeral_ports() -> Option<RangeInclusive<u16>> {
+    let port = |name| u16::try_from(sysctl(name)?).ok();
+    Some(port(c"net.inet.ip.portrange.first")?..=port(c"net.inet.ip.portrange.last")?)
+}
+
+#[cfg(not(target_os = "macos"))]
+fn ephemeral_ports() -> Option<RangeInclusive<u16>> {
+    let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").ok()?;
+    let mut ends = range.split_whitespace().map(|end| end.parse().ok());
+    Some(ends.next()??..=ends.next()??)
+}
+
+fn hint(port: u16, range: &RangeInclusive<u16>) -> String {
+    if !range.contains(&port) {
+        return String::new();
     }
+    let (first, last) = (range.start(), range.end());
+    format!(
+        ". The port is in the ephemeral range {first} to {last}, so an outgoing connection \
+         may be using it temporarily; a port below {first} avoids this"
+    )
 }
 
 #[cfg(test)]
@@ -89,10 +111,11 @@ mod tests {
 
     #[test]
     fn a_port_that_outgoing_connections_may_take_is_named() {
-        let said = hint(37017, "32768\t60999\n");
+        let said = hint(37017, &(32768..=60999));
         assert!(said.contains("range 32768 to 60999"), "{said}");
-        assert_eq!(hint(27017, "32768\t60999\n"), "");
-        assert_eq!(hint(37017, ""), "");
+        assert_eq!(hint(27017, &(32768..=60999)), "");
+        let range = ephemeral_ports().expect("the system reports it");
+        assert_ne!(taken_port_hint(*range.end()), "");
     }
 
     #[test]
@@ -107,7 +130,7 @@ mod tests {
     fn the_limit_of_open_files_is_raised_and_never_lowered() {
         let before = open_files_max();
         raise_open_files_max().unwrap();
-        let most = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+        let most = within_kernel_limit(getrlimit(Resource::Nofile).maximum);
         assert_eq!(open_files_max(), before.max(most.min(OPEN_FILES)));
     }
 }

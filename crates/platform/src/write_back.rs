@@ -6,7 +6,7 @@ use std::io;
 /// Has the disk take a range of `file` and waits until it has. **Makes nothing durable**: neither is the length of the file
 /// written, nor the disk's own cache flushed; so it costs no commit of the file system's journal, of which `fdatasync` takes one
 /// whenever a file has grown. What it is for: a sync that comes later finds little left to do. Where the system has no such call
-/// (`sync_file_range(2)` is Linux's), it is `fdatasync`.
+/// (`sync_file_range(2)` is Linux's), it is a plain `fsync`, which on macOS does not flush the disk's cache either.
 pub fn write_back(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {
@@ -29,7 +29,7 @@ pub fn write_back(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
     #[cfg(not(target_os = "linux"))]
     {
         let _ = (offset, bytes);
-        file.sync_data()
+        Ok(rustix::fs::fsync(file)?)
     }
 }
 

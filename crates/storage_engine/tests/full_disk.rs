@@ -2,6 +2,7 @@
 //! leave nothing behind, and go on. Where the machine cannot mount a small one the tests say that
 //! they were skipped.
 
+#![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used)]
 
 use std::fs::File;

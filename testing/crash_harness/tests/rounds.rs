@@ -53,6 +53,7 @@ fn check(tally: &Tally) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs FUSE")]
 fn a_server_killed_at_points_of_the_write_path_loses_nothing() {
     if let Some(storage) = forgetful() {
         check(&run(storage, End::Kill));
@@ -60,6 +61,7 @@ fn a_server_killed_at_points_of_the_write_path_loses_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs FUSE")]
 fn a_machine_that_loses_power_loses_nothing_acknowledged() {
     if let Some(storage) = forgetful() {
         let tally = run(storage, End::PowerLoss);

@@ -71,6 +71,13 @@ pub fn credential(user: &str, password: &str) -> Credential {
 
 /// Whether every thread of a process is in the state "stopped" (`man 5 proc`, `stat`).
 fn all_threads_stopped(process: u32) -> bool {
+    if cfg!(target_os = "macos") {
+        let mut ps = Command::new("ps");
+        let state = ps
+            .args(["-o", "state=", "-p", &process.to_string()])
+            .output();
+        return state.expect("ps runs").stdout.starts_with(b"T");
+    }
     let threads = std::fs::read_dir(format!("/proc/{process}/task")).expect("it runs");
     threads.flatten().all(|thread| {
         // A thread that ended meanwhile does nothing any more either.

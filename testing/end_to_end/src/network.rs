@@ -6,18 +6,18 @@
 //! Assumes: Linux, root, and iproute2; [`Network::make`] says which is missing.
 //! [`Network::with_regions`] adds delay and packet loss, and also needs TUN devices.
 
+#[cfg_attr(target_os = "linux", path = "network/linux.rs")]
+#[cfg_attr(not(target_os = "linux"), path = "network/unsupported.rs")]
+mod system;
 mod wide_area;
 
 use std::ffi::OsStr;
 use std::fs::File;
 use std::net::Ipv4Addr;
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use wide_area::{DEVICE, Endpoint, PACKETS_MAX, WideArea};
 pub use wide_area::{Link, Region};
@@ -39,16 +39,15 @@ pub struct Door(File);
 impl Door {
     /// Moves the calling thread onto the machine: its sockets, and those of threads it starts, are that machine's.
     pub fn enter(&self) -> std::io::Result<()> {
-        move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network))?;
-        Ok(())
+        system::enter_namespace(&self.0)
     }
 }
 
 impl Network {
     /// Sets up the machines and their cables; otherwise why this machine cannot.
     pub fn make(machines: usize) -> Result<Network, String> {
-        if !rustix::process::geteuid().is_root() {
-            return Err("network namespaces need root".to_owned());
+        if !cfg!(target_os = "linux") || !rustix::process::geteuid().is_root() {
+            return Err("network namespaces need Linux and root".to_owned());
         }
         remove_leftovers()?;
         let number = NETWORKS.fetch_add(1, Ordering::Relaxed);

@@ -221,6 +221,7 @@ fn peak_mib(cluster: &Cluster) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 async fn readers_do_not_load_the_history_into_memory() {
     let mut cluster = Cluster::start(1).await;
     // 100 MiB.
@@ -269,6 +270,7 @@ async fn readers_do_not_load_the_history_into_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 async fn streams_do_not_all_copy_a_large_event_at_once() {
     let cluster = Cluster::start_with(1, &["--memory=512"]).await;
     let mut readers = Vec::new();
@@ -293,6 +295,7 @@ async fn streams_do_not_all_copy_a_large_event_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 async fn queries_do_not_all_copy_a_large_document_at_once() {
     let cluster = Cluster::start_with(1, &["--memory=512"]).await;
     things(&cluster.client().await)

@@ -24,7 +24,10 @@ fn decoders_refuse_or_accept_and_do_nothing_else() {
         current: Some(MEMORY_BYTES_MAX),
         ..getrlimit(Resource::As)
     };
-    setrlimit(Resource::As, limit).expect("a limit can be lowered");
+    // A macOS process starts with hundreds of GiB of address space.
+    if cfg!(target_os = "linux") {
+        setrlimit(Resource::As, limit).expect("a limit can be lowered");
+    }
     let (rounds, seed) = (asked("FUZZ_ROUNDS", ROUNDS), asked("FUZZ_SEED", 1));
     for (at, target) in TARGETS.iter().enumerate() {
         let seeds = (target.seeds)();

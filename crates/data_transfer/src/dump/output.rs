@@ -170,6 +170,14 @@ impl Folder {
         };
         if let Some(metadata) = &collection.metadata {
             let file = database.join(format!("{name}{METADATA}"));
+            // Without this, `Users` and `users` would share their files on a usual macOS volume.
+            if self.file(&file).exists() {
+                return Err(TransferError::Failed(format!(
+                    "{}.{} has the same file name as another collection, because this file \
+                     system ignores case; use --archive",
+                    collection.database, collection.name
+                )));
+            }
             self.whole(&file, metadata.to_json().as_bytes())?;
         }
         let path = self.file(&database.join(format!("{name}{DOCUMENTS}")));

@@ -37,41 +37,5 @@ pub(crate) fn report(diagnostics: &Diagnostics) -> Vec<(&'static str, u64)> {
 
 /// What the process takes of the machine's memory; 0 where the system does not say.
 pub(crate) fn resident_bytes() -> u64 {
-    process_memory().map_or(0, |memory| memory.resident_bytes)
-}
-
-/// The memory of the process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ProcessMemory {
-    /// What it takes of the machine's.
-    pub resident_bytes: u64,
-    /// Its addresses that are in use.
-    pub virtual_bytes: u64,
-}
-
-/// `None` where the system does not say.
-pub(crate) fn process_memory() -> Option<ProcessMemory> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    Some(ProcessMemory {
-        resident_bytes: bytes_of("VmRSS:", &status)?,
-        virtual_bytes: bytes_of("VmSize:", &status)?,
-    })
-}
-
-fn bytes_of(field: &str, status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
-    let kib = line.trim().strip_suffix(" kB")?;
-    kib.trim().parse::<u64>().ok().map(|kib| kib << 10)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn resident_memory_is_read_from_the_status() {
-        let status = "Name:\tcstore\nVmPeak:\t  200 kB\nVmRSS:\t    1024 kB\nThreads:\t9\n";
-        assert_eq!(bytes_of("VmRSS:", status), Some(1 << 20));
-        assert_eq!(bytes_of("VmRSS:", "Name:\tcstore\n"), None);
-    }
+    platform::process_memory().map_or(0, |memory| memory.resident_bytes)
 }

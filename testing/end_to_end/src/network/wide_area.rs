@@ -16,9 +16,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use splitmix::Random;
-use tappers::{Interface, Tun};
 
 use super::Door;
+use super::system::{Tun, create_tun};
 
 /// The name of the TUN device on every machine.
 pub(super) const DEVICE: &str = "wan0";
@@ -67,7 +67,7 @@ impl Endpoint {
         // A device belongs to the namespace of the thread that creates it.
         let creating = std::thread::spawn(move || {
             door.enter()?;
-            Tun::new_named(Interface::new(DEVICE)?)
+            create_tun(DEVICE)
         });
         Ok(Endpoint {
             region,

@@ -27,12 +27,22 @@ const STOP_WITH_PARENT: &str = "CSTORE_STOP_WITH_PARENT";
 /// In a child of `dev`: asks the system to end this process when `dev` ends, even if that is
 /// killed.
 pub(crate) fn stop_with_parent() {
-    #[cfg(target_os = "linux")]
-    if std::env::var_os(STOP_WITH_PARENT).is_some() {
-        // Where the system cannot, the node lives on as any other does.
-        let _ =
-            rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM));
+    use rustix::process::{self, Signal};
+
+    if std::env::var_os(STOP_WITH_PARENT).is_none() {
+        return;
     }
+    // Where the system cannot, the node lives on as any other does.
+    #[cfg(target_os = "linux")]
+    let _ = process::set_parent_process_death_signal(Some(Signal::TERM));
+    // macOS has no such signal, but gives an orphan to process 1.
+    #[cfg(not(target_os = "linux"))]
+    std::thread::spawn(|| {
+        while process::getppid() != Some(process::Pid::INIT) {
+            std::thread::sleep(Duration::from_millis(250));
+        }
+        let _ = process::kill_process(process::getpid(), Signal::TERM);
+    });
 }
 
 /// What a node is started with.

@@ -352,19 +352,9 @@ fn sync_directory(path: &Path) -> Result<(), LogDirError> {
     synced.map_err(failed("sync", path))
 }
 
-#[cfg(target_os = "linux")]
 fn exchange(a: &Path, b: &Path) -> io::Result<()> {
     use rustix::fs::{CWD, RenameFlags, renameat_with};
     Ok(renameat_with(CWD, a, CWD, b, RenameFlags::EXCHANGE)?)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn exchange(_: &Path, _: &Path) -> io::Result<()> {
-    Err(io::Error::new(
-        io::ErrorKind::Unsupported,
-        "this system does not support atomic rename exchange; move the WAL manually and \
-         create a symlink to it",
-    ))
 }
 
 #[cfg(test)]

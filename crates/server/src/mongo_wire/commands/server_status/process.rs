@@ -1,13 +1,12 @@
 //! What the process takes of the machine.
 
-use platform::process_usage;
+use platform::{process_memory, process_usage};
 
 use super::{DocumentWriter, Source, number};
-use crate::diagnostics::memory_use;
 
 /// In MiB.
 pub(super) fn write_memory(_: &Source<'_>, fields: &mut DocumentWriter) {
-    let memory = memory_use::process_memory();
+    let memory = process_memory();
     fields.i32("bits", 64);
     if let Some(memory) = memory {
         fields.i64("resident", number(memory.resident_bytes >> 20));

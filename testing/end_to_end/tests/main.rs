@@ -17,18 +17,22 @@ mod expiry;
 mod failover;
 mod file_modes;
 mod files;
+#[cfg(target_os = "linux")]
 mod full_disk;
 mod membership;
 mod natural_order;
+#[cfg(target_os = "linux")]
 mod network;
 mod non_voting;
 mod old_drivers;
 mod operator;
 mod readiness;
 mod recovery;
+#[cfg(target_os = "linux")]
 mod regions;
 mod released;
 mod rules;
 mod security;
+mod small_memory;
 mod space;
 mod users;

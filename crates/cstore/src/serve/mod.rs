@@ -3,6 +3,7 @@
 mod addresses;
 mod journal;
 mod log_dir;
+mod memory;
 mod options;
 mod process;
 mod security;

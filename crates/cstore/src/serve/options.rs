@@ -158,11 +158,11 @@ pub(crate) struct ServeOptions {
     #[arg(help_heading = "Replication")]
     pub hold_feature_level: Option<u32>,
     /// Memory budget shared by memtables, block cache, queues, messages, queries and cursors
-    /// [default: 1024, minimum: 512].
+    /// [default: 1024, or half of the RAM or cgroup limit if that is less; minimum: 128].
     #[arg(
         long = "memory",
         value_name = "MIB",
-        default_value_t = 1024,
+        default_value_t = super::memory::default_mib(),
         hide_default_value = true
     )]
     #[arg(help_heading = "Resources")]

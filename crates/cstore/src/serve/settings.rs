@@ -121,6 +121,8 @@ impl Settings {
             encryption,
             members,
         } = Protection::load(options, &log.notices())?;
+        let limit_bytes = platform::memory_limit_bytes();
+        super::memory::report(memory(options), limit_bytes, &log.notices());
         let advertise = addresses.advertise.clone();
         Ok(Settings {
             admin_listen: addresses.admin_listen,
@@ -355,10 +357,10 @@ mod tests {
             ..ServeOptions::default()
         };
         assert!(matches!(
-            Settings::resolve(&with(511)),
+            Settings::resolve(&with(127)),
             Err(SettingsError::TooSmall {
                 flag: "memory",
-                least: 512
+                least: 128
             })
         ));
         let settings = Settings::resolve(&with(600)).expect("enough");

@@ -490,7 +490,7 @@ fn what_is_wrong_in_the_file_is_named() {
         "{mistyped}"
     );
     let low = started_with(&base, "memory_mib = 1").expect_err("too little");
-    assert_eq!(low, "--memory must be at least 512");
+    assert_eq!(low, "--memory must be at least 128");
     let missing = started_with(&[], "listen = \"127.0.0.1:1\"").expect_err("no directory");
     assert!(
         missing.contains("or data_dir in the configuration file"),

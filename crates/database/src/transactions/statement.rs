@@ -316,9 +316,11 @@ fn check_size(
 }
 
 /// One client's transactions may fill three quarters of the query memory. The pool does not bound
-/// them by itself, because it always grants a small share.
+/// them by itself, because it always grants a small share. A small pool gives more, so that the
+/// largest document fits, but never all: such a transaction would be told to retry forever.
 fn client_quota(database: &Database) -> usize {
-    (database.config.memory.query_bytes() / 4 * 3).max(TRANSACTION_BYTES_MAX)
+    let pool_bytes = database.config.memory.query_bytes();
+    (pool_bytes / 4 * 3).max(TRANSACTION_BYTES_MAX.min(pool_bytes / 16 * 15))
 }
 
 fn fits_client_quota(database: &Database, transaction: &SessionTransaction, bytes: usize) -> bool {

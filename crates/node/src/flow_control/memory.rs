@@ -7,8 +7,9 @@
 
 const MIB: u64 = 1 << 20;
 
-/// Least a node can work with: a largest message must fit its part.
-pub const MEMORY_BYTES_MIN: u64 = 512 * MIB;
+/// The smallest budget. A message or entry that is larger than its part is processed alone, and
+/// exceeds the part for that time.
+pub const MEMORY_BYTES_MIN: u64 = 128 * MIB;
 /// What a node takes if it is not told.
 pub const MEMORY_BYTES_DEFAULT: u64 = 1024 * MIB;
 
@@ -53,8 +54,8 @@ const MEMTABLE_OVERHEAD: u64 = 135;
 const FOLLOWERS_MAX: u64 = (consensus::VOTERS_MAX - 1) as u64;
 /// Bytes of entries the leader sends in one append.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
-/// Largest message of a client.
-const MESSAGE_BYTES_MAX: u64 = 48 * MIB;
+/// Bytes in flight to one follower that keep replication pipelined, whatever the budget.
+const INFLIGHT_BYTES_MIN: usize = 2 * APPEND_BYTES_MAX;
 
 const fn share(bytes: u64, percent: u64) -> u64 {
     bytes / 100 * percent
@@ -63,8 +64,9 @@ const fn share(bytes: u64, percent: u64) -> u64 {
 const _: () = {
     let least = MEMORY_BYTES_MIN;
     assert!(MEMORY_BYTES_MIN <= MEMORY_BYTES_DEFAULT);
-    assert!(share(least, MESSAGES) > MESSAGE_BYTES_MAX);
-    assert!(share(least, PEERS) / FOLLOWERS_MAX >= 2 * APPEND_BYTES_MAX as u64);
+    assert!(share(least, QUERIES) > state_machine::limits::DOCUMENT_BYTES_MAX as u64);
+    // The smallest budget covers the two followers of a usual cluster.
+    assert!(share(least, PEERS) >= 2 * INFLIGHT_BYTES_MIN as u64);
     // The largest memtables fit the default budget: a larger one does not make replay longer.
     let tables = SEALED_MEMTABLES_MAX as u64 + 1;
     let all = MEMTABLE_BYTES_MAX * tables / 100 * MEMTABLE_OVERHEAD;
@@ -173,7 +175,7 @@ impl MemoryBudget {
             unsynced_bytes: of(UNSYNCED),
             unapplied_bytes: of(UNAPPLIED),
             entry_cache_bytes: of(ENTRY_CACHE),
-            inflight_bytes: of(PEERS) / FOLLOWERS_MAX as usize,
+            inflight_bytes: (of(PEERS) / FOLLOWERS_MAX as usize).max(INFLIGHT_BYTES_MIN),
         }
     }
 
@@ -220,7 +222,7 @@ mod tests {
 
     #[test]
     fn parts_are_no_more_than_the_whole_and_each_holds_what_it_must() {
-        for mib in [0, 512, 700, 1024, 4096, 1 << 20] {
+        for mib in [0, 128, 200, 512, 700, 1024, 4096, 1 << 20] {
             let budget = MemoryBudget::new(mib * MIB);
             let parts: u64 = budget.parts().iter().map(|(_, bytes)| bytes).sum();
             assert!(parts < budget.bytes(), "{mib}");
@@ -229,7 +231,7 @@ mod tests {
             let queues = budget.queues();
             assert!(queues.uncommitted_bytes < queues.unsynced_bytes);
             assert!(queues.inflight_bytes >= APPEND_BYTES_MAX);
-            assert!(budget.cursor_bytes() >= 20 << 20);
+            assert!(budget.cursor_bytes() >= 5 << 20);
         }
     }
 

@@ -20,7 +20,7 @@ use crate::cluster::peers::{Peers, SnapshotDone};
 use crate::config::{Addresses, NodeConfig};
 use crate::directory::{identity, layout};
 use crate::error::StartError;
-use crate::flow_control::memory::{MEMORY_BYTES_MIN, MemoryBudget};
+use crate::flow_control::memory::MemoryBudget;
 use crate::handle::Node;
 use crate::monitoring::status::NodeStatus;
 use crate::startup::parts::{self, Machine};
@@ -28,6 +28,7 @@ use crate::startup::repair;
 use crate::startup::start::{Platform, take_directory};
 use crate::workers::threads;
 
+const MEMORY_BYTES: u64 = 512 << 20;
 const CACHE_BYTES: u64 = 32 << 20;
 const MEMTABLE_BYTES: u64 = 4 << 20;
 const LOG_SEGMENT_BYTES: u64 = 4 << 20;
@@ -40,7 +41,7 @@ impl MemoryBudget {
     /// The budget of an embedded node: a small cache and small memtables. The other parts are
     /// limits that only large operations reach.
     pub fn embedded() -> Self {
-        MemoryBudget::new(MEMORY_BYTES_MIN)
+        MemoryBudget::new(MEMORY_BYTES)
             .with_cache(CACHE_BYTES)
             .with_memtables(MEMTABLE_BYTES)
     }

@@ -106,6 +106,16 @@ impl MemoryShare {
                 "{stage} exceeded memory limit of {} bytes, but did not opt in to external sorting.",
                 self.bytes_max
             )
+        } else if let Some(pool) = self
+            .pool
+            .as_ref()
+            .filter(|pool| round_up(bytes) > pool.bytes_max)
+        {
+            format!(
+                "{stage} needs more than this node's {} bytes of query memory. Set allowDiskUse, \
+                 or raise the memory budget",
+                pool.bytes_max
+            )
         } else {
             format!(
                 "{stage} ran out of memory: other sorts and groups are using this node's query \

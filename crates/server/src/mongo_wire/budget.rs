@@ -5,7 +5,8 @@
 //! - The *transfer pool* may be held while waiting on a socket, and is never waited for. When it is
 //!   exhausted, cursor batches shrink and messages are spooled to disk ([`database::spool`]).
 //! - The *execution pool* is waited for, and holds completely received messages while their
-//!   commands run. One client can take only a part of it.
+//!   commands run. One client can take only a part of it. With a small budget, a message can be
+//!   larger than that part: it then takes all of it, and is its client's only message in the pool.
 //!
 //! The exception is a member without disk space for spooling: it uses the execution pool for
 //! transfers too. Messages of up to [`UNCOUNTED_BYTES_MAX`] are not counted.
@@ -19,14 +20,17 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::clients::Client;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_STEP_BYTES, MESSAGE_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 
-/// One client's allowance, and a remainder for the others.
-const EXECUTION_BYTES_MIN: usize = MESSAGE_BYTES_MAX + (8 << 20);
+/// One client's allowance, and a remainder for the others. A smaller pool is divided in the same
+/// proportion.
+const EXECUTION_BYTES_FULL: usize = MESSAGE_BYTES_MAX + (8 << 20);
 
 /// Shared by all connections. A permit is a byte.
 #[derive(Debug)]
 pub(crate) struct Budget {
     transfer: Arc<Semaphore>,
     execution: Arc<Semaphore>,
+    /// How much of the execution pool one client may hold.
+    allowance_bytes: usize,
     bytes: usize,
 }
 
@@ -62,11 +66,13 @@ pub(crate) struct BatchCapacity<'a> {
 
 impl Budget {
     pub(crate) fn new(bytes: usize) -> Self {
-        let bytes = bytes.clamp(EXECUTION_BYTES_MIN, Semaphore::MAX_PERMITS);
-        let execution = (bytes / 2).max(EXECUTION_BYTES_MIN);
+        let bytes = bytes.min(Semaphore::MAX_PERMITS);
+        let execution = (bytes / 2).max(EXECUTION_BYTES_FULL.min(bytes - bytes / 5));
+        let divided = execution.min(EXECUTION_BYTES_FULL);
         Budget {
             transfer: Arc::new(Semaphore::new(bytes - execution)),
             execution: Arc::new(Semaphore::new(execution)),
+            allowance_bytes: divided * MESSAGE_BYTES_MAX / EXECUTION_BYTES_FULL,
             bytes,
         }
     }
@@ -102,16 +108,13 @@ impl Budget {
             bytes <= MESSAGE_BYTES_MAX,
             "a larger reservation is never granted"
         );
+        let (of_client, of_pool) = self.charges(bytes);
         let own = client
             .execution_bytes
             .clone()
-            .acquire_many_owned(permits(bytes))
+            .acquire_many_owned(of_client)
             .await;
-        let pool = self
-            .execution
-            .clone()
-            .acquire_many_owned(permits(bytes))
-            .await;
+        let pool = self.execution.clone().acquire_many_owned(of_pool).await;
         ExecutionReservation {
             _client: own.expect("the semaphore is never closed"),
             _pool: pool.expect("the semaphore is never closed"),
@@ -124,11 +127,20 @@ impl Budget {
         client: &Client,
         bytes: usize,
     ) -> Option<ExecutionReservation> {
-        let take = |from: &Arc<Semaphore>| from.clone().try_acquire_many_owned(permits(bytes)).ok();
+        let (of_client, of_pool) = self.charges(bytes);
+        let take = |from: &Arc<Semaphore>, count| from.clone().try_acquire_many_owned(count).ok();
         Some(ExecutionReservation {
-            _client: take(&client.execution_bytes)?,
-            _pool: take(&self.execution)?,
+            _client: take(&client.execution_bytes, of_client)?,
+            _pool: take(&self.execution, of_pool)?,
         })
+    }
+
+    /// The permits that a message takes from its client and from the pool. A client's
+    /// [`MESSAGE_BYTES_MAX`] permits stand for its allowance.
+    fn charges(&self, bytes: usize) -> (u32, u32) {
+        let bytes = bytes.min(self.allowance_bytes);
+        let of_client = (bytes * MESSAGE_BYTES_MAX).div_ceil(self.allowance_bytes);
+        (permits(of_client), permits(bytes))
     }
 
     /// Starts an empty batch.
@@ -187,10 +199,11 @@ mod tests {
     use crate::mongo_wire::clients::Clients;
     use database::ClientId;
     use database::cursors::BatchCapacity as _;
+    use node::MemoryBudget;
 
     #[test]
     fn batches_shrink_when_memory_is_short() {
-        let budget = Budget::new(EXECUTION_BYTES_MIN + BATCH_BYTES_MAX);
+        let budget = Budget::new(EXECUTION_BYTES_FULL + BATCH_BYTES_MAX);
         let (mut first, mut second) = (budget.batch(true), budget.batch(true));
         assert!(first.admits(BATCH_BYTES_MAX) && !first.admits(BATCH_BYTES_MAX + 1));
         assert_eq!(budget.taken(), BATCH_BYTES_MAX);
@@ -200,20 +213,39 @@ mod tests {
         assert!(second.admits(BATCH_BYTES_MAX));
     }
 
+    fn client(clients: &Clients, user: u8) -> Arc<Client> {
+        clients.get(ClientId {
+            address: [127, 0, 0, 1].into(),
+            user: Some([user; 16]),
+        })
+    }
+
     #[test]
     fn one_client_cannot_exhaust_the_execution_pool() {
-        let (budget, clients) = (Budget::new(0), Clients::default());
-        let address = [127, 0, 0, 1].into();
-        let client = |user| {
-            clients.get(ClientId {
-                address,
-                user: Some([user; 16]),
-            })
-        };
-        let greedy = client(1);
-        let held: Vec<_> = std::iter::from_fn(|| budget.try_reserve(&greedy, 1 << 20)).collect();
-        assert_eq!(held.len(), MESSAGE_BYTES_MAX >> 20);
-        assert!(budget.try_reserve(&client(1), 1 << 20).is_none());
-        assert!(budget.try_reserve(&client(2), 8 << 20).is_some());
+        for (budget_mib, own_mib, others_mib) in [(512, MESSAGE_BYTES_MAX >> 20, 8), (128, 12, 2)] {
+            let budget = Budget::new(MemoryBudget::new(budget_mib << 20).message_bytes());
+            let clients = Clients::default();
+            let (greedy, other) = (client(&clients, 1), client(&clients, 2));
+            let held: Vec<_> =
+                std::iter::from_fn(|| budget.try_reserve(&greedy, 1 << 20)).collect();
+            assert_eq!(held.len(), own_mib);
+            assert!(budget.try_reserve(&client(&clients, 1), 1 << 20).is_none());
+            assert!(budget.try_reserve(&other, others_mib << 20).is_some());
+        }
+    }
+
+    #[test]
+    fn the_smallest_budget_runs_the_largest_messages_one_at_a_time() {
+        let budget = Budget::new(MemoryBudget::new(0).message_bytes());
+        let clients = Clients::default();
+        let (first, second) = (client(&clients, 1), client(&clients, 2));
+        let running = budget
+            .try_reserve(&first, MESSAGE_BYTES_MAX)
+            .expect("the pool is idle");
+        assert!(budget.try_reserve(&first, 1).is_none());
+        assert!(budget.try_reserve(&second, MESSAGE_BYTES_MAX).is_none());
+        assert!(budget.batch(true).admits(3 << 20), "transfers have memory");
+        drop(running);
+        assert!(budget.try_reserve(&second, MESSAGE_BYTES_MAX).is_some());
     }
 }

@@ -1,14 +1,15 @@
 #!/usr/bin/env python3
 """Prints the names, versions, licences and copyright notices of all libraries that are part of the program.
 
-Whoever passes the binary on has to pass these on with it. Usage: deploy/licences.py > FILE
+Whoever passes the binary on has to pass these on with it. Usage: deploy/licences.py [TARGET_TRIPLE] > FILE
 """
 
 import json
 import pathlib
 import subprocess
+import sys
 
-TARGET = "x86_64-unknown-linux-gnu"
+TARGET = sys.argv[1] if len(sys.argv) > 1 else "host-tuple"
 # How libraries name the files with their terms and their authors.
 NOTICES = ("license", "licence", "copying", "copyright", "notice", "unlicense")
 

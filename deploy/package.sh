@@ -1,6 +1,9 @@
 #!/usr/bin/env bash
 # Packages the program: a Debian package, and a tarball for other systems. Both go to target/package, with their checksums.
-# Usage: deploy/package.sh [--no-build] [deb] [tarball]
+# Usage: deploy/package.sh [--no-build] [--target TRIPLE] [deb] [tarball]
+#
+# --target packages for another Linux architecture, such as aarch64-unknown-linux-gnu. It needs that target's Rust standard library,
+# Debian's cross compiler for it, and qemu-user, under which the program writes its man pages.
 #
 # The same binary gives the same packages, byte for byte: their dates are that of the last commit.
 set -euo pipefail
@@ -9,21 +12,43 @@ cd "$(dirname "$0")/.."
 CARGO_DEB=3.8.0
 target=${CARGO_TARGET_DIR:-$PWD/target}
 out=$target/package
-# Below target/release, where cargo-deb looks for what it packages wherever the target directory is.
-parts=$target/release/package-parts
-cstore=$target/release/cstore
 PATH=$target/tools/bin:$PATH
+
+usage() {
+    echo "usage: deploy/package.sh [--no-build] [--target TRIPLE] [deb] [tarball]" >&2 && exit 2
+}
 
 build=yes
 wanted=()
-for word in "$@"; do
-    case $word in
+host=$(rustc --print host-tuple)
+triple=$host
+while [ $# -gt 0 ]; do
+    case $1 in
         --no-build) build=no ;;
-        deb | tarball) wanted+=("$word") ;;
-        *) echo "usage: deploy/package.sh [--no-build] [deb] [tarball]" >&2 && exit 2 ;;
+        --target) shift && triple=${1:-} ;;
+        deb | tarball) wanted+=("$1") ;;
+        *) usage ;;
     esac
+    shift || usage
 done
+[[ $triple == *-unknown-linux-* ]] || { echo "packages are for Linux only, not for '$triple'" >&2 && exit 2; }
 [ ${#wanted[@]} -gt 0 ] || wanted=(deb tarball)
+
+architecture=${triple%%-*}
+release=$target/release
+for_target=()
+emulator=()
+if [ "$triple" != "$host" ]; then
+    release=$target/$triple/release
+    for_target=(--target "$triple")
+    system=${triple/-unknown/}
+    emulator=("qemu-$architecture" -L "/usr/$system")
+    linker=CARGO_TARGET_$(tr a-z- A-Z_ <<<"$triple")_LINKER
+    export "$linker=${!linker:-$system-gcc}"
+fi
+# Beside the program, where cargo-deb looks for what it packages wherever the target directory is.
+parts=$release/package-parts
+cstore=("${emulator[@]}" "$release/cstore")
 
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 export SOURCE_DATE_EPOCH
@@ -32,31 +57,30 @@ version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Carg
 make_parts() {
     rm -rf "$parts"
     mkdir -p "$parts/completions" "$out"
-    "$cstore" man --out "$parts/man"
+    "${cstore[@]}" man --out "$parts/man"
     gzip --best --no-name "$parts"/man/*
-    "$cstore" completions bash >"$parts/completions/cstore.bash"
-    "$cstore" completions zsh >"$parts/completions/_cstore"
-    "$cstore" completions fish >"$parts/completions/cstore.fish"
-    python3 deploy/licences.py >"$parts/THIRD-PARTY-LICENCES"
+    "${cstore[@]}" completions bash >"$parts/completions/cstore.bash"
+    "${cstore[@]}" completions zsh >"$parts/completions/_cstore"
+    "${cstore[@]}" completions fish >"$parts/completions/cstore.fish"
+    python3 deploy/licences.py "$triple" >"$parts/THIRD-PARTY-LICENCES"
     gzip --best --no-name --keep "$parts/THIRD-PARTY-LICENCES"
-    # Names of functions stay, for what is said of a crash; lines of the source are most of the size and go.
-    strip --strip-debug -o "$parts/cstore" "$cstore"
+    cp "$release/cstore" "$parts/cstore"
     # The Debian package's changes: the version, and where to read them.
     printf 'cstore (%s-1) unstable; urgency=medium\n\n  * See changelog.gz.\n\n -- %s  %s\n' "$version" "$maintainer" \
-        "$(date --utc --rfc-email --date "@$SOURCE_DATE_EPOCH")" >"$parts/changelog.Debian"
+        "$(date --utc --rfc-email --date "@$SOURCE_DATE_EPOCH")" | gzip --best --no-name >"$parts/changelog.Debian.gz"
 }
 
 make_deb() {
-    if ! cargo deb --version 2>/dev/null | grep -qx "$CARGO_DEB"; then
+    if ! cargo deb --version 2>/dev/null | grep -qx "cargo-deb $CARGO_DEB"; then
         # It has little to do: the system's xz compresses.
         cargo install --quiet --locked --debug --no-default-features --root "$target/tools" "cargo-deb@$CARGO_DEB"
     fi
-    cargo deb --quiet --package cstore --no-build --no-strip --compress-system --compress-type gz --maintainer "$maintainer" --output "$out/"
+    cargo deb --quiet --package cstore "${for_target[@]}" --no-build --no-strip --compress-system --compress-type gz --maintainer "$maintainer" --output "$out/"
 }
 
 make_tarball() {
     local name
-    name=cstore-$version-$(uname -m)-linux
+    name=cstore-$version-$architecture-linux
     rm -rf "${parts:?}/$name"
     mkdir -p "$parts/$name"
     cp -r "$parts"/{cstore,man,completions,THIRD-PARTY-LICENCES} LICENSE-MIT LICENSE-APACHE README.md CHANGELOG.md docs "$parts/$name/"
@@ -69,7 +93,7 @@ make_tarball() {
 
 # Whoever passes a package on puts himself here, as with Debian's own tools.
 maintainer="${DEBFULLNAME:-The Collection Store developers} <${DEBEMAIL:-cstore@localhost}>"
-[ "$build" = no ] || cargo build --release --locked
+[ "$build" = no ] || cargo build --release --locked "${for_target[@]}"
 make_parts
 for what in "${wanted[@]}"; do
     "make_$what"

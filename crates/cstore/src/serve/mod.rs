@@ -5,6 +5,7 @@ mod journal;
 mod listeners;
 mod log_dir;
 mod log_output;
+mod memory;
 mod options;
 mod process;
 mod security;

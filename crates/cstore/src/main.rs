@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod cli;
+mod container;
 mod mongod;
 mod serve;
 

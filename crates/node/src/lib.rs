@@ -60,7 +60,8 @@ pub use consensus::{
 pub use core::removed_text;
 pub use directory::identity::{Identity, hex, unhex};
 pub use directory::layout::{
-    MONGOD_MARKER, SPILL as SPILL_DIRECTORY, is_foreign, is_mongodb, is_ours,
+    INITIALIZING as INITIALIZING_FILE, MONGOD_MARKER, SPILL as SPILL_DIRECTORY, is_foreign,
+    is_mongodb, is_ours, tells_of_member,
 };
 pub use directory::space::Space;
 pub use error::{ExitReason, StartError};

@@ -34,22 +34,27 @@ mod client_listeners;
 mod command_entry;
 mod diagnostics;
 mod failure;
+mod horizon;
 mod limits;
 mod mongo_wire;
 mod mongod;
 mod program_log;
 mod request;
+mod root_user;
 mod running;
 mod security;
 mod settings;
 
+pub use admin_http::NOT_INITIATED;
 pub use client_listeners::ClientListeners;
 pub use database::time_series::buckets::unpack as unpack_bucket;
+pub use horizon::{BadHorizon, Horizon};
 pub use limits::MONGODB_VERSION;
 pub use mongo_wire::{DryRunCollection, DryRunError, RefusedOption, refused_options};
 pub use mongod::{MongodSettings, Readiness};
 pub use program_log::{
     BadLevel, Level, LevelOption, Levels, LogFile, LogFormat, ProgramLog, Rotation, RotationError,
 };
+pub use root_user::{RootUser, RootUserError};
 pub use running::RunningServer;
 pub use settings::Settings;

@@ -19,6 +19,8 @@ pub struct Settings {
     pub listen: SocketAddr,
     /// The client address that drivers are told, `host:port`.
     pub advertise: String,
+    /// Replace `advertise` for the clients in some networks.
+    pub horizons: Vec<crate::Horizon>,
     /// The peer address that operators are shown, `host:port`.
     pub peer_advertise: String,
     /// The address of health and metrics that operators are shown, `host:port`.
@@ -54,4 +56,17 @@ pub struct Settings {
     pub ttl_period: Duration,
     /// Present if the process was started as mongod.
     pub mongod: Option<Arc<crate::MongodSettings>>,
+}
+
+impl Settings {
+    /// The part that concerns the database layer.
+    pub(crate) fn database(&self) -> database::Config {
+        database::Config {
+            spill_dir: self.data_dir.join(node::SPILL_DIRECTORY),
+            advertise: self.advertise.clone(),
+            memory: self.memory,
+            strict_transactions: self.strict_transactions,
+            ttl_period: self.ttl_period,
+        }
+    }
 }

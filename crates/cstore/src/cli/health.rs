@@ -11,6 +11,7 @@ use tls::{ClientOptions, ClientTls};
 
 use super::CliError;
 
+const ADMIN_DEFAULT: &str = "127.0.0.1:28017";
 const TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(200);
 /// An answer is a line; whatever is longer is no node's.
@@ -20,12 +21,14 @@ const ANSWER_BYTES_MAX: u64 = 64 << 10;
 #[derive(clap::Args, Debug)]
 #[command(
     long_about = "Check whether a node is ready: it is a voter or a permanent non-voting member, and has caught up with the leader. \
-Prints the status, and exits with 0 if the node is ready or 1 if it is not."
+Prints the status, and exits with 0 if the node is ready or 1 if it is not. \
+Without --admin, a member that waits for rs.initiate passes too, so that a container can wait for it and then initiate it."
 )]
 pub(crate) struct HealthArgs {
-    /// Address of the node's admin port (--admin-listen)
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:28017")]
-    admin: String,
+    /// Address of the node's admin port (--admin-listen) [default: 127.0.0.1:28017, or that of a
+    /// container's mongod]
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
     /// Check only that the process responds (liveness)
     #[arg(long)]
     live: bool,
@@ -54,14 +57,22 @@ pub(crate) fn run(args: &HealthArgs) -> Result<ExitCode, CliError> {
         .transpose()
         .map_err(|error| CliError::Failed(error.to_string()))?;
     let until = Instant::now() + Duration::from_secs(args.wait);
+    let admin = args.admin.clone().or_else(crate::container::admin_address);
+    let admin = admin.as_deref().unwrap_or(ADMIN_DEFAULT);
+    let may_be_uninitiated = |reason: String| {
+        let passes = args.admin.is_none() && reason.ends_with(server::NOT_INITIATED);
+        passes
+            .then(|| server::NOT_INITIATED.to_owned())
+            .ok_or(reason)
+    };
     loop {
-        match ask(&args.admin, path, tls.as_ref()) {
+        match ask(admin, path, tls.as_ref()).or_else(may_be_uninitiated) {
             Ok(answer) => {
                 super::print(&format!("{answer}\n"))?;
                 return Ok(ExitCode::SUCCESS);
             }
             Err(_) if Instant::now() < until => std::thread::sleep(PAUSE),
-            Err(reason) => return Err(CliError::Failed(format!("{}: {reason}", args.admin))),
+            Err(reason) => return Err(CliError::Failed(format!("{admin}: {reason}"))),
         }
     }
 }
@@ -160,7 +171,7 @@ mod tests {
             }
         });
         let args = |wait| HealthArgs {
-            admin: address.clone(),
+            admin: Some(address.clone()),
             live: false,
             wait,
             tls: false,

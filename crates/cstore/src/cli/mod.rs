@@ -163,6 +163,9 @@ pub(crate) enum CliError {
 /// Runs the command line and returns the process's exit code.
 pub fn main() -> ExitCode {
     platform::panics::end_process();
+    if let Some(arguments) = crate::container::arguments() {
+        return crate::container::run(&arguments);
+    }
     // clap cannot parse mongod's syntax; its subcommand exists for the help and the completions.
     if let Some(arguments) = crate::mongod::arguments() {
         return crate::mongod::run(&arguments);
@@ -212,6 +215,11 @@ pub fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Whether `cstore` has a subcommand of this name.
+pub(crate) fn is_subcommand(name: &str) -> bool {
+    name == "help" || Command::has_subcommand(name)
 }
 
 /// Writes text to stdout; a closed pipe is an error the caller passes on.

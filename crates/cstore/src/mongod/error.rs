@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use super::own_options;
+use crate::serve::initdb::InitdbError;
 use crate::serve::{ServeError, SettingsError};
 
 /// A failure to start or to keep running. The text is complete.
@@ -78,6 +79,16 @@ impl From<ServeError> for Error {
             ServeError::Start(_) | ServeError::LogDir(_) => Error::Data(text),
             ServeError::Ended(_) => Error::Fatal(text),
             _ => Error::Setup(text),
+        }
+    }
+}
+
+impl From<InitdbError> for Error {
+    fn from(error: InitdbError) -> Self {
+        match error {
+            InitdbError::Settings(error) => error.into(),
+            InitdbError::Serve(error) => error.into(),
+            error => Error::Setup(error.to_string()),
         }
     }
 }

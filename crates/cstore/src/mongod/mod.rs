@@ -9,6 +9,7 @@
 
 mod command_line;
 mod config_file;
+mod container;
 mod daemon;
 mod data_directory;
 mod error;
@@ -30,6 +31,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+pub(crate) use container::Summary;
 use data_directory::DataDirectory;
 use error::Error;
 use given::Given;
@@ -38,6 +40,7 @@ use server::{Levels, LogFormat, ProgramLog};
 use translate::Translation;
 
 use crate::serve;
+use crate::serve::initdb::Initialization;
 
 /// The systemd units of MongoDB's packages set this to keep the server in the foreground.
 const NO_FORK: &str = "MONGODB_CONFIG_OVERRIDE_NOFORK";
@@ -116,9 +119,16 @@ fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
         }
         translation.mongod.readiness.then = daemon::detach(log_file);
     }
+    // A container whose entry point was replaced still has the image's health check.
+    if std::process::id() == 1 {
+        let admin = container::admin_address(&given);
+        translation.options.admin_listen.get_or_insert(admin);
+    }
+    let initialization = Initialization::plan(&translation.options)
+        .map_err(|error| Error::Usage(error.to_string()))?;
     let log_file = translation.options.log_file.clone();
     let directory = DataDirectory::claim(&translate::db_path(&given))?;
-    serve(&given, translation, plan, &directory).inspect_err(|error| {
+    serve(&given, translation, plan, &directory, initialization).inspect_err(|error| {
         // Not earlier: the log file may be inside a rejected directory.
         let open = |path| {
             std::fs::File::options()
@@ -149,6 +159,7 @@ fn merge(
             format!("conflicts with {}", given.name("net.bindIp")),
         ));
     }
+    given.override_with(container::from_environment(&variable)?);
     given.override_with(own_options::from_environment(variable)?);
     given.override_with(flags);
     Ok(given)
@@ -159,7 +170,11 @@ fn serve(
     translation: Translation,
     mut plan: network::Plan,
     directory: &DataDirectory,
+    initialization: Initialization,
 ) -> Result<(), Error> {
+    if initialization.run(&translation.options)?.is_break() {
+        return Ok(());
+    }
     let Translation {
         mut options,
         mut mongod,

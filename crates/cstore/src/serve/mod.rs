@@ -1,6 +1,7 @@
 //! `cstore serve`: options to settings, start, signals, clean stop.
 
 mod addresses;
+pub(crate) mod initdb;
 mod journal;
 mod listeners;
 mod log_dir;
@@ -12,10 +13,12 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 pub(crate) use addresses::PEER_PORT_OFFSET;
+use initdb::{InitdbError, Initialization};
 pub(crate) use listeners::{Sockets, bind_tcp};
 pub(crate) use log_dir::check_owner as check_log_owner;
 use node::{Founding, Notice, Part, Severity};
@@ -32,13 +35,19 @@ const USAGE: u8 = 2;
 /// Runs a node until it is told to stop or fails; returns the process's exit code.
 pub(crate) fn run(flags: ServeFlags) -> ExitCode {
     tune_process();
-    let settings = match settings(flags) {
-        Ok(settings) => settings,
-        Err(error) => {
-            eprintln!("{}cstore: {error}", journal::prefix(Severity::Error));
-            return ExitCode::from(USAGE);
-        }
+    let fail = |error: InitdbError, code| {
+        eprintln!("{}cstore: {error}", journal::prefix(Severity::Error));
+        code
     };
+    let (options, initialization, settings) = match plan(flags) {
+        Ok(plan) => plan,
+        Err(error) => return fail(error, ExitCode::from(USAGE)),
+    };
+    match initialization.run(&options) {
+        Ok(ControlFlow::Continue(())) => {}
+        Ok(ControlFlow::Break(())) => return ExitCode::SUCCESS,
+        Err(error) => return fail(error, ExitCode::FAILURE),
+    }
     let log = settings.log.clone();
     match process::run(settings) {
         Ok(()) => ExitCode::SUCCESS,
@@ -59,9 +68,24 @@ pub(crate) fn run(flags: ServeFlags) -> ExitCode {
 /// Makes the data directory that the options name the first member of a new cluster, without running
 /// it.
 pub(crate) fn found(flags: ServeFlags) -> Result<(PathBuf, Founding), String> {
-    let config = settings(flags).map_err(|error| error.to_string())?.node;
+    let options = flags.options().map_err(|error| error.to_string())?;
+    let config = Settings::resolve(&options)
+        .map_err(|error| error.to_string())?
+        .node;
+    initdb::defer(options).map_err(|error| error.to_string())?;
     let founding = node::found(&platform::OsDisk, &platform::OsEntropy, &config);
-    let founding = founding.map_err(|error| error.to_string())?;
+    // Compose runs `cstore init` again while the member is up.
+    let founding = founding.or_else(|error| {
+        match node::Identity::read(&platform::OsDisk, &config.data_dir) {
+            Ok(Some(identity)) if matches!(error, node::StartError::Locked { .. }) => {
+                Ok(Founding {
+                    cluster_id: identity.cluster_id,
+                    is_new: false,
+                })
+            }
+            _ => Err(error.to_string()),
+        }
+    })?;
     Ok((config.data_dir, founding))
 }
 
@@ -85,6 +109,9 @@ fn tune_process() {
     let _ = platform::prefer_short_turns();
 }
 
-fn settings(flags: ServeFlags) -> Result<Settings, SettingsError> {
-    Settings::resolve(&flags.options()?)
+fn plan(flags: ServeFlags) -> Result<(ServeOptions, Initialization, Settings), InitdbError> {
+    let options = flags.options().map_err(SettingsError::from)?;
+    let settings = Settings::resolve(&options)?;
+    let initialization = Initialization::plan(&options)?;
+    Ok((options, initialization, settings))
 }

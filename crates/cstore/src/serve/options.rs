@@ -44,6 +44,11 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "HOST[:PORT]")]
     #[arg(help_heading = "Network")]
     pub advertise: Option<String>,
+    /// Client address advertised to the clients in one IPv4 network, while this is the only member;
+    /// repeatable, and the longest prefix applies.
+    #[arg(long, value_name = "NETWORK/BITS=HOST:PORT")]
+    #[arg(help_heading = "Network")]
+    pub advertise_to: Vec<String>,
     /// Peer address advertised to members [default: the advertised host with the peer port].
     #[arg(long, value_name = "HOST:PORT")]
     #[arg(help_heading = "Network")]
@@ -410,6 +415,7 @@ impl ServeFlags {
             options.insecure = parse_switch(&value).ok_or(ConfigError::Insecure(value))?;
         }
         options.advertise = advertise.or(options.advertise);
+        options.auth |= super::initdb::has_root_user(|name| std::env::var(name).ok());
         Ok(options)
     }
 

@@ -42,17 +42,21 @@ pub(crate) enum ServeError {
 
 /// Runs a node until it is told to stop or fails.
 pub(crate) fn run(settings: Settings) -> Result<(), ServeError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
+    let runtime = runtime(&settings)?;
+    let result = runtime.block_on(serve(settings));
+    // Everything that matters has been stopped; what still runs only waits.
+    runtime.shutdown_background();
+    result
+}
+
+pub(super) fn runtime(settings: &Settings) -> Result<tokio::runtime::Runtime, ServeError> {
+    tokio::runtime::Builder::new_multi_thread()
         .worker_threads(settings.worker_threads)
         .thread_name("client")
         .thread_stack_size(state_machine::limits::STACK_BYTES)
         .enable_all()
         .build()
-        .map_err(ServeError::Runtime)?;
-    let result = runtime.block_on(serve(settings));
-    // Everything that matters has been stopped; what still runs only waits.
-    runtime.shutdown_background();
-    result
+        .map_err(ServeError::Runtime)
 }
 
 async fn serve(mut settings: Settings) -> Result<(), ServeError> {
@@ -114,7 +118,7 @@ async fn stop_both(server: RunningServer, node: Node) -> Result<(), ServeError> 
 }
 
 /// Starts a node. With a log on a disk of its own, waits for that to be mounted.
-fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<Node, ServeError> {
+pub(super) fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<Node, ServeError> {
     let Some(wanted) = wanted else {
         log_dir::check_owner(&config.data_dir)?;
         return Ok(Node::start(config.clone(), platform())?);
@@ -173,20 +177,20 @@ fn platform() -> Platform<OsDisk, OsClock> {
 }
 
 /// SIGINT and SIGTERM.
-struct StopSignals {
+pub(super) struct StopSignals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
 }
 
 impl StopSignals {
-    fn new() -> std::io::Result<Self> {
+    pub fn new() -> std::io::Result<Self> {
         Ok(StopSignals {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
         })
     }
 
-    async fn received(&mut self) {
+    pub async fn received(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
@@ -195,7 +199,7 @@ impl StopSignals {
 }
 
 /// The reason for which the node ended, once it has.
-fn wait_for_end(node: Node) -> oneshot::Receiver<ExitReason> {
+pub(super) fn wait_for_end(node: Node) -> oneshot::Receiver<ExitReason> {
     let (sender, receiver) = oneshot::channel();
     std::thread::spawn(move || {
         // Nobody listens any more when the process is stopping by itself.

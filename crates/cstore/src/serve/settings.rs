@@ -82,6 +82,8 @@ pub(crate) enum SettingsError {
         path: PathBuf,
         reason: String,
     },
+    #[error("--advertise-to: {0}")]
+    Horizon(#[from] server::BadHorizon),
     #[error("--log-level: {0}")]
     LogLevel(#[from] BadLevel),
     #[error("--{flag} {value:?}: {source}")]
@@ -130,6 +132,8 @@ impl Settings {
                 data_dir: data_dir.clone(),
                 listen: addresses.listen,
                 advertise: advertise.client,
+                horizons: (options.advertise_to.iter().map(|it| it.parse()))
+                    .collect::<Result<_, _>>()?,
                 peer_advertise: advertise.peer,
                 admin_advertise: advertise.admin,
                 encryption,

@@ -53,6 +53,12 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         r#"client: "a:5", peer: "a:37017""#,
     ),
     (
+        "--advertise-to=10.0.0.0/8=a:5",
+        r#"advertise_to = ["10.0.0.0/8=a:5"]"#,
+        r#"advertise_to = ["10.0.0.0/8=b:5"]"#,
+        r#"network: 10.0.0.0, prefix_bits: 8, address: "a:5""#,
+    ),
+    (
         "--peer-advertise=a:5",
         r#"peer_advertise = "a:5""#,
         r#"peer_advertise = "b:5""#,
@@ -335,7 +341,11 @@ fn started_with(flags: &[&str], file: &str) -> Result<String, String> {
     let flags = CommandLine::try_parse_from(line)
         .map_err(|error| error.to_string())?
         .flags;
-    let settings = settings(flags).map_err(|error| error.to_string())?;
+    let settings = flags
+        .options()
+        .map_err(SettingsError::from)
+        .and_then(|options| Settings::resolve(&options))
+        .map_err(|error| error.to_string())?;
     Ok(format!(
         "{:?} {:?} admin on {} {} threads log in {:?} write-ahead log in {:?}",
         settings.node,

@@ -16,6 +16,8 @@ pub(crate) const ENGINE: &str = "engine";
 /// Holds the directory's identity while it is not admitted yet, so that a repeated join is the same
 /// join.
 pub(crate) const JOINING: &str = "joining";
+/// Marks a new cluster whose root user and initialization scripts are not complete.
+pub const INITIALIZING: &str = "initializing";
 /// Marks a cluster of one that was not created as a replica set.
 pub(crate) const UNINITIATED: &str = "uninitiated";
 /// Holds an invitation to another cluster from its acceptance until the directory has joined.
@@ -38,10 +40,11 @@ pub(crate) const MEMBER: [&str; 5] = [
     ENGINE,
 ];
 /// What may stand beside them.
-const BESIDE: [&str; 10] = [
+const BESIDE: [&str; 11] = [
     CHANGES,
     LOCK,
     JOINING,
+    INITIALIZING,
     UNINITIATED,
     INVITED,
     SPILL,
@@ -61,7 +64,7 @@ pub fn is_ours(name: &str) -> bool {
 }
 
 /// Whether a directory that holds this has been a member's.
-pub(crate) fn tells_of_member(name: &str) -> bool {
+pub fn tells_of_member(name: &str) -> bool {
     [identity::FILE, identity::COPY, repair::REPAIRING, INVITED].contains(&name)
 }
 

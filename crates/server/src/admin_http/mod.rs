@@ -21,6 +21,8 @@ use subtle::ConstantTimeEq;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 
+pub use readiness::NOT_INITIATED;
+
 use crate::diagnostics::Diagnostics;
 
 pub(crate) use connections::serve;

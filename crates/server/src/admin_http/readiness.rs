@@ -18,6 +18,9 @@ use crate::diagnostics::Diagnostics;
 /// A member that needs longer to apply what the leader has committed is not ready.
 const LAG_MAX: Duration = Duration::from_secs(2);
 
+/// Why a member that waits for `replSetInitiate` is not ready.
+pub const NOT_INITIATED: &str = "the replica set is not initiated";
+
 /// 200, or 503 with the reason.
 pub(super) async fn check(diagnostics: &Diagnostics) -> Response {
     match confirmed_primary(diagnostics).await {
@@ -42,7 +45,7 @@ fn known_primary(diagnostics: &Diagnostics) -> Result<String, &'static str> {
         return Err("stopping");
     }
     if view.kind == Kind::Uninitiated {
-        return Err("the replica set is not initiated");
+        return Err(NOT_INITIATED);
     }
     check_vote(&diagnostics.node.status())?;
     view.primary.clone().ok_or("no primary is known")

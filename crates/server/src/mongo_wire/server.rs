@@ -57,15 +57,8 @@ impl Server {
     pub(crate) fn new(node: Node, settings: Settings, log: Arc<ProgramLog>) -> Arc<Self> {
         let notices = log.notices();
         log.started();
-        let config = database::Config {
-            spill_dir: settings.data_dir.join(node::SPILL_DIRECTORY),
-            advertise: settings.advertise.clone(),
-            memory: settings.memory,
-            strict_transactions: settings.strict_transactions,
-            ttl_period: settings.ttl_period,
-        };
         let runtime = Runtime::new(TokioExecutor::current());
-        let database = Database::new(node.clone(), config, runtime, notices);
+        let database = Database::new(node.clone(), settings.database(), runtime, notices);
         let budget = Arc::new(Budget::new(settings.memory.message_bytes()));
         let messages = budget.clone();
         Arc::new(Server {

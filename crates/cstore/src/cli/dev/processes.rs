@@ -85,6 +85,10 @@ impl Plan {
             .stdout(log.try_clone()?)
             .stderr(log)
             .process_group(0);
+        // The nodes run without authentication.
+        for variable in crate::serve::initdb::VARIABLES {
+            command.env_remove(variable);
+        }
         // A new one asks the founder alone: others that are being admitted themselves take its
         // connection and cannot answer.
         let known = self.directory.join("identity").exists();

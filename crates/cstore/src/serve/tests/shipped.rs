@@ -43,14 +43,7 @@ fn numbers_that_the_configuration_file_mentions_are_the_defaults() {
 }
 
 #[test]
-fn flags_in_the_container_and_in_kubernetes_are_understood() {
-    let image = shipped("container/Containerfile").replace("\\\n", "");
-    let line = image.lines().find_map(|line| line.strip_prefix("CMD "));
-    let words: Vec<String> = serde_json::from_str(line.expect("a command")).expect("a list");
-    assert_eq!(words[0], "serve");
-    let flags: Vec<&str> = words[1..].iter().map(String::as_str).collect();
-    started_with(&flags, "").expect("nothing has to be changed");
-
+fn flags_in_kubernetes_are_understood() {
     let members = shipped("kubernetes/2-members.yaml");
     let items = members
         .lines()

@@ -97,7 +97,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if has("speculativeAuthenticate") || has("saslSupportedMechs") {
             login::know_latest_users(&server.database).await;
         }
-        let view = server.database.topology.view();
+        let view = view_for(server, invocation.session);
         let mut fields = DocumentWriter::new();
         write(server, &view, legacy, invocation.session.id, &mut fields);
         if has(PEER_FIELD) {
@@ -121,7 +121,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 /// The next reply of a stream: at the next change, or when the interval is over.
 pub(crate) async fn next(server: &Arc<Server>, session: &Session, watch: &mut Watch) -> Answer {
     wait_for_change(server, watch.seen, watch.await_time).await;
-    let view = server.database.topology.view();
+    let view = view_for(server, session);
     watch.seen = view.counter;
     let mut fields = DocumentWriter::new();
     write(server, &view, watch.legacy, session.id, &mut fields);
@@ -129,6 +129,11 @@ pub(crate) async fn next(server: &Arc<Server>, session: &Session, watch: &mut Wa
         stream: Some(*watch),
         ..Answer::from(fields)
     }
+}
+
+fn view_for(server: &Server, session: &Session) -> Arc<View> {
+    let view = server.database.topology.view();
+    crate::horizon::view_for(&server.settings.horizons, session.peer.ip(), view)
 }
 
 /// Drivers that run on one thread, and what is built on them (PHP's).

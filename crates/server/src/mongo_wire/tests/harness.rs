@@ -79,6 +79,7 @@ impl TestServer {
             admin_token: None,
             admin_require_tls: false,
             strict_transactions: false,
+            horizons: Vec::new(),
             ttl_period: Duration::from_secs(60),
             mongod: None,
         };

@@ -1,0 +1,189 @@
+//! Initialization scripts: the `*.sh` and `*.js` files of one directory, sorted by name.
+//!
+//! The image contains no interpreter, so they run only in a derived image. A missing interpreter is
+//! an error before the data directory is touched.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+
+use node::{Notices, Part};
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use super::credentials::{self, RootCredentials};
+
+/// The address at which scripts expect the server, whatever `--port` says.
+pub(super) const ADDRESS: &str = "127.0.0.1:27017";
+/// The database that JavaScript files start in.
+const DATABASE: &str = "MONGO_INITDB_DATABASE";
+const MONGOSH_FLAGS: &str = "--host 127.0.0.1 --port 27017 --quiet";
+
+/// One script and the command that runs it.
+pub(super) struct Script {
+    pub name: OsString,
+    path: PathBuf,
+    command: Command,
+}
+
+/// Why a script was not run to its end.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ScriptError {
+    #[error("cannot read {}: {source}", path.display())]
+    Unreadable { path: PathBuf, source: io::Error },
+    #[error("{} is a directory; check the host path of its bind mount", .0.display())]
+    Directory(PathBuf),
+    #[error(
+        "cannot run {}: {interpreter} is not on PATH. Use a derived image that has it, or remove \
+         the script and run it from another container",
+        path.display()
+    )]
+    NoInterpreter {
+        path: PathBuf,
+        interpreter: &'static str,
+    },
+    #[error("cannot run {}: {source}", path.display())]
+    Spawn { path: PathBuf, source: io::Error },
+    #[error(
+        "{} failed ({status}). The next start runs it again, then the remaining scripts; to start \
+         over, empty the data directory",
+        path.display()
+    )]
+    Failed { path: PathBuf, status: ExitStatus },
+}
+
+/// The scripts in `directory`, which need not exist. Other files get a remark.
+pub(super) fn find(
+    directory: &Path,
+    remarks: &mut Vec<String>,
+) -> Result<Vec<Script>, ScriptError> {
+    let listed = std::fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let mut entries = match listed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        listed => listed.map_err(unreadable(directory))?,
+    };
+    // Kubernetes keeps the versions of a ConfigMap in hidden entries.
+    entries.retain(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
+    entries.sort_by_key(std::fs::DirEntry::file_name);
+    let mut scripts = Vec::new();
+    for entry in entries {
+        let (name, path) = (entry.file_name(), entry.path());
+        let Some(command) = command_for(&path)? else {
+            remarks.push(format!(
+                "ignoring {}: not a .sh or .js file",
+                path.display()
+            ));
+            continue;
+        };
+        if path.is_dir() {
+            return Err(ScriptError::Directory(path));
+        }
+        std::fs::File::open(&path).map_err(unreadable(&path))?;
+        scripts.push(Script {
+            name,
+            path,
+            command,
+        });
+    }
+    Ok(scripts)
+}
+
+impl Script {
+    /// Dropping the future terminates the script and its children.
+    pub async fn run(
+        &mut self,
+        root: Option<&RootCredentials>,
+        notices: &Notices,
+    ) -> Result<(), ScriptError> {
+        let path = self.path.clone();
+        notices.say(Part::Control, format!("running {}", path.display()));
+        if let Some(root) = root {
+            self.command.env(credentials::USERNAME, &root.name);
+            self.command
+                .env(credentials::PASSWORD, root.password.reveal());
+        }
+        // mongosh writes to its home directory, and the server's user may have none.
+        let home = tempfile::tempdir();
+        if let Ok(home) = &home {
+            self.command.env("HOME", home.path());
+        }
+        self.command.env(DATABASE, database());
+        let status = async {
+            let mut child = self.command.stdin(Stdio::null()).process_group(0).spawn()?;
+            let mut group = Group(Some(Pid::from_child(&child)));
+            let status = tokio::task::spawn_blocking(move || child.wait()).await;
+            group.0 = None;
+            status.map_err(io::Error::other)?
+        };
+        match status.await {
+            Ok(status) if status.success() => Ok(()),
+            Ok(status) => Err(ScriptError::Failed { path, status }),
+            Err(source) => Err(ScriptError::Spawn { path, source }),
+        }
+    }
+}
+
+/// The process group of a running script.
+struct Group(Option<Pid>);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        if let Some(group) = self.0 {
+            // It may have exited just now.
+            let _ = kill_process_group(group, Signal::TERM);
+        }
+    }
+}
+
+fn command_for(path: &Path) -> Result<Option<Command>, ScriptError> {
+    let require = |interpreter| {
+        on_path(interpreter).ok_or_else(|| ScriptError::NoInterpreter {
+            path: path.to_owned(),
+            interpreter,
+        })
+    };
+    let mut command;
+    match path.extension().and_then(|extension| extension.to_str()) {
+        Some("js") => {
+            command = require("mongosh")?;
+            command.args(MONGOSH_FLAGS.split(' ')).arg(database());
+        }
+        Some("sh") => {
+            if let Some(bash) = on_path("bash") {
+                command = bash;
+                // Scripts written for the `mongo` image use these variables of its entry point.
+                let variables = format!("mongo=(mongosh {MONGOSH_FLAGS}) rootAuthDatabase=admin");
+                command.args(["-e", "-o", "pipefail", "-c"]);
+                command.arg(format!(r#"{variables}; . "$0""#));
+            } else {
+                command = require("sh")?;
+                command.arg("-e");
+            }
+        }
+        _ => return Ok(None),
+    }
+    command.arg(path);
+    Ok(Some(command))
+}
+
+fn database() -> String {
+    let name = std::env::var(DATABASE).ok().filter(|name| !name.is_empty());
+    name.unwrap_or_else(|| "test".to_owned())
+}
+
+fn on_path(program: &str) -> Option<Command> {
+    let is_executable = |path: &PathBuf| {
+        let metadata = path.metadata();
+        metadata.is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
+    };
+    let directories = std::env::var_os("PATH")?;
+    let mut candidates = std::env::split_paths(&directories).map(|path| path.join(program));
+    candidates.find(is_executable).map(Command::new)
+}
+
+fn unreadable(path: &Path) -> impl FnOnce(io::Error) -> ScriptError {
+    let path = path.to_owned();
+    move |source| ScriptError::Unreadable { path, source }
+}

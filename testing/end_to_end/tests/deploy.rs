@@ -54,6 +54,8 @@ fn images_have_the_version_of_the_program() {
         "kubernetes/1-founding.yaml",
         "kubernetes/2-members.yaml",
         "container/Containerfile",
+        "container/compose.yaml",
+        "container/compose-cluster.yaml",
     ] {
         let text = read(&format!("deploy/{file}"));
         let tags: Vec<&str> = text.split("cstore:").skip(1).collect();

@@ -6,6 +6,7 @@ mod change_history;
 mod claims;
 mod cluster_time;
 mod compatibility;
+mod containers;
 mod control;
 mod damage;
 mod deploy;

@@ -186,7 +186,7 @@ impl AccumulatedField {
     pub fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
         let sorted = self.sort.iter().flat_map(|sort| sort.fields());
         fields.extend(sorted.filter_map(|field| field.path.split('.').next().map(str::to_owned)));
-        self.argument.add_needs(fields)
+        !self.sort.as_ref().is_some_and(SortSpec::is_by_score) && self.argument.add_needs(fields)
     }
 
     /// Whether the result is the number of documents: `{$sum: 1}` and `{$count: {}}`.
@@ -317,7 +317,7 @@ fn named(
                         "invalid parameter: expected an object (sortBy)",
                     ));
                 };
-                let sort = SortSpec::parse(fields)?;
+                let sort = SortSpec::parse_in(fields, scope.context())?;
                 specification.sort = Some(sort.with_collation(specification.order.collation()));
             }
             known if known == output => value = Some(Expression::parse_in(given.value(), scope)?),

@@ -55,6 +55,9 @@ impl GroupEnd {
             ("$last", _) | (_, Kind::Top(Which::Greatest)) => true,
             _ => return None,
         };
+        if field.sort().is_some_and(|sort| sort.is_by_score()) {
+            return None;
+        }
         let sort_by = field.sort().map(|sort| {
             let fields = sort.fields().iter();
             fields.map(|it| (it.path.clone(), it.direction)).collect()

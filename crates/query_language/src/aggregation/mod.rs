@@ -8,6 +8,7 @@
 
 mod accumulated_field;
 mod borrowed;
+mod carried_scores;
 mod dependencies;
 mod foreign_reads;
 mod group_ends;

@@ -7,9 +7,10 @@ use bson::raw::{RawArray, RawBsonRef, cstr};
 use document::{DocumentError, Edition, raw};
 
 use super::borrowed::BorrowedDocuments;
+use super::pushdown::PlacedStage;
 use super::pushed::{self, PushedPipeline, Run};
 use super::stage::{Stage, geo_near_not_first, rows_wanted, stoppable};
-use super::stages;
+use super::{carried_scores, stages};
 use crate::context::{Context, DocumentStream, NearSource, TextScores};
 
 /// Stages of one pipeline at most, those before and around it included where it stands in another:
@@ -23,7 +24,7 @@ const NESTING_UNMEASURED_MAX: usize = 100;
 pub struct Pipeline {
     pub(super) stages: Vec<Arc<Stage>>,
     /// Which stage of the array it was parsed from each of them is; `None` for a filter that was
-    /// moved.
+    /// moved, and for internal stages.
     pub(super) written: Vec<Option<usize>>,
     pub(super) context: Context,
 }
@@ -31,9 +32,42 @@ pub struct Pipeline {
 impl Pipeline {
     /// Parses the `pipeline` array; what its expressions may know is in `context`.
     pub fn parse(stages: &RawArray, context: &Context) -> Result<Pipeline, DocumentError> {
-        let mut parsed = Vec::new();
-        let inner = context.clone().with_scores(TextScores::None);
-        let mut inner = inner.with_near_source(NearSource::None);
+        Pipeline::parse_facet(stages, &context.clone().with_scores(TextScores::None))
+    }
+
+    /// Parses a pipeline whose input has the text scores of `context`, and whose output has none.
+    pub(super) fn parse_facet(
+        stages: &RawArray,
+        context: &Context,
+    ) -> Result<Pipeline, DocumentError> {
+        Pipeline::parse_scored(stages, context, carried_scores::last_reader(stages))
+    }
+
+    /// Parses the expansion of one stage, which passes on the scores that its input carries.
+    pub(super) fn parse_expansion(
+        stages: &RawArray,
+        context: &Context,
+    ) -> Result<Pipeline, DocumentError> {
+        match context.scores() {
+            TextScores::Carried => Pipeline::parse_scored(stages, context, Some(usize::MAX)),
+            _ => Pipeline::parse_facet(stages, context),
+        }
+    }
+
+    /// `last_reader` is the position of the last stage that needs text scores.
+    fn parse_scored(
+        stages: &RawArray,
+        context: &Context,
+        last_reader: Option<usize>,
+    ) -> Result<Pipeline, DocumentError> {
+        let mut parsed: Vec<PlacedStage> = Vec::new();
+        let mut inner = context.clone().with_near_source(NearSource::None);
+        let internal = |stage| (Arc::new(stage), None);
+        let is_carried = |context: &Context| matches!(context.scores(), TextScores::Carried);
+        if last_reader.is_none() && is_carried(&inner) {
+            parsed.push(internal(carried_scores::store(TextScores::None)));
+            inner = inner.with_scores(TextScores::None);
+        }
         let mut levels = 0;
         for (position, stage) in raw::members(stages).enumerate() {
             let around = context.stages_around() + position + 1;
@@ -50,7 +84,18 @@ impl Pipeline {
                     "Each element of the 'pipeline' array must be an object",
                 ));
             };
-            let stage = stages::parse(stage, position == 0, &inner)?;
+            if Some(position) < last_reader
+                && matches!(inner.scores(), TextScores::Of(_))
+                && carried_scores::changes_documents(stage)
+            {
+                parsed.push(internal(carried_scores::store(inner.scores().clone())));
+                inner = inner.with_scores(TextScores::Carried);
+            }
+            let stage = if is_carried(&inner) {
+                carried_scores::parse(stage, position == 0, &inner)?
+            } else {
+                stages::parse(stage, position == 0, &inner)?
+            };
             inner = stage.context_behind(inner, parsed.is_empty())?;
             if stage.makes_documents() && !parsed.is_empty() {
                 return Err(DocumentError::location(
@@ -58,18 +103,23 @@ impl Pipeline {
                     "$documents is only valid as the first stage in a pipeline",
                 ));
             }
-            if stage.is_geo_near() && !parsed.iter().all(|it: &Arc<Stage>| it.matches_all()) {
+            if stage.is_geo_near() && !parsed.iter().all(|(it, _)| it.matches_all()) {
                 return Err(geo_near_not_first());
             }
-            parsed.push(Arc::new(stage));
+            parsed.push((Arc::new(stage), Some(position)));
+            if Some(position) == last_reader && is_carried(&inner) {
+                parsed.push(internal(carried_scores::store(TextScores::None)));
+                inner = inner.with_scores(TextScores::None);
+            }
             if levels > NESTING_UNMEASURED_MAX && context.edition() >= Edition::Second {
-                parsed.push(Arc::new(stages::nesting::limit()));
+                parsed.push(internal(stages::nesting::limit()));
                 levels = 0;
             }
         }
+        let (stages, written) = parsed.into_iter().unzip();
         Ok(Pipeline {
-            written: (0..parsed.len()).map(Some).collect(),
-            stages: parsed,
+            stages,
+            written,
             context: context.clone(),
         })
     }

@@ -56,9 +56,9 @@ impl Stage {
             Stage::Match { .. } | Stage::Sort(_) | Stage::Skip(_) | Stage::Limit(_) => context,
             Stage::Other(stage) => match stage.near_source() {
                 Some(source) => context.with_near_source(source),
-                None => context
-                    .behind_change()
-                    .with_near_behind(|path| stage.origin(path).is_some_and(|it| it == path)),
+                None => {
+                    context.with_near_behind(|path| stage.origin(path).is_some_and(|it| it == path))
+                }
             },
         })
     }

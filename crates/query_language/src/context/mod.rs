@@ -260,14 +260,6 @@ impl Context {
         self
     }
 
-    /// For what looks at other documents than those that a filter found.
-    pub(crate) fn behind_change(mut self) -> Context {
-        if !matches!(self.scores, TextScores::None) {
-            self.scores = TextScores::BehindChange;
-        }
-        self
-    }
-
     /// The scores of the documents that are looked at.
     pub(crate) fn scores(&self) -> &TextScores {
         &self.scores

@@ -22,6 +22,7 @@ mod scope;
 mod tests;
 mod tree;
 mod value;
+mod without_score;
 
 use bson::raw::RawBsonRef;
 use document::DocumentError;

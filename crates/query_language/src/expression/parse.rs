@@ -1,6 +1,8 @@
 //! From a specification to an [`Expression`]. Operators are parsed by whoever the [`Scope`] names:
 //! their own parsers come back here for what stands in them.
 
+use std::sync::Arc;
+
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::raw::{self, elements, members};
 use document::{DocumentError, Edition, display, work};
@@ -8,6 +10,8 @@ use document::{DocumentError, Edition, display, work};
 use super::scope::Scope;
 use super::tree::{Expression, Node, follow};
 use super::value::Value;
+use super::without_score::WithoutScore;
+use crate::context::TextScores;
 use crate::field_path::{check_name, check_path_in};
 use crate::interruption;
 
@@ -148,7 +152,10 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
     let constant = |value: Option<Value<'_>>| {
         value.map_or_else(missing, |value| Node::Constant(value.into_owned()))
     };
+    let hides_score = names.is_empty() && matches!(context.scores(), TextScores::Carried);
     match name {
+        "ROOT" if hides_score => Ok(Node::Prepared(Arc::new(WithoutScore::Root))),
+        "CURRENT" if hides_score => Ok(Node::Prepared(Arc::new(WithoutScore::Current))),
         "ROOT" => Ok(Node::RootPath(names)),
         "CURRENT" => Ok(Node::Path(names)),
         "REMOVE" => Ok(missing()),

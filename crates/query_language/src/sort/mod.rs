@@ -18,7 +18,6 @@ use document::collation::{Collation, collated};
 use document::key_encoding::{self, Direction};
 use document::number::Numeric;
 use document::path::{self, Path};
-use document::text::TextSearch;
 use document::{DocumentError, Edition, ErrorKind, display, raw, work};
 
 use crate::coercion;
@@ -48,7 +47,7 @@ pub struct SortSpec {
     paths: Vec<(Path, Direction)>,
     natural: Option<Direction>,
     collation: Option<Collation>,
-    search: Option<Arc<TextSearch>>,
+    scores: TextScores,
     near: Option<Arc<Near>>,
     edition: Edition,
 }
@@ -71,7 +70,7 @@ impl SortSpec {
         specification: &RawDocument,
         context: &Context,
     ) -> Result<SortSpec, DocumentError> {
-        let (mut search, mut near) = (None, None);
+        let (mut scores, mut near) = (TextScores::None, None);
         let mut fields: Vec<SortField> = Vec::new();
         let mut natural = None;
         for field in raw::elements(specification) {
@@ -80,7 +79,7 @@ impl SortSpec {
                 Some(RawBsonRef::String(what @ "geoNearDistance")) => {
                     near = context.near_for(what)?
                 }
-                Some(what) => search = score_of(what, context)?,
+                Some(what) => scores = score_of(what, context)?,
                 None => {}
             }
             let direction = match by_score {
@@ -127,7 +126,7 @@ impl SortSpec {
             paths,
             natural,
             collation: None,
-            search,
+            scores,
             near,
             edition: context.edition(),
         })
@@ -145,7 +144,7 @@ impl SortSpec {
             paths: vec![(path, direction)],
             natural: None,
             collation: None,
-            search: None,
+            scores: TextScores::None,
             near: Some(Arc::clone(near)),
             edition: Edition::default(),
         }
@@ -293,8 +292,8 @@ impl SortSpec {
                 key.extend(self.first_key(document, path));
                 continue;
             }
-            let score = match (&self.search, &self.near) {
-                (Some(search), _) => search.score(document)?,
+            let score = match (self.scores.score(document)?, &self.near) {
+                (Some(score), _) => score,
                 (None, Some(near)) => near.nearest(document).map_or(0.0, |it| it.distance),
                 (None, None) => 0.0,
             };
@@ -336,11 +335,8 @@ fn meta_of<'a>(
     Ok(what)
 }
 
-/// The search whose score is meant; `None` where there is no text index to search.
-fn score_of(
-    what: RawBsonRef<'_>,
-    context: &Context,
-) -> Result<Option<Arc<TextSearch>>, DocumentError> {
+/// The source of the scores that `{$meta: what}` sorts by.
+fn score_of(what: RawBsonRef<'_>, context: &Context) -> Result<TextScores, DocumentError> {
     match what.as_str() {
         Some("textScore") => {}
         Some("randVal" | "searchScore" | "vectorSearchScore") => {
@@ -354,19 +350,7 @@ fn score_of(
             return Err(DocumentError::location(31138, message));
         }
     }
-    match context.scores() {
-        TextScores::Of(search) => Ok(Some(Arc::clone(search))),
-        TextScores::NoIndex => Ok(None),
-        TextScores::None => Err(DocumentError::location(
-            40218,
-            "query requires text score metadata, but it is not available",
-        )),
-        TextScores::BehindChange => Err(DocumentError::new(
-            ErrorKind::CommandNotSupported,
-            "$sort by the text score after a stage that changes documents is not supported: store \
-             the score in a field in the first such stage",
-        )),
-    }
+    context.scores().required()
 }
 
 fn parse_direction(name: &str, value: RawBsonRef<'_>) -> Result<Direction, DocumentError> {

@@ -21,6 +21,7 @@ use document::DocumentError;
 use document::path::split_first;
 use document::raw::{self, DocumentWriter, elements};
 
+use super::pipeline::Pipeline;
 use super::stage::Stage;
 use crate::context::Context;
 use crate::expression::Expression;
@@ -48,13 +49,11 @@ enum Dependence {
 }
 
 /// The stages with every condition, and then every [slice](slices), as far forward as it goes.
-pub(super) fn reorder(
-    stages: &[Arc<Stage>],
-    context: &Context,
-) -> Result<Vec<PlacedStage>, DocumentError> {
-    let mut placed: Vec<PlacedStage> = Vec::with_capacity(stages.len());
-    for (written, stage) in stages.iter().enumerate() {
-        let stays = (Arc::clone(stage), Some(written));
+pub(super) fn reorder(pipeline: &Pipeline) -> Result<Vec<PlacedStage>, DocumentError> {
+    let context = &pipeline.context;
+    let mut placed: Vec<PlacedStage> = Vec::with_capacity(pipeline.stages.len());
+    for (stage, written) in pipeline.stages.iter().zip(&pipeline.written) {
+        let stays = (Arc::clone(stage), *written);
         match stage.as_ref() {
             Stage::Match { specification, .. } if changes_before(&placed) => {
                 let conditions = conditions(specification, context);

@@ -46,7 +46,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         for stage in raw::members(stages) {
             placement::check_in_facet(stage)?;
         }
-        let pipeline = Pipeline::parse(stages, context)?;
+        let pipeline = Pipeline::parse_facet(stages, context)?;
         if pipeline.begins_with_text() {
             return Err(text_not_first());
         }

@@ -114,7 +114,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         stages.push(stage.finish());
     }
     Ok(Stage::Other(Box::new(Fill {
-        stages: Pipeline::parse(&stages, context)?,
+        stages: Pipeline::parse_expansion(&stages, context)?,
     })))
 }
 

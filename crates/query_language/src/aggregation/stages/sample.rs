@@ -40,14 +40,11 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
             "size argument to $sample must be a number",
         ));
     };
-    let size = match usize::try_from(coercion::to_integer(size)) {
-        Ok(size @ 1..) => size,
-        _ => {
-            return Err(DocumentError::location(
-                28747,
-                "size argument to $sample must be a positive integer",
-            ));
-        }
+    let Ok(size) = usize::try_from(coercion::to_integer(size)) else {
+        return Err(DocumentError::location(
+            28747,
+            "size argument to $sample must not be negative",
+        ));
     };
     let Some(draws) = context.random_numbers() else {
         return Err(DocumentError::new(

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef};
-use document::text::TextSearch;
 use document::{DocumentError, ErrorKind};
 
 use crate::context::TextScores;
@@ -27,7 +26,7 @@ const OTHERS: &[&str] = &[
 ];
 
 #[derive(Debug)]
-struct Score(Arc<TextSearch>);
+struct Score(TextScores);
 
 #[derive(Debug)]
 struct Proximity {
@@ -60,21 +59,8 @@ pub(super) fn parse(
             false => fail(17308, format!("Unsupported argument to {name}: {what}")),
         };
     }
-    match scope.context().scores() {
-        TextScores::Of(search) => Ok(Node::Prepared(Arc::new(Score(Arc::clone(search)))).into()),
-        TextScores::NoIndex => Ok(Expression::missing()),
-        TextScores::None => fail(
-            40218,
-            "query requires text score metadata, but it is not available",
-        ),
-        TextScores::BehindChange => Err(DocumentError::new(
-            ErrorKind::CommandNotSupported,
-            format!(
-                "{name}: \"textScore\" after a stage that changes documents is not supported: \
-                 store the score in a field in the first such stage"
-            ),
-        )),
-    }
+    let scores = scope.context().scores().required()?;
+    Ok(Node::Prepared(Arc::new(Score(scores))).into())
 }
 
 impl Compute for Proximity {
@@ -91,6 +77,6 @@ impl Compute for Proximity {
 
 impl Compute for Score {
     fn compute(&self, environment: Environment<'_>) -> Computation {
-        Ok(Some(RawBson::Double(self.0.score(environment.root)?)))
+        Ok(self.0.score(environment.root)?.map(RawBson::Double))
     }
 }

@@ -41,7 +41,7 @@ pub(crate) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         ));
     };
     let sort = sort
-        .map(SortSpec::parse)
+        .map(|fields| SortSpec::parse_in(fields, context))
         .transpose()?
         .filter(|sort| !sort.is_empty())
         .map(|sort| sort.with_collation(context.collation()));

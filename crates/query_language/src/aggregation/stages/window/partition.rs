@@ -34,7 +34,9 @@ impl Partition {
         resources: &QueryResources,
     ) -> Partition {
         let sort_field = match sort.map(SortSpec::fields) {
-            Some([only]) => Some((Path::parse(only.path.as_str()), only.direction)),
+            Some([only]) if !only.by_score => {
+                Some((Path::parse(only.path.as_str()), only.direction))
+            }
             _ => None,
         };
         Partition {

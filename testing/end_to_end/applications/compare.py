@@ -1,9 +1,10 @@
-"""Runs each application's scenario against mongod and cstore. Fails on an error or an unintended difference."""
+"""Runs each application's scenario against mongod and cstore, and records the results. Fails on an unexpected result."""
 
 import argparse
 import difflib
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -12,54 +13,87 @@ from contextlib import suppress
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
+from typing import Any
 
+import page
 import servers
+from catalog import APPLICATIONS, Application
 
-_SCENARIO_SECONDS_MAX = 180
-_SAME = "same"
+_SCENARIO_SECONDS_MAX = 600
 # Lines where MongoDB's result is wrong, and the result that cstore must print instead.
 _CORRECTIONS = {
     # `$nearSphere` on a `2d` index misses points beyond the antimeridian, which `$centerSphere` finds.
     'withinMiles across the antimeridian ["Apia"]': 'withinMiles across the antimeridian ["Suva","Apia"]',
 }
+# Options that name a storage format or library version, and options that the servers list differently when they have their default.
+_VERSION_OPTIONS = ("v", "2dsphereIndexVersion", "textIndexVersion", "version")
+_DEFAULT_OPTIONS = (("sparse", False), ("validationLevel", "strict"), ("validationAction", "error"))
 
 
 @dataclass(frozen=True)
-class Application:
-    package: str
-    script: str
-    """Takes a connection string with an unused database, and the package name."""
-
-    def version(self, work: Path) -> str:
-        if self.script.endswith(".py"):
-            return metadata.version(self.package)
-        return str(json.loads((work / "node_modules" / self.package / "package.json").read_text())["version"])
-
-    def command(self, work: Path, uri: str) -> list[str | Path]:
-        if self.script.endswith(".py"):
-            return [sys.executable, Path(__file__).with_name(self.script), uri, self.package]
-        return ["node", work / self.script, uri, self.package]
+class Target:
+    name: str
+    server: servers.Server
+    program: Path
+    """Starts another such server when given mongod's flags."""
 
 
-APPLICATIONS = {
-    "celery": Application("celery", "celery_tasks.py"),
-    "winston": Application("winston-mongodb", "winston_logs.mjs"),
-    "winston5": Application("winston-mongodb-5", "winston_logs.mjs"),
-    "socketio": Application("@socket.io/mongo-adapter", "socketio_events.mjs"),
-    "langchain": Application("langchain-mongodb", "langchain_history.py"),
-    "parse": Application("parse-server", "parse_places.mjs"),
-    "eve": Application("eve", "eve_places.py"),
-}
+@dataclass(frozen=True)
+class Result:
+    text: str
+    is_expected: bool
 
 
-def run_scenario(name: str, server_name: str, server: servers.Server, work: Path) -> list[str] | None:
-    """Returns the printed lines, or None after reporting a failure."""
-    uri = f"mongodb://{server.require({'hello': 1}, 'admin')['me']}/{name}"
-    output, log = (work / "results" / f"{name}.{server_name}.{suffix}" for suffix in ("txt", "log"))
+def installed_version(application: Application, work: Path) -> str:
+    if application.script.endswith(".py"):
+        paths = [str(path) for path in (work / application.environment).glob("lib/*/site-packages")]
+        return next(iter(metadata.distributions(name=application.package, path=paths))).version
+    return str(json.loads((work / "node_modules" / application.package / "package.json").read_text())["version"])
+
+
+def command_of(name: str, target: Target, work: Path) -> list[str | Path]:
+    application = APPLICATIONS[name]
+    uri = f"mongodb://{target.server.require({'hello': 1}, 'admin')['me']}/{name}"
+    arguments: list[str | Path] = [target.program] if application.starts_servers else [uri, application.package]
+    if application.script.endswith(".py"):
+        return [work / application.environment / "bin" / "python", Path(__file__).with_name(application.script), *arguments]
+    return ["node", work / application.script, *arguments]
+
+
+def rows(server: servers.Server, command: dict[str, Any], database: str) -> list[Any]:
+    if isinstance(found := server.rows(command, database), servers.Failure):
+        raise RuntimeError(f"{command} failed: {found.message}")
+    return found
+
+
+def significant(options: dict[str, Any]) -> dict[str, Any]:
+    return {
+        name: significant(value) if name == "collation" else value
+        for name, value in sorted(options.items())
+        if name not in _VERSION_OPTIONS and (name, value) not in _DEFAULT_OPTIONS
+    }
+
+
+def schema(server: servers.Server, database: str) -> list[str]:
+    """Describes collections and indexes, because applications often ignore a failure to create them."""
+    lines = []
+    for collection in rows(server, {"listCollections": 1}, database):
+        if collection["name"].startswith("system."):
+            continue
+        indexes = [] if collection["type"] == "view" else rows(server, {"listIndexes": collection["name"]}, database)
+        for options in (collection["options"], *indexes):
+            line = f"{collection['type']} {collection['name']} {json.dumps(significant(options), default=str)}"
+            # Some applications name collections after generated ids.
+            lines.append(re.sub(r"[0-9a-f]{24}", "ID", line))
+    return sorted(lines)
+
+
+def run_scenario(name: str, target: Target, work: Path) -> list[str] | None:
+    """Returns the printed lines and the resulting schema, or None after reporting a failure."""
+    output, log = (work / "results" / f"{name}.{target.name}.{suffix}" for suffix in ("txt", "log"))
     with output.open("w") as stdout, log.open("w") as stderr:
         # A process group of its own lets us stop the workers that a failed scenario leaves behind.
-        command = APPLICATIONS[name].command(work, uri)
-        process = subprocess.Popen(command, cwd=work, stdout=stdout, stderr=stderr, start_new_session=True)
+        process = subprocess.Popen(command_of(name, target, work), cwd=work, stdout=stdout, stderr=stderr, start_new_session=True)
         try:
             failure = f"exit status {status}" if (status := process.wait(_SCENARIO_SECONDS_MAX)) else None
         except subprocess.TimeoutExpired:
@@ -70,29 +104,33 @@ def run_scenario(name: str, server_name: str, server: servers.Server, work: Path
             process.wait()
     lines = output.read_text().splitlines()
     if lines and not failure:
-        return lines
-    print(f"--- {name} on {server_name}: {failure or 'no output'}; see {log}\n{log.read_text()[-1500:]}", flush=True)
+        return lines + schema(target.server, name)
+    print(f"--- {name} on {target.name}: {failure or 'no output'}; see {log}\n{log.read_text()[-1500:]}", flush=True)
     return None
 
 
-def compare(name: str, mongod: servers.Server, cstore: servers.Server, work: Path) -> str:
-    if (expected := run_scenario(name, "mongod", mongod, work)) is None:
-        return "FAILED on mongod"
-    if (actual := run_scenario(name, "cstore", cstore, work)) is None:
-        return "FAILED on cstore"
+def compare(name: str, mongod: Target, cstore: Target, work: Path) -> Result:
+    application = APPLICATIONS[name]
+    if (expected := run_scenario(name, mongod, work)) is None:
+        return Result("**not tested**: the scenario fails on MongoDB", False)
+    if (actual := run_scenario(name, cstore, work)) is None:
+        known = application.known_failure
+        if known and known.error in (work / "results" / f"{name}.{cstore.name}.log").read_text():
+            return Result(f"**fails**: {known.cause}", True)
+        return Result("**fails**", False)
     corrected = [_CORRECTIONS.get(line, line) for line in expected]
     if actual == corrected:
         count = sum(line in _CORRECTIONS for line in expected)
-        return f"{_SAME}, except {count} intended" if count else _SAME
+        return Result(f"same, except {count} intended difference" if count else "same", not application.known_failure)
     changes = difflib.unified_diff(corrected, actual, f"{name} on mongod", f"{name} on cstore", n=0, lineterm="")
     print(*changes, sep="\n", flush=True)
-    return "DIFFERENT"
+    return Result("**different**", False)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--mongod", required=True, help="path of mongod")
-    parser.add_argument("--cstore", required=True, help="path of cstore")
+    parser.add_argument("--mongod", required=True, type=Path, help="path of mongod")
+    parser.add_argument("--cstore", required=True, type=Path, help="path of cstore")
     parser.add_argument("--work", required=True, type=Path, help="directory of the installed applications")
     parser.add_argument("names", nargs="*", metavar="APP", help=f"{', '.join(APPLICATIONS)} (default: all)")
     arguments = parser.parse_args()
@@ -102,17 +140,27 @@ def main() -> int:
     (work / "results").mkdir(exist_ok=True)
     # Unwinding stops the servers and removes their data.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    all_expected = True
     with (
         tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").is_dir() else None) as directory,
-        servers.mongod(arguments.mongod, Path(directory)) as mongod,
-        servers.cstore(arguments.cstore, Path(directory)) as cstore,
+        servers.mongod(str(arguments.mongod), Path(directory)) as mongod_server,
+        servers.cstore(str(arguments.cstore), Path(directory)) as cstore_server,
     ):
-        print(f"MongoDB {mongod.require({'buildInfo': 1})['version']}; output in {work / 'results'}", flush=True)
-        results = {name: compare(name, mongod, cstore, work) for name in dict.fromkeys(arguments.names or APPLICATIONS)}
-    print(f"\n{'Application':28}{'Version':10}Result")
-    for name, result in results.items():
-        print(f"{APPLICATIONS[name].package:28}{APPLICATIONS[name].version(work):10}{result}")
-    return 0 if all(result.startswith(_SAME) for result in results.values()) else 1
+        mongod = Target("mongod", mongod_server, arguments.mongod.resolve())
+        cstore = Target("cstore", cstore_server, work / "mongod")
+        cstore.program.unlink(missing_ok=True)
+        cstore.program.symlink_to(arguments.cstore.resolve())
+        reference = mongod_server.require({"buildInfo": 1})["version"]
+        # The page states that its results are relative to MongoDB 8.0.
+        updates_page = reference.startswith("8.0.")
+        print(f"MongoDB {reference}; output in {work / 'results'}; {page.PATH} is {'' if updates_page else 'not '}updated")
+        for name in dict.fromkeys(arguments.names or APPLICATIONS):
+            result, version = compare(name, mongod, cstore, work), installed_version(APPLICATIONS[name], work)
+            print(f"{name:16}{version:10}{result.text.replace('**', '')}", flush=True)
+            if updates_page:
+                page.record(name, version, result.text)
+            all_expected &= result.is_expected
+    return 0 if all_expected else 1
 
 
 if __name__ == "__main__":

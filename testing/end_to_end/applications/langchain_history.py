@@ -18,7 +18,7 @@ SESSIONS = ("first", "second")
 
 @cache
 def history(collection: str, session: str, size: int | None = None) -> Any:
-    return MongoDBChatMessageHistory(URI, session, "chat", collection, create_index=collection == "indexed", history_size=size)
+    return MongoDBChatMessageHistory(URI, session, "langchain", collection, create_index=collection == "indexed", history_size=size)
 
 
 def write(turn: int) -> None:

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Runs unchanged applications against MongoDB 8.0 and cstore, and compares their results. Installs the applications under the
-# target directory, and mongod from conda-forge unless MONGOD names one. CSTORE defaults to the release build.
+# Runs unchanged applications against MongoDB 8.0 and cstore, compares their results, and records them in
+# docs/applications.md. Installs the applications under the target directory, and mongod from conda-forge unless MONGOD names one.
+# CSTORE defaults to the release build.
 # Usage: bash run.sh [APP...]
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -12,11 +13,15 @@ mkdir -p "$work"
 . "$here/../differential/mongod.sh"
 
 # The copy of a manifest records that its installation succeeded.
-if ! cmp -s "$here/requirements.txt" "$work/requirements.installed"; then
-  python3 -m venv "$work/venv"
-  "$work/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement "$here/requirements.txt"
-  cp "$here/requirements.txt" "$work/requirements.installed"
-fi
+for suffix in '' -fiftyone; do
+  manifest=requirements$suffix
+  cmp -s "$here/$manifest.txt" "$work/$manifest.installed" && continue
+  # FiftyOne is large, so it is installed only for a run that includes it.
+  [[ -z $suffix || $# -eq 0 || $* == *fiftyone* ]] || continue
+  python3 -m venv "$work/venv$suffix"
+  "$work/venv$suffix/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement "$here/$manifest.txt"
+  cp "$here/$manifest.txt" "$work/$manifest.installed"
+done
 if ! cmp -s "$here/package.json" "$work/package.installed"; then
   cp "$here/package.json" "$work"
   # The applications need no install scripts, which could contact other hosts.
@@ -24,7 +29,14 @@ if ! cmp -s "$here/package.json" "$work/package.installed"; then
   cp "$here/package.json" "$work/package.installed"
 fi
 # Node resolves imports from the directory of the script.
-cp "$here"/*.mjs "$work"
+cp "$here"/*.mjs "$here/../drivers/node_memory_server.mjs" "$work"
 
-PYTHONPATH=$here/../differential exec "$work/venv/bin/python" "$here/compare.py" \
+# With only a loopback interface, an application can neither report usage nor reach a service on a default port.
+isolated=(unshare --map-root-user --net sh -c 'ip link set lo up && exec "$@"' sh)
+if ! "${isolated[@]}" true 2>/dev/null; then
+  echo "warning: cannot create a network namespace; the applications run with access to the network" >&2
+  isolated=(env)
+fi
+
+PYTHONPATH=$here/../differential exec "${isolated[@]}" "$work/venv/bin/python" "$here/compare.py" \
   --mongod "$MONGOD" --cstore "${CSTORE:-$target/release/cstore}" --work "$work" "$@"

@@ -14,3 +14,8 @@ export function show(label, value) {
 export async function until(condition) {
   while (!(await condition())) await setTimeout(5);
 }
+
+// What `describe` makes of the error that `promise` must fail with.
+export function failure(promise, describe) {
+  return promise.then(() => Promise.reject(new Error('the operation should have failed')), describe);
+}

@@ -56,6 +56,17 @@ pub enum StartError {
         /// The data directory.
         path: PathBuf,
     },
+    /// The directory holds MongoDB's data files.
+    #[error(
+        "{path} contains MongoDB data files (WiredTiger or MMAPv1), which Collection Store cannot \
+         open; nothing was changed. Start MongoDB on that directory and this server on an empty \
+         one, and copy the data with `cstore migrate --from MONGODB_URI --uri CSTORE_URI` (see \
+         docs/migration.md)"
+    )]
+    MongoDb {
+        /// The data directory.
+        path: PathBuf,
+    },
     /// The log or the engine is a link to a disk that is probably not mounted.
     #[error(
         "{path} is a symbolic link whose target {what}: is that disk mounted? Nothing was \
@@ -103,6 +114,16 @@ pub enum StartError {
         "a non-voting member (--learner) cannot initialize a cluster; pass --join HOST:PEERPORT"
     )]
     NonVotingFounder,
+    /// A standalone server would diverge from the other members.
+    #[error(
+        "{} belongs to a replica set with other members and cannot run standalone; start it with \
+         --replSet. If the others are permanently lost, run `cstore recover` first",
+        path.display()
+    )]
+    NotStandalone {
+        /// The data directory.
+        path: PathBuf,
+    },
     /// The cluster does not want this node.
     #[error("the cluster did not admit this node: {reason}")]
     NotAdmitted {

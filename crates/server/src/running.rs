@@ -8,12 +8,16 @@ use std::time::Duration;
 
 use node::Node;
 use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin_http;
+use crate::client_listeners::ClientListeners;
 use crate::diagnostics::activity;
+use crate::mongo_wire::replica_set::{invitation, upkeep};
 use crate::mongo_wire::{Server, listener};
+use crate::mongod::announce_when_ready;
 use crate::program_log::ProgramLog;
 use crate::settings::Settings;
 
@@ -29,6 +33,9 @@ const DRAIN_PERIOD: Duration = Duration::from_millis(5);
 pub struct RunningServer {
     server: Arc<Server>,
     accepting: JoinHandle<()>,
+    shutdown: watch::Receiver<bool>,
+    /// Aborted when this is dropped, so that a process can start another server.
+    _background: JoinSet<()>,
 }
 
 impl RunningServer {
@@ -39,17 +46,62 @@ impl RunningServer {
         node: Node,
         settings: Settings,
         log: Arc<ProgramLog>,
-        clients: TcpListener,
-        admins: TcpListener,
+        clients: ClientListeners,
+        admins: Option<TcpListener>,
     ) -> Self {
         let server = Server::new(node, settings, log);
         let diagnostics = &server.diagnostics;
-        diagnostics.answer_members();
-        server.database.start_background_tasks();
-        tokio::spawn(admin_http::serve(diagnostics.clone(), admins));
-        tokio::spawn(activity::run(diagnostics.clone()));
+        invitation::answer_members(&server);
+        let mut background = JoinSet::new();
+        if let Some(mongod) = &server.settings.mongod {
+            let database = &server.database;
+            database
+                .ttl
+                .set_pace(|pace| pace.enabled = mongod.is_ttl_enabled);
+            if let Some(lifetime) = mongod.transaction_lifetime {
+                database.transactions.set_lifetime(lifetime);
+            }
+            diagnostics
+                .slow_log
+                .set_sample_rate(mongod.slow_sample_rate);
+            let log = diagnostics.log.clone();
+            tokio::spawn(announce_when_ready(
+                mongod.clone(),
+                server.node.clone(),
+                log,
+            ));
+        }
+        for task in server.database.background_tasks() {
+            background.spawn(task);
+        }
+        background.spawn(upkeep::find_members(server.clone()));
+        background.spawn(upkeep::log_transitions(server.clone()));
+        if let Some(admins) = admins {
+            background.spawn(admin_http::serve(diagnostics.clone(), admins));
+        }
+        background.spawn(activity::run(diagnostics.clone()));
+        let shutdown = server.shutdown.subscribe();
         let accepting = tokio::spawn(listener::accept(server.clone(), clients));
-        RunningServer { server, accepting }
+        RunningServer {
+            server,
+            accepting,
+            shutdown,
+            _background: background,
+        }
+    }
+
+    /// Returns once this member has accepted an invitation to a replica set. To join it, stop the
+    /// server and the node, and start both again.
+    pub async fn invited(&self) {
+        let mut invited = self.server.invited.subscribe();
+        // The sender lives as long as `self`.
+        let _ = invited.wait_for(|invited| *invited).await;
+    }
+
+    /// Completes once a client has run `shutdown`. The caller then calls [`RunningServer::stop`].
+    pub async fn shutdown_requested(&self) {
+        // The sender is part of the server, which outlives this call.
+        let _ = self.shutdown.clone().wait_for(|requested| *requested).await;
     }
 
     /// Hands leadership over, tells clients, and lets the commands under way end. The node goes on:

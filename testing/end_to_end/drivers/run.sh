@@ -59,6 +59,7 @@ kill "$dev"
 wait "$dev" || true
 trap - EXIT
 bash "$here/auth.sh"
+bash "$here/replica_set.sh"
 
 echo "--- mongodb-memory-server"
 ln -sf "$cstore" "$work/mongod"

@@ -1,44 +1,33 @@
 //! One node's process: sockets, the node, the server, signals, and a clean stop.
 //!
 //! The ports are taken before the data directory is opened, so that a taken port is reported at
-//! once. On a signal the server stops first, then the node, which flushes.
+//! once. On a signal the server stops first, then the node, which flushes. A member that
+//! is invited to a replica set stops both and starts them again, while its client sockets stay open.
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::{ExitReason, Node, NodeConfig, Part, Platform, StartError};
+use node::{ExitReason, Node, NodeConfig, Part, Platform, StartError, StartMode};
 use platform::{OsClock, OsDisk, OsEntropy};
 use server::{LogFormat, ProgramLog, RunningServer};
-use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
+use super::listeners::{self, ListenError};
 use super::log_dir::{self, LogDirError};
+use super::log_output;
 use super::settings::Settings;
 
-/// Connections that may wait to be accepted.
-const BACKLOG: u32 = 4_096;
 /// Between two looks for a disk that is not mounted.
 const LOOK_PAUSE_MIN: Duration = Duration::from_secs(1);
 const LOOK_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Why a node's process ends with an error.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ServeError {
-    #[error(
-        "cannot listen for {whom} on {address}: {source}; if another process uses the port, \
-         choose a different one with --{flag}{hint}"
-    )]
-    Listen {
-        whom: &'static str,
-        flag: &'static str,
-        address: SocketAddr,
-        source: std::io::Error,
-        /// What else may have taken it.
-        hint: String,
-    },
+pub(crate) enum ServeError {
+    #[error(transparent)]
+    Listen(#[from] ListenError),
     #[error("cannot start threads: {0}")]
     Runtime(std::io::Error),
     #[error("cannot install signal handlers: {0}")]
@@ -52,7 +41,7 @@ pub(super) enum ServeError {
 }
 
 /// Runs a node until it is told to stop or fails.
-pub(super) fn run(settings: Settings) -> Result<(), ServeError> {
+pub(crate) fn run(settings: Settings) -> Result<(), ServeError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(settings.worker_threads)
         .thread_name("client")
@@ -66,50 +55,56 @@ pub(super) fn run(settings: Settings) -> Result<(), ServeError> {
     result
 }
 
-async fn serve(settings: Settings) -> Result<(), ServeError> {
-    let clients = listen("clients", "listen", settings.server.listen)?;
-    let admins = listen("health and metrics", "admin-listen", settings.admin_listen)?;
+async fn serve(mut settings: Settings) -> Result<(), ServeError> {
+    let sockets = listeners::open(&mut settings)?;
     let mut stop = StopSignals::new().map_err(ServeError::Signals)?;
-    let peer_listen = settings.node.peer_listen.clone();
-    let log_dir = settings.log_dir;
-    let starting =
-        tokio::task::spawn_blocking(move || start_node(&settings.node, log_dir.as_deref()));
-    let node = tokio::select! {
-        started = starting => started.expect("starting a node does not panic")?,
-        // A joining node may wait long to be admitted; nothing of it needs a clean stop.
-        () = stop.received() => return Ok(()),
-    };
-    let scheme = if settings.server.admin_require_tls {
-        "https"
-    } else {
-        "http"
-    };
-    let serves = format!(
-        "cstore {} serves clients on {} (replica set {}), members on {}, dashboard on {scheme}://{}/",
-        env!("CARGO_PKG_VERSION"),
-        settings.server.advertise,
-        settings.server.replica_set,
-        peer_listen,
-        settings.admin_listen,
-    );
-    announce(&settings.log, serves);
-    let server = RunningServer::start(
-        node.clone(),
-        settings.server,
-        settings.log.clone(),
-        clients,
-        admins,
-    );
-    let ended = wait_for_end(node.clone());
-    let removed = removal(&node);
-    tokio::select! {
-        reason = ended => return match reason {
-            Ok(ExitReason::Stopped) | Err(_) => Ok(()),
-            Ok(reason) => Err(ServeError::Ended(reason)),
-        },
-        () = stop.received() => {}
-        Ok(text) = removed => announce(&settings.log, text),
+    log_output::rotate_on_signal(settings.log.clone(), settings.server.audit_log.clone())
+        .map_err(ServeError::Signals)?;
+    if settings.server.mongod.is_some() {
+        // mongod ignores SIGHUP. The handler stays installed when its stream is dropped.
+        drop(signal(SignalKind::hangup()).map_err(ServeError::Signals)?);
     }
+    let mut serves = Some(listeners::describe(&settings));
+    loop {
+        let (config, log_dir) = (settings.node.clone(), settings.log_dir.clone());
+        let starting = tokio::task::spawn_blocking(move || start_node(&config, log_dir.as_deref()));
+        let node = tokio::select! {
+            started = starting => started.expect("starting a node does not panic")?,
+            // A joining node may wait long to be admitted; nothing of it needs a clean stop.
+            () = stop.received() => return Ok(()),
+        };
+        if let Some(serves) = serves.take() {
+            announce(&settings.log, serves);
+        }
+        let (clients, admins) = sockets.for_server().map_err(ServeError::Runtime)?;
+        let server = RunningServer::start(
+            node.clone(),
+            settings.server.clone(),
+            settings.log.clone(),
+            clients,
+            admins,
+        );
+        // As in mongod, a removed member keeps running: a supervisor would restart it in a loop.
+        let exits_if_removed = node.start_mode() == StartMode::Automatic;
+        tokio::select! {
+            reason = wait_for_end(node.clone()) => return match reason {
+                Ok(ExitReason::Stopped) | Err(_) => Ok(()),
+                Ok(reason) => Err(ServeError::Ended(reason)),
+            },
+            () = stop.received() => {}
+            () = server.shutdown_requested() => {}
+            Ok(text) = removal(&node), if exits_if_removed => announce(&settings.log, text),
+            () = server.invited() => {
+                stop_both(server, node).await?;
+                continue;
+            }
+        }
+        drop(sockets);
+        return stop_both(server, node).await;
+    }
+}
+
+async fn stop_both(server: RunningServer, node: Node) -> Result<(), ServeError> {
     server.stop().await;
     let stopping = tokio::task::spawn_blocking(move || node.stop());
     match stopping.await.expect("stopping a node does not panic") {
@@ -146,9 +141,11 @@ fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<Node, ServeE
 
 /// Says on standard output what scripts wait for; with a log of JSON, that has it.
 fn announce(log: &Arc<ProgramLog>, text: String) {
-    match log.format() {
-        LogFormat::Text => println!("{text}"),
-        LogFormat::Json => log.notices().say(Part::Control, text),
+    if log.format() == LogFormat::Text {
+        println!("{text}");
+    }
+    if log.format() == LogFormat::Json || log.file().is_some() {
+        log.notices().say(Part::Control, text);
     }
 }
 
@@ -165,31 +162,6 @@ fn removal(node: &Node) -> oneshot::Receiver<String> {
         }
     }));
     receiver
-}
-
-fn listen(
-    whom: &'static str,
-    flag: &'static str,
-    address: SocketAddr,
-) -> Result<TcpListener, ServeError> {
-    let bind = || -> std::io::Result<TcpListener> {
-        let socket = if address.is_ipv4() {
-            TcpSocket::new_v4()?
-        } else {
-            TcpSocket::new_v6()?
-        };
-        // A port whose last connections are still closing is free.
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        socket.listen(BACKLOG)
-    };
-    bind().map_err(|source| ServeError::Listen {
-        whom,
-        flag,
-        address,
-        source,
-        hint: platform::taken_port_hint(address.port()),
-    })
 }
 
 fn platform() -> Platform<OsDisk, OsClock> {

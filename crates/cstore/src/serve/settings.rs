@@ -1,9 +1,6 @@
 //! What one node is started with: the options checked, and told to its parts.
 
-use std::fs::{File, OpenOptions};
-use std::io::Write as _;
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +8,12 @@ use std::time::Duration;
 use node::{
     HistoryLimits, MEMORY_BYTES_MIN, MemoryBudget, NodeConfig, Notices, PeerCompression, TagError,
 };
-use server::{BadLevel, Levels, LogFormat, ProgramLog};
+use server::{BadLevel, ProgramLog};
 
 use super::addresses::NodeAddresses;
-use super::journal;
-use super::options::{
-    ConfigError, LogFormatOption, PeerCompressionOption, ServeOptions, TransactionLevel,
-};
+use super::listeners::Sockets;
+use super::log_output;
+use super::options::{ConfigError, PeerCompressionOption, ServeOptions, TransactionLevel};
 use super::security::{Protection, ProtectionError};
 
 /// Length of a consensus tick.
@@ -30,7 +26,9 @@ const SIZE_KIB_MIN: u64 = 16;
 /// Everything one node needs to know to start.
 pub(crate) struct Settings {
     /// Where health and metrics are served.
-    pub admin_listen: SocketAddr,
+    pub admin_listen: Option<SocketAddr>,
+    /// The client sockets, if mongod mode has opened them.
+    pub sockets: Sockets,
     /// Threads that serve client connections.
     pub worker_threads: usize,
     /// Where the write-ahead log is to be, if not in the data directory.
@@ -64,7 +62,8 @@ pub(crate) enum SettingsError {
     },
     #[error(
         "--{flag} {address} would accept remote connections without authentication; set \
-         {protection}, listen on a loopback address, or accept the risk with --insecure"
+         {protection}, listen on a loopback address, or accept the risk with --insecure or \
+         CSTORE_INSECURE=1"
     )]
     Insecure {
         flag: &'static str,
@@ -116,7 +115,7 @@ impl Settings {
         let data_dir = options.data_dir.clone().ok_or(SettingsError::NoDataDir)?;
         let addresses = NodeAddresses::resolve(options)?;
         check_limits(options)?;
-        let log = program_log(options)?;
+        let log = log_output::server_log(options)?;
         let Protection {
             encryption,
             members,
@@ -124,6 +123,7 @@ impl Settings {
         let advertise = addresses.advertise.clone();
         Ok(Settings {
             admin_listen: addresses.admin_listen,
+            sockets: Sockets::default(),
             worker_threads: options.worker_threads,
             log_dir: options.log_dir.clone(),
             server: server::Settings {
@@ -140,11 +140,7 @@ impl Settings {
                 heartbeat_ms: options.heartbeat_ms,
                 memory: memory(options),
                 auth: options.auth,
-                audit_log: options
-                    .audit_log
-                    .as_deref()
-                    .map(open_audit_log)
-                    .transpose()?,
+                audit_log: log_output::audit_log(options)?,
                 admin_token: options
                     .admin_token_file
                     .as_deref()
@@ -154,6 +150,7 @@ impl Settings {
                 strict_transactions: options.transactions == TransactionLevel::Strict,
                 slow_ms: options.slow_ms,
                 ttl_period: Duration::from_secs(options.ttl_seconds.into()),
+                mongod: None,
             },
             node: NodeConfig {
                 security: members,
@@ -186,11 +183,13 @@ fn node_config(
     let ticks =
         |milliseconds: u64| u32::try_from(milliseconds.div_ceil(TICK_MS)).unwrap_or(u32::MAX / 4);
     let election_ticks_min = ticks(election_timeout_ms(options));
-    let peer_listen = addresses.peer_listen.to_string();
+    let peer_listen = addresses.peer_listen.map(|it| it.to_string());
+    let peer_listen = peer_listen.unwrap_or_default();
     let mut config = NodeConfig::new(data_dir, peer_listen, addresses.advertise);
     config.set_memory(memory(options));
     NodeConfig {
         join: options.join.clone(),
+        start_mode: options.topology,
         tick: Duration::from_millis(TICK_MS),
         election_ticks_min,
         election_ticks_max: election_ticks_min.saturating_mul(2),
@@ -237,21 +236,6 @@ fn parse_each<T: Default>(
     Ok(all)
 }
 
-fn program_log(options: &ServeOptions) -> Result<Arc<ProgramLog>, BadLevel> {
-    let format = match options.log_format {
-        LogFormatOption::Text => LogFormat::Text,
-        LogFormatOption::Json => LogFormat::Json,
-    };
-    let levels = options.log_level.iter().map(|level| level.parse());
-    let levels = levels.collect::<Result<Vec<_>, _>>()?;
-    // A log that cannot be written, on a full disk maybe, ends nothing.
-    let write = |severity, line: &str| {
-        let prefix = journal::prefix(severity);
-        drop(writeln!(std::io::stderr().lock(), "{prefix}{line}"));
-    };
-    Ok(ProgramLog::new(format, Levels::of(&levels), write))
-}
-
 /// The memory the node may take.
 fn memory(options: &ServeOptions) -> MemoryBudget {
     let mut budget = MemoryBudget::new(mib(options.memory_mib));
@@ -262,17 +246,6 @@ fn memory(options: &ServeOptions) -> MemoryBudget {
         budget = budget.with_memtables(kib(memtable));
     }
     budget
-}
-
-/// Only its owner may read it: it names users.
-fn open_audit_log(path: &Path) -> Result<Arc<File>, SettingsError> {
-    let mut options = OpenOptions::new();
-    let opened = options.create(true).append(true).mode(0o600).open(path);
-    opened.map(Arc::new).map_err(|error| SettingsError::File {
-        flag: "audit-log",
-        path: path.to_owned(),
-        reason: error.to_string(),
-    })
 }
 
 fn read_token(path: &Path) -> Result<String, SettingsError> {

@@ -11,6 +11,7 @@ use document::raw::DocumentWriter;
 use node::Node;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 
 use super::budget::Budget;
 use super::clients::Clients;
@@ -30,6 +31,8 @@ pub(crate) struct Server {
     pub settings: Settings,
     pub security: Security,
     pub diagnostics: Arc<Diagnostics>,
+    /// Set by the `shutdown` command, for the program that subscribes to it.
+    pub shutdown: watch::Sender<bool>,
     pub(super) clients: Clients,
     pub(super) budget: Arc<Budget>,
     /// Present with `--enable-test-commands`.
@@ -43,6 +46,10 @@ pub(crate) struct Server {
     pub(super) next_connection: AtomicI64,
     /// Tells drivers which process a topology counter belongs to.
     pub(super) process_id: ObjectId,
+    /// Held while the replica set configuration is checked and changed.
+    pub(super) reconfiguring: tokio::sync::Mutex<()>,
+    /// Set once an invitation to a replica set is accepted: the node must be restarted.
+    pub invited: tokio::sync::watch::Sender<bool>,
 }
 
 impl Server {
@@ -66,6 +73,7 @@ impl Server {
             diagnostics: Diagnostics::new(database.clone(), settings.clone(), log, move || {
                 messages.taken()
             }),
+            shutdown: watch::Sender::new(false),
             clients: Clients::default(),
             fail_points: settings.enable_test_commands.then(FailPoints::new),
             concern_defaults: ConcernDefaults::new(),
@@ -74,6 +82,8 @@ impl Server {
             connection_limit: Mutex::new(ConnectionLimit::new(settings.connections_max)),
             next_connection: AtomicI64::new(1),
             process_id: ObjectId::new(),
+            reconfiguring: tokio::sync::Mutex::new(()),
+            invited: tokio::sync::watch::Sender::new(false),
             budget,
             database,
             settings,

@@ -1,0 +1,136 @@
+//! Background work that mongod does with its heartbeats, and the log lines that tools wait for.
+//!
+//! A configuration names members by their client addresses. While one is disconnected, this task
+//! looks for it there: its peer port may have changed, its join may have been interrupted, or it may
+//! have restarted with an empty directory. In the last two cases the leader invites it again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use database::topology::Kind;
+use node::{
+    Configured, MembershipChange, NodeId, Notice, Part, Severity, StartMode, configured_record,
+};
+
+use super::changes::{change_members, settled};
+use super::discovery::{discover, host_name};
+use super::invitation::{Candidate, Standing};
+use crate::mongo_wire::server::Server;
+
+const SEARCH_PERIOD: Duration = Duration::from_secs(1);
+/// mongod's log ids.
+const STATE_TRANSITION: i32 = 21358;
+const PRIMARY_COMPLETE: i32 = 21331;
+
+/// Looks for disconnected members until the task is dropped.
+pub(crate) async fn find_members(server: Arc<Server>) {
+    let mut reported = BTreeMap::new();
+    loop {
+        tokio::time::sleep(SEARCH_PERIOD).await;
+        let (status, health) = (server.node.status(), server.node.peer_health());
+        let is_disconnected = |id: &NodeId| health.get(id).is_some_and(|peer| !peer.connected);
+        reported.retain(|id, _| is_disconnected(id));
+        let is_mongod = server.node.start_mode() == StartMode::ReplicaSet;
+        for (id, member) in status.members().filter(|(id, _)| is_disconnected(id)) {
+            let has_host = member.configured.is_some_and(|it| it.host.is_some());
+            if status.removed || !(is_mongod || has_host) {
+                continue;
+            }
+            let host = &member.addresses.client;
+            if let Err(reason) = find_member(&server, id, host).await
+                && reported.insert(id, reason.clone()).as_ref() != Some(&reason)
+            {
+                let sentence = format!("{host} cannot rejoin the replica set: {reason}");
+                server.diagnostics.notices.warn(Part::Replication, sentence);
+            }
+        }
+    }
+}
+
+/// A member that is down is no error: the node reports that.
+async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), String> {
+    let Ok(found) = discover(server, host).await else {
+        return Ok(());
+    };
+    // Taken first, so that the answer cannot predate an invitation from a command.
+    let _turn = server.reconfiguring.lock().await;
+    let candidate = Candidate::find(server, &found).await?;
+    let status = settled(server).await;
+    let standing = candidate.standing(server, status.as_ref().unwrap_or(&server.node.status()));
+    let status = match (standing, status) {
+        (Standing::Member(member), _) => {
+            server.node.introduce(member, candidate.peer);
+            return Ok(());
+        }
+        (Standing::Refused(reason), Ok(_)) => return Err(reason),
+        (Standing::Joinable, Ok(status)) => status,
+        _ => return Ok(()),
+    };
+    let is_connected = server
+        .node
+        .peer_health()
+        .get(&id)
+        .is_some_and(|it| it.connected);
+    let member = status.member(id).filter(|it| it.addresses.client == host);
+    let Some(configured) = member
+        .and_then(|it| it.configured)
+        .filter(|_| !is_connected)
+    else {
+        return Ok(());
+    };
+    let configured = Configured {
+        host: Some(host.to_owned()),
+        peer_host: Some(host_name(&candidate.peer).to_owned()),
+        ..configured
+    };
+    let non_voting = status.is_non_voting(id);
+    let record = configured_record(candidate.record.as_bytes(), &configured, non_voting);
+    let successor = NodeId(status.membership.next_node_id);
+    let change = MembershipChange::Replace {
+        id: successor,
+        context: record.context,
+        priority: record.priority,
+        removes: id,
+    };
+    let replaced = change_members(server, change).await;
+    replaced.map_err(|failure| failure.message)?;
+    candidate.invite(server, successor).await
+}
+
+/// Logs changes of the member state with mongod's ids and texts, until the task is dropped.
+pub(crate) async fn log_transitions(server: Arc<Server>) {
+    if server.node.start_mode() != StartMode::ReplicaSet {
+        return;
+    }
+    let log = &server.diagnostics.log;
+    let line = |text| Notice::new(Severity::Info, Part::Replication, text);
+    let mut views = server.database.topology.subscribe();
+    let mut old = "STARTUP";
+    loop {
+        let kind = views.borrow_and_update().kind;
+        let new = match kind {
+            Kind::Primary => "PRIMARY",
+            Kind::Secondary => "SECONDARY",
+            Kind::Recovering => "RECOVERING",
+            Kind::Learner => "STARTUP2",
+            Kind::Outside | Kind::Uninitiated => "STARTUP",
+            Kind::Removed => "REMOVED",
+        };
+        if new != old {
+            let transition = line("Replica set state transition");
+            log.write_event(
+                STATE_TRANSITION,
+                &transition.with("newState", new).with("oldState", old),
+            );
+            if kind == Kind::Primary {
+                let text = "Transition to primary complete; database writes are now permitted";
+                log.write_event(PRIMARY_COMPLETE, &line(text));
+            }
+            old = new;
+        }
+        if views.changed().await.is_err() {
+            return;
+        }
+    }
+}

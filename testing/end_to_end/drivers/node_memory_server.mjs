@@ -9,6 +9,7 @@ Object.assign(process.env, { MONGOMS_SYSTEM_BINARY: binary, MONGOMS_RUNTIME_DOWN
 const { MongoMemoryReplSet, MongoMemoryServer } = await import('mongodb-memory-server-core');
 
 const UNAUTHORIZED = 13;
+const CONFIGURATION_IN_PROGRESS = 109;
 const ROOT = { username: 'root', password: 'root password' };
 const READER = { username: 'reader', password: 'reader password' };
 const authOptions = () => ({
@@ -51,6 +52,12 @@ async function checkPrivileges(server) {
   });
 }
 
+// The package forces a reconfiguration after a restart, which MongoDB rejects while a new primary is updating the configuration.
+async function restart(server) {
+  assert.ok(await server.stop({ doCleanup: false }));
+  await server.start().catch((error) => (error.code === CONFIGURATION_IN_PROGRESS ? restart(server) : Promise.reject(error)));
+}
+
 // `members` is 0 for a standalone server.
 async function exercise(members, hasAuth) {
   const auth = hasAuth ? { auth: authOptions() } : {};
@@ -60,10 +67,7 @@ async function exercise(members, hasAuth) {
     await withAccounts(server, root, (accounts) => accounts.insertMany([{ _id: 'a', balance: 100 }, { _id: 'b', balance: 0 }]));
     let moved = 0;
     for (const isRestarted of [false, true]) {
-      if (isRestarted) {
-        assert.ok(await server.stop({ doCleanup: false }));
-        await server.start();
-      }
+      if (isRestarted) await restart(server);
       await withAccounts(server, root, async (accounts, client) => {
         if (members) {
           const hello = await client.db('admin').command({ hello: 1 });

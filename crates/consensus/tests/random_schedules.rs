@@ -4,14 +4,14 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use crate::cluster::Cluster;
 use crate::cluster::host::Host;
 use consensus::{
-    Config, Input, LogIndex, Membership, MembershipChange, NodeId, Proposal, ProposalId,
+    Config, Input, LogIndex, Member, Membership, MembershipChange, NodeId, Proposal, ProposalId,
     ReadTicket, Replica, RoleName,
 };
 
@@ -299,6 +299,18 @@ impl Schedule {
                 let remove = some(4, true);
                 let promote = some(1, false);
                 MembershipChange::Reconfigure { promote, remove }
+            }
+            (7, Some(any)) if self.dice.roll(2) == 0 => {
+                let record = Member { context, priority };
+                let added = (id.0..11).take(self.dice.roll(3)).map(NodeId);
+                let learners: BTreeMap<_, _> = added.map(|id| (id, record.clone())).collect();
+                for id in learners.keys() {
+                    if !self.cluster.hosts.contains_key(id) {
+                        self.cluster.add_host(Host::new(*id, Membership::default()));
+                    }
+                }
+                let members = [(any, record)].into();
+                MembershipChange::Update { members, learners }
             }
             (_, Some(any)) => MembershipChange::UpdateContext {
                 id: any,

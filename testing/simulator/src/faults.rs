@@ -86,6 +86,8 @@ pub enum Act {
     Demote,
     /// A learner or a non-voting member is promoted.
     Promote,
+    /// A replica set configuration gives every member a new priority.
+    Configure,
     /// A member's disk is lost; an empty machine takes its address.
     Wipe,
     /// The lead is handed on.
@@ -173,6 +175,10 @@ impl Plan {
             && acts.iter().all(keeps_all)
             && !faults.contains(&Fault::FlippedBit)
             && !faults.contains(&Fault::BadTable);
+        // Priorities move the leadership too.
+        if acts.contains(&Act::Transfer) {
+            acts.push(Act::Configure);
+        }
         let old = random.chance(1, 4);
         // The first version, and the last two whose leaders promote every learner.
         let old_level = [1, 6, 7][random.index(3)];
@@ -502,7 +508,9 @@ impl Injector {
             .say(world.now, || format!("the operator: {act:?}"));
         match act {
             Act::Add => self.add(world),
-            Act::Remove | Act::Reconfigure | Act::Demote | Act::Promote => self.change(world, act),
+            Act::Remove | Act::Reconfigure | Act::Demote | Act::Promote | Act::Configure => {
+                self.change(world, act)
+            }
             Act::Wipe => return self.wipe(world),
             Act::Transfer => {
                 if let Some(node) = leader(world).and_then(|at| world.machines[at].node.as_ref()) {
@@ -546,6 +554,7 @@ impl Injector {
         let learners = learners.filter(|id| !status.membership.voters.contains(id));
         let learners: Vec<NodeId> = learners.copied().take(VOTERS_MAX).collect();
         let change = match act {
+            Act::Configure => crate::configuration::draw(&mut self.random, &status),
             Act::Remove => MembershipChange::Remove(member),
             Act::Demote => status.demotion(member).expect("it is a member"),
             Act::Promote => {

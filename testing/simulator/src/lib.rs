@@ -8,6 +8,7 @@
 
 pub mod checkers;
 pub mod clock;
+mod configuration;
 pub mod engine;
 mod executor;
 pub mod faults;

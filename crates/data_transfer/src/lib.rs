@@ -14,8 +14,12 @@ pub mod import;
 pub mod progress;
 pub mod restore;
 mod senders;
+mod supported;
 
 use std::path::Path;
+
+pub use dump_format::{Pattern, Selection};
+pub use supported::Supported;
 
 /// Why a transfer failed.
 #[derive(Debug, thiserror::Error)]

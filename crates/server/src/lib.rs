@@ -42,7 +42,9 @@ mod security;
 mod settings;
 
 pub use database::time_series::buckets::unpack as unpack_bucket;
-pub use mongo_wire::{DryRunCollection, DryRunError, RefusedOption, refused_options};
+pub use mongo_wire::{
+    DryRunCollection, DryRunError, RefusedOption, dry_run_account, refused_options,
+};
 pub use program_log::{BadLevel, Level, LevelOption, Levels, LogFormat, ProgramLog};
 pub use running::RunningServer;
 pub use settings::Settings;

@@ -80,7 +80,16 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "data_transfer",
         &["client", "document", "server", "state_machine"],
     ),
-    ("migration", &[]),
+    (
+        "migration",
+        &[
+            "client",
+            "data_transfer",
+            "document",
+            "server",
+            "state_machine",
+        ],
+    ),
     ("load_generator", &["client"]),
     (
         "cstore",

@@ -10,6 +10,7 @@ mod import_export;
 mod init;
 mod manual;
 mod member;
+mod migrate;
 mod password;
 mod recover;
 mod restore;
@@ -73,6 +74,8 @@ enum Command {
     Export(Box<transfer::TransferArgs<ExportOptions>>),
     #[command(about = "Dump databases in mongodump format")]
     Dump(Box<transfer::DumpArgs>),
+    #[command(about = "Migrate from a running MongoDB deployment without downtime")]
+    Migrate(Box<migrate::MigrateArgs>),
     /// Measure throughput and latency
     Bench(bench::BenchArgs),
     /// Take or verify a consistent online backup
@@ -185,6 +188,7 @@ pub fn main() -> ExitCode {
         Command::Import(args) => transfer::import(&args),
         Command::Export(args) => transfer::export(&args),
         Command::Dump(args) => transfer::dump(*args),
+        Command::Migrate(args) => migrate::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => restore::run(&args),
@@ -272,6 +276,7 @@ mod tests {
         for arguments in [
             &["status", "--uri", "mongodb://me:se/cret@h"][..],
             &["status", "mongodb://me:secret@h"],
+            &["migrate", "mongodb+srv://me:secret@h"],
             &["status", "--url=mongodb://me:se@cret@h", "x"],
         ] {
             let parsed = CommandLine::try_parse_from([&["cstore"], arguments].concat());

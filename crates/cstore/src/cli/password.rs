@@ -15,17 +15,37 @@ const BYTES_MAX: u64 = 4096;
 
 /// The password of the user who logs in.
 pub(super) fn of_login(user: &str, file: Option<&Path>) -> Result<Password, CliError> {
+    obtain(user, file, "--password-file", VARIABLE)
+}
+
+/// The password of the user who logs in to the source of a migration.
+pub(super) fn of_source(user: &str, file: Option<&Path>) -> Result<Password, CliError> {
+    let user = format!("{user} on the source");
+    obtain(
+        &user,
+        file,
+        "--from-password-file",
+        "CSTORE_SOURCE_PASSWORD",
+    )
+}
+
+fn obtain(
+    user: &str,
+    file: Option<&Path>,
+    flag: &str,
+    variable: &str,
+) -> Result<Password, CliError> {
     if let Some(file) = file {
         return read(file);
     }
-    match std::env::var(VARIABLE) {
+    match std::env::var(variable) {
         Ok(password) if !password.is_empty() => Ok(Password::new(password)),
         Err(std::env::VarError::NotUnicode(_)) => {
-            Err(CliError::Failed(format!("${VARIABLE} is not valid UTF-8")))
+            Err(CliError::Failed(format!("${variable} is not valid UTF-8")))
         }
         _ => ask(
             &format!("password for {user}: "),
-            &format!("the password of {user}; use --password-file FILE or ${VARIABLE}"),
+            &format!("the password of {user}; use {flag} FILE or ${variable}"),
         ),
     }
 }

@@ -35,7 +35,7 @@ impl TypedValueParser for UriParser {
 /// stays unsaid.
 pub(crate) fn exit(error: &Error) -> ! {
     let text = error.to_string();
-    if !text.contains("mongodb://") || !text.contains('@') || !error.use_stderr() {
+    if !text.contains("://") || !text.contains('@') || !error.use_stderr() {
         error.exit();
     }
     eprint!("{}", without_users(&text));
@@ -44,10 +44,10 @@ pub(crate) fn exit(error: &Error) -> ! {
 
 /// A text whose connection strings name no user.
 pub(super) fn without_users(text: &str) -> String {
-    let mut words = text.split("mongodb://");
+    let mut words = text.split("://");
     let mut kept = words.next().unwrap_or_default().to_owned();
     for word in words {
-        kept.push_str("mongodb://");
+        kept.push_str("://");
         match word.rsplit_once('@') {
             Some((_, rest)) => kept.push_str(&format!("…@{rest}")),
             None => kept.push_str(word),

@@ -4,7 +4,7 @@
 
 /// A full name, `DB.COLL`, with parts that may be anything.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Pattern {
+pub struct Pattern {
     /// What stands before, between and behind the open parts.
     texts: Vec<String>,
     /// The open parts' names; `None` for `*`.
@@ -69,20 +69,28 @@ impl Pattern {
         Some(parts)
     }
 
+    /// Whether the pattern matches `DB.COLL`.
     pub fn matches(&self, name: &str) -> bool {
         self.matched(name).is_some()
+    }
+
+    /// The database, if the pattern can match only one.
+    pub fn database(&self) -> Option<&str> {
+        self.texts[0].split_once('.').map(|(database, _)| database)
     }
 }
 
 /// The collections that are to be used.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Selection {
+pub struct Selection {
     /// All of them, if there is none.
     pub included: Vec<Pattern>,
+    /// Takes precedence over `included`.
     pub excluded: Vec<Pattern>,
 }
 
 impl Selection {
+    /// Whether `DB.COLL` is selected.
     pub fn has(&self, name: &str) -> bool {
         let among = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(name));
         (self.included.is_empty() || among(&self.included)) && !among(&self.excluded)

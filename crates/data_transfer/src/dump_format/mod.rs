@@ -21,7 +21,8 @@ mod file_names;
 mod metadata;
 
 pub(super) use archive::{ArchiveEntry, ArchiveItem, ArchiveReader, ArchiveWriter, MAGIC};
-pub(super) use collection_names::{Pattern, Renaming, Selection};
+pub(super) use collection_names::Renaming;
+pub use collection_names::{Pattern, Selection};
 pub(super) use documents::{Damage, Documents};
 pub(super) use file_names::{database_fault, escaped, unescaped};
 pub(super) use metadata::Metadata;

@@ -1,11 +1,13 @@
 //! Users and roles of a dump: the server takes them over from the two collections they were put into.
 
 use bson::raw::cstr;
-use bson::rawdoc;
+use bson::{RawDocumentBuf, rawdoc};
 use client::Client;
 
 use super::plan::{NEW_ROLES, NEW_USERS, Target};
 use crate::TransferError;
+
+const ACCOUNTS_PER_BATCH: usize = 100;
 
 /// Hands them over, and removes the two collections. `targets` are those that documents went into: a dump
 /// without users removes none.
@@ -15,16 +17,55 @@ pub(super) fn take_over(
     database: &str,
     replaces: bool,
 ) -> Result<(), TransferError> {
+    let is_filled = |collection: &str| {
+        let mut targets = targets.iter();
+        targets.any(|it| it.is_about_access() && it.collection == collection)
+    };
+    merge(client, is_filled, database, replaces)
+}
+
+/// Adds documents of `admin.system.users` and `admin.system.roles`. Existing accounts are kept.
+pub fn add_accounts(
+    client: &mut Client,
+    users: &[RawDocumentBuf],
+    roles: &[RawDocumentBuf],
+) -> Result<(), TransferError> {
+    remove(client)?;
+    let documents = |collection: &str| {
+        if collection == NEW_USERS {
+            users
+        } else {
+            roles
+        }
+    };
+    for collection in [NEW_USERS, NEW_ROLES] {
+        for batch in documents(collection).chunks(ACCOUNTS_PER_BATCH) {
+            let insert = rawdoc! { "insert": collection };
+            let reply = client.write("admin", &insert, Some(("documents", batch)))?;
+            if reply.get_array("writeErrors").is_ok() {
+                // The server's message could quote credentials.
+                return Err(TransferError::Failed(format!(
+                    "the server rejected a user or role in admin.{collection}"
+                )));
+            }
+        }
+    }
+    merge(client, |it| !documents(it).is_empty(), "", false)
+}
+
+fn merge(
+    client: &mut Client,
+    is_filled: impl Fn(&str) -> bool,
+    database: &str,
+    replaces: bool,
+) -> Result<(), TransferError> {
     let mut command = rawdoc! { "_mergeAuthzCollections": 1, "drop": replaces, "db": database };
     let mut any = false;
     for (option, collection) in [
         (cstr!("tempUsersCollection"), NEW_USERS),
         (cstr!("tempRolesCollection"), NEW_ROLES),
     ] {
-        if targets
-            .iter()
-            .any(|it| it.is_about_access() && it.collection == collection)
-        {
+        if is_filled(collection) {
             command.append(option, format!("admin.{collection}"));
             any = true;
         }

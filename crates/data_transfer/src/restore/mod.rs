@@ -24,10 +24,12 @@ use client::{Access, Client, ClientError};
 
 use crate::progress::{TransferProgress, Unit};
 use crate::senders::{Destination, Senders};
+use crate::supported::raw;
 use crate::{Connect, TransferError};
+pub use access::add_accounts;
 use deferred_indexes::DeferredIndexes;
 pub use options::RestoreOptions;
-use plan::{Plan, Target, raw};
+use plan::{Plan, Target};
 use source::{Content, Source};
 
 /// A batch is sent when it reaches either bound.

@@ -1,6 +1,6 @@
 //! What becomes of each part of a dump: decided before anything is changed.
 
-use bson::{Document, RawDocumentBuf};
+use bson::Document;
 use server::DryRunCollection;
 use state_machine::Namespace;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
@@ -10,6 +10,7 @@ use super::options::RestoreOptions;
 use super::source::Entry;
 use crate::TransferError;
 use crate::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION};
+use crate::supported::{Supported, raw};
 
 const ADMIN: &str = "admin";
 /// Where users and roles are put before the server takes them over, by mongorestore's names.
@@ -198,47 +199,17 @@ fn describe(
     let Some(metadata) = metadata else {
         return Ok(());
     };
+    let mut options = Document::new();
     if !args.no_options_restore || metadata.is_view() {
-        target.options = metadata.options.clone();
-        for refused in server::refused_options(&raw(&metadata.options)?) {
-            target.options.remove(&refused.option);
-            unsupported.push(refused.reason);
-        }
+        options = metadata.options.clone();
     }
-    if !target.is_view && target.dry_run().is_err() {
-        // Add the options one at a time to find those with an unsupported value.
-        for (name, value) in std::mem::take(&mut target.options) {
-            target.options.insert(&name, value);
-            // `capped` is valid only together with the `size` that follows it.
-            if name != "capped"
-                && let Err(error) = target.dry_run()
-            {
-                target.options.remove(&name);
-                unsupported.push(format!("the option {name}: {error}"));
-            }
-        }
-    }
-    let mut collection = target.dry_run()?;
-    if args.no_index_restore {
-        return Ok(());
-    }
-    for index in &metadata.indexes {
-        let mut index = index.clone();
-        // Old dumps have the collection's name in them.
-        index.remove("ns");
-        let name = index.get_str("name").unwrap_or_default().to_owned();
-        if name == "_id_" {
-            continue;
-        }
-        match collection.create_index(&raw(&index)?) {
-            Ok(()) => target.indexes.push(index),
-            Err(error) => unsupported.push(format!("the index {name}: {error}")),
-        }
-    }
+    let indexes = if args.no_index_restore {
+        &[]
+    } else {
+        &metadata.indexes[..]
+    };
+    let namespace = Namespace::new(&target.database, &target.collection);
+    let supported = Supported::part_of(&namespace, options, indexes, unsupported)?;
+    (target.options, target.indexes) = (supported.options, supported.indexes);
     Ok(())
-}
-
-pub(super) fn raw(document: &Document) -> Result<RawDocumentBuf, TransferError> {
-    RawDocumentBuf::try_from(document)
-        .map_err(|error| TransferError::Failed(format!("invalid options or indexes: {error}")))
 }

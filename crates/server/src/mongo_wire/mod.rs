@@ -32,5 +32,7 @@ mod write_concern;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use commands::{DryRunCollection, DryRunError, RefusedOption, refused_options};
+pub use commands::{
+    DryRunCollection, DryRunError, RefusedOption, dry_run_account, refused_options,
+};
 pub(crate) use server::Server;

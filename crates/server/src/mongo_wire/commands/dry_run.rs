@@ -98,6 +98,14 @@ impl DryRunCollection {
     }
 }
 
+/// Checks a document of `admin.system.users` or `admin.system.roles`. Returns the `_id`s of the
+/// roles that it holds and that are not built in.
+pub fn dry_run_account(document: &RawDocument) -> Result<Vec<String>, DryRunError> {
+    let held = super::merge_authz_collections::held_roles(document).map_err(rejected)?;
+    let custom = held.iter().filter(|role| !role.is_built_in());
+    Ok(custom.map(|role| role.id()).collect())
+}
+
 fn verdict(reply: Reply) -> Result<(), DryRunError> {
     match reply {
         Reply::Failed(error) => Err(rejected(error)),

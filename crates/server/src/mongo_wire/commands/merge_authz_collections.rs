@@ -129,6 +129,15 @@ fn stored(
     }
 }
 
+/// The roles that a stored user or role holds. Fails if the merge would reject the document.
+pub(super) fn held_roles(document: &RawDocument) -> Result<Vec<RoleName>, Failure> {
+    if document.get("user")?.is_some() {
+        Ok(user(document)?.roles)
+    } else {
+        Ok(role(document)?.1.roles)
+    }
+}
+
 fn role(document: &RawDocument) -> Result<(RoleName, RoleRecord), Failure> {
     refuse_restrictions(document)?;
     let name = RoleName::new(document.get_str("role")?, document.get_str("db")?);

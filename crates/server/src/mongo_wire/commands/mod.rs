@@ -89,7 +89,7 @@ mod view_definition;
 mod whats_my_uri;
 
 pub use create::{RefusedOption, refused_options};
-pub use dry_run::{DryRunCollection, DryRunError};
+pub use dry_run::{DryRunCollection, DryRunError, dry_run_account};
 
 use std::future::Future;
 use std::pin::Pin;

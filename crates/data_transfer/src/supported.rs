@@ -1,0 +1,78 @@
+//! Splits another server's collection options and indexes into those that this server accepts and
+//! those that it rejects, by a dry run of the server's own validation.
+
+use bson::{Document, RawDocumentBuf, doc};
+use server::DryRunCollection;
+use state_machine::Namespace;
+
+use crate::TransferError;
+
+/// The accepted part of a collection's or view's definition.
+#[derive(Debug)]
+pub struct Supported {
+    /// Options for `create`.
+    pub options: Document,
+    /// Specifications for `createIndexes`, without the `_id` index.
+    pub indexes: Vec<Document>,
+}
+
+impl Supported {
+    /// Adds a reason to `unsupported` for each rejected option and index. Fails if the namespace
+    /// cannot be created at all, such as a view with an unsupported stage.
+    pub fn part_of(
+        namespace: &Namespace,
+        mut options: Document,
+        indexes: &[Document],
+        unsupported: &mut Vec<String>,
+    ) -> Result<Supported, TransferError> {
+        let create = |options: &Document| -> Result<DryRunCollection, TransferError> {
+            let (database, name) = (&namespace.database, &namespace.collection);
+            Ok(DryRunCollection::create(database, name, &raw(options)?)?)
+        };
+        for refused in server::refused_options(&raw(&options)?) {
+            options.remove(&refused.option);
+            unsupported.push(refused.reason);
+        }
+        if !options.contains_key("viewOn") && create(&options).is_err() {
+            // Add the options one at a time to find those with an unsupported value.
+            for (name, value) in std::mem::take(&mut options) {
+                options.insert(&name, value);
+                // `capped` is valid only together with the `size` that follows it.
+                if name != "capped"
+                    && let Err(error) = create(&options)
+                {
+                    options.remove(&name);
+                    unsupported.push(format!("the option {name}: {error}"));
+                }
+            }
+        }
+        let mut collection = create(&options)?;
+        let mut accepted = Vec::new();
+        for index in indexes {
+            let mut index = index.clone();
+            // Old servers list the collection's name.
+            index.remove("ns");
+            let name = index.get_str("name").unwrap_or_default().to_owned();
+            if name == "_id_" || index.contains_key("clustered") {
+                continue;
+            }
+            // The simple collation is not listed; without it the index would inherit the default.
+            if options.contains_key("collation") && !index.contains_key("collation") {
+                index.insert("collation", doc! { "locale": "simple" });
+            }
+            match collection.create_index(&raw(&index)?) {
+                Ok(()) => accepted.push(index),
+                Err(error) => unsupported.push(format!("the index {name}: {error}")),
+            }
+        }
+        Ok(Supported {
+            options,
+            indexes: accepted,
+        })
+    }
+}
+
+pub(crate) fn raw(document: &Document) -> Result<RawDocumentBuf, TransferError> {
+    RawDocumentBuf::try_from(document)
+        .map_err(|error| TransferError::Failed(format!("invalid options or indexes: {error}")))
+}

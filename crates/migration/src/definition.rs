@@ -1,0 +1,291 @@
+//! A collection's or view's options and indexes: what the target gets at each stage, and a
+//! canonical form in which the listings of different servers can be compared.
+
+use bson::{Bson, DateTime, Document, RawDocument, RawDocumentBuf, doc};
+use data_transfer::Supported;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use state_machine::catalog::validate_namespace;
+use state_machine::{Namespace, OWN_OPTIONS};
+
+use crate::Result;
+
+pub(crate) const EXPIRY: &str = "expireAfterSeconds";
+/// The largest size that a capped collection can have.
+const CAPPED_BYTES_MAX: i64 = 1 << 50;
+/// Options that the target changes only by creating the collection again.
+const FIXED_OPTIONS: [&str; 6] = [
+    "capped",
+    "clusteredIndex",
+    "collation",
+    "pipeline",
+    "timeseries",
+    "viewOn",
+];
+/// Options and index fields that describe a server's storage rather than behaviour.
+const STORAGE_FIELDS: [&str; 10] = [
+    "2dsphereIndexVersion",
+    "autoIndexId",
+    "background",
+    "dropDups",
+    "flags",
+    "indexOptionDefaults",
+    "ns",
+    "storageEngine",
+    "textIndexVersion",
+    "v",
+];
+
+/// The supported part of a collection or view of the source.
+#[derive(Clone, Debug)]
+pub(crate) struct Definition {
+    pub namespace: Namespace,
+    pub identity: Identity,
+    pub options: Document,
+    /// Without the `_id` index.
+    pub indexes: Vec<Document>,
+    /// What was left out, and why.
+    pub unsupported: Vec<String>,
+}
+
+/// If this changes, the name belongs to another collection, which has to be copied.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) struct Identity {
+    pub uuid: Option<Vec<u8>>,
+    pub shape: Shape,
+    /// Whether the change stream reports all its writes.
+    pub is_followed: bool,
+    /// A hash of the fixed options.
+    pub fixed_options: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Shape {
+    Ordinary,
+    Capped,
+    TimeSeries,
+    View,
+    /// The target cannot create it at all.
+    Unsupported,
+}
+
+/// How much of a definition the target enforces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// Nothing that rejects, changes or deletes documents. Missing indexes are not built.
+    Copying,
+    /// The same, with all indexes, but without their uniqueness and expiry.
+    Following,
+    Final,
+}
+
+impl Definition {
+    /// From a row of `listCollections` and those of `listIndexes`.
+    pub fn new(
+        namespace: Namespace,
+        row: &RawDocument,
+        mut indexes: Vec<Document>,
+        is_followed: impl Fn(Shape) -> bool,
+    ) -> Result<Definition> {
+        let mut options = Document::try_from(row.get_document("options")?)?;
+        for described in indexes.iter_mut().chain([&mut options]) {
+            forget_collation_version(described);
+        }
+        let mut unsupported = Vec::new();
+        let supported = match validate_namespace(&namespace) {
+            Ok(()) => Supported::part_of(&namespace, options, &indexes, &mut unsupported)
+                .map_err(|error| error.to_string()),
+            Err(fault) => Err(fault.to_string()),
+        };
+        let (shape, options, indexes) = match supported {
+            Ok(Supported { options, indexes }) => (Shape::of(&options), options, indexes),
+            Err(reason) => {
+                unsupported.push(format!("cannot be created: {reason}"));
+                (Shape::Unsupported, Document::new(), Vec::new())
+            }
+        };
+        let fixed = Sha256::digest(bytes(&canonical_only(&options, |it| {
+            FIXED_OPTIONS.contains(&it)
+        })));
+        let uuid = row
+            .get_document("info")
+            .and_then(|it| it.get_binary("uuid"));
+        let named = |what: &String| format!("{namespace}: {what}");
+        Ok(Definition {
+            identity: Identity {
+                uuid: uuid.ok().map(|uuid| uuid.bytes.to_vec()),
+                shape,
+                is_followed: is_followed(shape),
+                fixed_options: fixed.iter().map(|byte| format!("{byte:02x}")).collect(),
+            },
+            unsupported: unsupported.iter().map(named).collect(),
+            namespace,
+            options,
+            indexes,
+        })
+    }
+
+    pub fn has_documents(&self) -> bool {
+        !matches!(self.identity.shape, Shape::View | Shape::Unsupported)
+    }
+
+    pub fn options_at(&self, stage: Stage) -> Document {
+        let mut options = self.options.clone();
+        if stage != Stage::Final {
+            options.remove(EXPIRY);
+            if self.identity.shape == Shape::Capped {
+                options.insert("size", CAPPED_BYTES_MAX);
+                options.remove("max");
+            }
+            // `autoIncrement` stays, so that the copied values advance its sequence.
+            if let Ok(own) = options.get_document_mut(OWN_OPTIONS) {
+                own.remove("timestamps");
+                own.remove("required");
+            }
+        }
+        options
+    }
+
+    pub fn indexes_at(&self, stage: Stage) -> Vec<Document> {
+        let mut indexes = self.indexes.clone();
+        for index in indexes.iter_mut().filter(|_| stage != Stage::Final) {
+            for option in ["unique", "prepareUnique", EXPIRY] {
+                index.remove(option);
+            }
+        }
+        indexes
+    }
+
+    /// The filter for documents that have not expired at this Unix time; `None` if none ever do.
+    pub fn unexpired_at(&self, seconds: i64) -> Result<Option<RawDocumentBuf>> {
+        let expired = |field: &str, described: &Document| {
+            let lifetime = number(described.get(EXPIRY)?)? as i64;
+            let limit_ms = seconds.saturating_sub(lifetime).saturating_mul(1000);
+            let mut all = vec![doc! { field: { "$lte": DateTime::from_millis(limit_ms) } }];
+            all.extend(
+                described
+                    .get_document("partialFilterExpression")
+                    .ok()
+                    .cloned(),
+            );
+            Some(doc! { "$and": all })
+        };
+        let by_index =
+            |index: &Document| expired(index.get_document("key").ok()?.keys().next()?, index);
+        let mut rules: Vec<Document> = self.indexes.iter().filter_map(by_index).collect();
+        if let Ok(series) = self.options.get_document("timeseries") {
+            rules.extend(expired(series.get_str("timeField")?, &self.options));
+        }
+        if rules.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(RawDocumentBuf::try_from(&doc! { "$nor": rules })?))
+    }
+}
+
+impl Shape {
+    fn of(options: &Document) -> Shape {
+        if options.contains_key("viewOn") {
+            Shape::View
+        } else if options.contains_key("timeseries") {
+            Shape::TimeSeries
+        } else if canonical(options).contains_key("capped") {
+            Shape::Capped
+        } else {
+            Shape::Ordinary
+        }
+    }
+}
+
+pub(crate) fn index_name(index: &Document) -> &str {
+    index.get_str("name").unwrap_or_default()
+}
+
+/// Whether two sets of options, or two indexes, have the same effect.
+pub(crate) fn is_equivalent(left: &Document, right: &Document) -> bool {
+    is_equivalent_in(left, right, |_| true)
+}
+
+/// The same, for some of the fields.
+pub(crate) fn is_equivalent_in(
+    left: &Document,
+    right: &Document,
+    fields: impl Fn(&str) -> bool,
+) -> bool {
+    // `Document` ignores the order of fields, which matters in keys and pipelines.
+    bytes(&canonical_only(left, &fields)) == bytes(&canonical_only(right, &fields))
+}
+
+/// Options or an index without defaults, with sorted fields and one type of number.
+pub(crate) fn canonical(described: &Document) -> Document {
+    canonical_only(described, |_| true)
+}
+
+fn canonical_only(described: &Document, is_wanted: impl Fn(&str) -> bool) -> Document {
+    let mut described = described.clone();
+    forget_collation_version(&mut described);
+    let mut fields = Vec::new();
+    for (name, value) in described {
+        let value = match (name.as_str(), value) {
+            (name, _) if !is_wanted(name) || STORAGE_FIELDS.contains(&name) => continue,
+            ("capped" | "hidden" | "prepareUnique" | "sparse" | "unique", flag) => {
+                if matches!(flag, Bson::Boolean(false) | Bson::Null) || number(&flag) == Some(0.0) {
+                    continue;
+                }
+                Bson::Boolean(true)
+            }
+            ("validationLevel", Bson::String(level)) if level == "strict" => continue,
+            ("validationAction", Bson::String(action)) if action == "error" => continue,
+            ("validator" | OWN_OPTIONS, Bson::Document(it)) if it.is_empty() => continue,
+            ("changeStreamPreAndPostImages", Bson::Document(it))
+                if it == doc! { "enabled": false } =>
+            {
+                continue;
+            }
+            ("collation", Bson::Document(it)) if it == doc! { "locale": "simple" } => continue,
+            ("key", Bson::Document(key)) => {
+                key.into_iter().map(as_double).collect::<Document>().into()
+            }
+            ("clusteredIndex" | "collation" | "timeseries" | "weights", Bson::Document(inner)) => {
+                sorted(inner.into_iter().map(as_double).collect()).into()
+            }
+            (_, value) => value,
+        };
+        fields.push(as_double((name, value)));
+    }
+    let mut result = sorted(fields);
+    if result.contains_key("capped") && result.get_f64("max").is_ok_and(|max| max <= 0.0) {
+        result.remove("max");
+    }
+    result
+}
+
+/// The version names a server's collation library, and other servers reject it.
+fn forget_collation_version(described: &mut Document) {
+    if let Ok(collation) = described.get_document_mut("collation") {
+        collation.remove("version");
+    }
+}
+
+fn sorted(mut fields: Vec<(String, Bson)>) -> Document {
+    fields.sort_by(|left, right| left.0.cmp(&right.0));
+    fields.into_iter().collect()
+}
+
+fn as_double((name, value): (String, Bson)) -> (String, Bson) {
+    (name, number(&value).map_or(value, Bson::Double))
+}
+
+fn number(value: &Bson) -> Option<f64> {
+    match *value {
+        Bson::Int32(number) => Some(number.into()),
+        Bson::Int64(number) => Some(number as f64),
+        Bson::Double(number) => Some(number),
+        _ => None,
+    }
+}
+
+fn bytes(document: &Document) -> Vec<u8> {
+    document.to_vec().expect("it was decoded from BSON")
+}

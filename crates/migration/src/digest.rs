@@ -1,0 +1,162 @@
+//! Hashes of a collection that need no sorted scan and no command that locks the server.
+//!
+//! A collection's hash is the sum of its documents' SHA-256, so it covers every byte but not the
+//! order. Partial sums, by a hash of `_id`, let a second scan name differing documents in bounded
+//! memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bson::RawDocument;
+use sha2::{Digest as _, Sha256};
+
+use crate::change::Id;
+use crate::definition::Shape;
+
+const BUCKETS: u64 = 16_384;
+/// How many differing documents are named.
+const NAMED_MAX: usize = 10;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Digest {
+    shape: Shape,
+    pub documents: u64,
+    buckets: BTreeMap<u64, u128>,
+    /// Depends on the order; only for capped collections, which guarantee it.
+    chain: u128,
+}
+
+/// The hashes of the documents in some buckets.
+pub(crate) struct Sample<'a> {
+    buckets: &'a BTreeSet<u64>,
+    documents: BTreeMap<Id, u128>,
+}
+
+impl Digest {
+    pub fn new(shape: Shape) -> Digest {
+        Digest {
+            shape,
+            documents: 0,
+            buckets: BTreeMap::new(),
+            chain: 0,
+        }
+    }
+
+    pub fn add(&mut self, document: &RawDocument) {
+        let hash = match self.shape {
+            Shape::TimeSeries => measurement_hash(document),
+            _ => hash(document.as_bytes()),
+        };
+        let sum = self
+            .buckets
+            .entry(Id::of(document).map_or(0, |id| bucket(&id)))
+            .or_default();
+        *sum = sum.wrapping_add(hash);
+        self.documents += 1;
+        if self.shape == Shape::Capped {
+            self.chain = self::hash([self.chain.to_be_bytes(), hash.to_be_bytes()].as_flattened());
+        }
+    }
+
+    pub fn hex(&self) -> String {
+        let sum = self
+            .buckets
+            .values()
+            .fold(self.chain, |sum, it| sum.wrapping_add(*it));
+        format!("{sum:032x}")
+    }
+
+    /// Some of the buckets that differ.
+    pub fn differing(&self, other: &Digest) -> BTreeSet<u64> {
+        let differs = |it: &u64| self.buckets.get(it) != other.buckets.get(it);
+        (0..BUCKETS).filter(differs).take(NAMED_MAX).collect()
+    }
+}
+
+impl<'a> Sample<'a> {
+    pub fn new(buckets: &'a BTreeSet<u64>) -> Self {
+        Sample {
+            buckets,
+            documents: BTreeMap::new(),
+        }
+    }
+
+    pub fn add(&mut self, document: &RawDocument) {
+        if let Some(id) = Id::of(document).filter(|id| self.buckets.contains(&bucket(id))) {
+            // Two shards can hold the same `_id`.
+            let sum = self.documents.entry(id).or_default();
+            *sum = sum.wrapping_add(hash(document.as_bytes()));
+        }
+    }
+
+    /// Names documents in which the target differs from this sample of the source.
+    pub fn differences(&self, target: &Sample<'_>) -> Vec<String> {
+        let ids: BTreeSet<&Id> = self
+            .documents
+            .keys()
+            .chain(target.documents.keys())
+            .collect();
+        let describe = |id: &Id| match (self.documents.get(id), target.documents.get(id)) {
+            (Some(_), None) => Some(format!("{id} is missing on the target")),
+            (None, Some(_)) => Some(format!("{id} exists only on the target")),
+            (ours, theirs) => (ours != theirs).then(|| format!("{id} differs")),
+        };
+        ids.into_iter()
+            .filter_map(describe)
+            .take(NAMED_MAX)
+            .collect()
+    }
+}
+
+fn hash(bytes: &[u8]) -> u128 {
+    let full = Sha256::digest(bytes);
+    u128::from_be_bytes(*full.first_chunk().expect("32 bytes"))
+}
+
+/// MongoDB does not keep the order of a measurement's top-level fields.
+fn measurement_hash(measurement: &RawDocument) -> u128 {
+    let mut fields: Vec<_> = measurement.iter().flatten().collect();
+    fields.sort_by_key(|(name, _)| name.as_str());
+    let mut sorted = bson::RawDocumentBuf::new();
+    for (name, value) in fields {
+        sorted.append(name, value);
+    }
+    hash(sorted.as_bytes())
+}
+
+fn bucket(id: &Id) -> u64 {
+    let mut hasher = std::hash::DefaultHasher::new();
+    std::hash::Hash::hash(id, &mut hasher);
+    std::hash::Hasher::finish(&hasher) % BUCKETS
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::{RawDocumentBuf, rawdoc};
+
+    use super::*;
+
+    fn digest(shape: Shape, documents: &[&RawDocumentBuf]) -> Digest {
+        let mut digest = Digest::new(shape);
+        documents.iter().for_each(|it| digest.add(it));
+        digest
+    }
+
+    #[test]
+    fn order_matters_for_the_fields_of_documents_and_the_documents_of_capped_collections() {
+        let (one, other) = (rawdoc! { "_id": 1, "a": 1, "b": 1 }, rawdoc! { "_id": 2 });
+        let swapped = rawdoc! { "_id": 1, "b": 1, "a": 1 };
+        for (shape, keeps_documents, keeps_fields) in [
+            (Shape::Ordinary, false, true),
+            (Shape::Capped, true, true),
+            (Shape::TimeSeries, false, false),
+        ] {
+            let hex = |documents: &[&RawDocumentBuf]| digest(shape, documents).hex();
+            assert_eq!(
+                hex(&[&one, &other]) != hex(&[&other, &one]),
+                keeps_documents
+            );
+            assert_eq!(hex(&[&one]) != hex(&[&swapped]), keeps_fields);
+            assert_ne!(hex(&[&one, &one, &other]), hex(&[&other]));
+        }
+    }
+}

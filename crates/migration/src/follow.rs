@@ -1,0 +1,447 @@
+//! Follows the change stream, one batch per step. See the crate's documentation for the argument.
+//!
+//! The catalog can only be listed as it is now, which is ahead of the stream. A listing therefore
+//! waits until the stream has reached its time, and is void for the names that events touched in
+//! between. Those are listed again.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bson::RawDocumentBuf;
+use state_machine::Namespace;
+
+use crate::change::{Change, Id, Kind, Position, Time};
+use crate::collections::{Collections, Context};
+use crate::definition::{Definition, Shape, Stage};
+use crate::endpoints::{CopyState, ReadAt, Scope, Stream, Writes};
+use crate::progress::Phase;
+use crate::refresh;
+use crate::{Error, Result};
+
+/// A batch takes no further transaction of the source once it has this many events.
+const BATCH_CHANGES_MAX: usize = 5_000;
+/// The documents of one transaction on the target, whose limit of 32 MiB includes index keys.
+const BATCH_BYTES_MAX: usize = 24 << 20;
+/// A transaction whose events need more memory than this is applied in parts.
+const BUFFER_BYTES_MAX: usize = 64 << 20;
+/// An idle stream's position is saved this often, in seconds of the source, to stay in the oplog.
+const IDLE_CHECKPOINT_SECONDS: u32 = 5;
+
+pub(crate) struct Follower<'a> {
+    context: Context<'a>,
+    pub collections: Collections<'a>,
+    stream: Option<Box<dyn Stream + 'a>>,
+    /// Events after `position`.
+    buffer: VecDeque<Change>,
+    /// Resumes after the buffer.
+    buffer_end: Option<RawDocumentBuf>,
+    /// Every event up to this time is applied or in the buffer.
+    received_until: Time,
+    source_time: Time,
+    /// May be ahead of the checkpoint, by events that wrote nothing.
+    position: Position,
+    checkpoint_time: Time,
+    /// Shrinks while batches are too large.
+    batch_changes: usize,
+    /// The names to list next.
+    outdated: Option<Scope>,
+    listing: Option<Listing>,
+    /// Whether every collection has had its indexes built since the start.
+    is_indexed: bool,
+}
+
+struct Listing {
+    scope: Scope,
+    /// When it was complete.
+    time: Time,
+    definitions: Vec<Definition>,
+    void: BTreeSet<Namespace>,
+}
+
+impl<'a> Follower<'a> {
+    /// Resumes from the checkpoint, and completes the copy.
+    pub fn start(context: Context<'a>) -> Result<Self> {
+        let position = context.target.position()?;
+        // Lost history should be reported before a long copy, not after it.
+        context.source.watch(&position)?.poll()?;
+        let mut follower = Follower {
+            context,
+            collections: Collections::recover(context)?,
+            stream: None,
+            buffer: VecDeque::new(),
+            buffer_end: None,
+            received_until: Time::default(),
+            source_time: Time::default(),
+            position,
+            checkpoint_time: Time::default(),
+            batch_changes: BATCH_CHANGES_MAX,
+            outdated: Some(Scope::All),
+            listing: None,
+            is_indexed: false,
+        };
+        for definition in context.source.list(&Scope::All)? {
+            follower.adopt(&definition, Stage::Copying)?;
+        }
+        follower.collections.copy_pending()?;
+        Ok(follower)
+    }
+
+    /// Applies one batch of events, and the listing if its time has come.
+    pub fn step(&mut self) -> Result<()> {
+        if self.listing.is_none()
+            && let Some(scope) = self.outdated.take()
+        {
+            self.listing = Some(Listing {
+                definitions: self.context.source.list(&scope)?,
+                time: self.context.source.now()?,
+                scope,
+                void: BTreeSet::new(),
+            });
+        }
+        if self.next_batch() == 0 {
+            self.poll()?;
+        }
+        match self.next_batch() {
+            0 => self.skip_idle_time()?,
+            count => self.apply(count)?,
+        }
+        let reached = self.reached();
+        if let Some(listing) = self.listing.take_if(|it| it.time <= reached) {
+            self.reconcile(&listing)?;
+        }
+        let lag = self.source_time.seconds().saturating_sub(reached.seconds());
+        let progress = self.context.progress;
+        progress.update(|status| status.lag_seconds = Some(lag));
+        progress.enter(if self.is_indexed {
+            Phase::Following
+        } else {
+            Phase::CatchingUp
+        });
+        Ok(())
+    }
+
+    /// Schedules a listing of everything, for the catalog changes that have no event.
+    pub fn recheck_catalog(&mut self) {
+        self.outdated = Some(Scope::All);
+    }
+
+    /// Applies every write and catalog change that the source has made so far.
+    pub fn drain(&mut self) -> Result<()> {
+        self.listing = None;
+        self.recheck_catalog();
+        self.step()?;
+        while self.listing.is_some() {
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    /// Every event up to this time is applied.
+    fn reached(&self) -> Time {
+        let waiting = self.buffer.front().map(|it| it.time.previous());
+        waiting.map_or(self.received_until, |time| time.min(self.received_until))
+    }
+
+    fn poll(&mut self) -> Result<()> {
+        let stream = match &mut self.stream {
+            Some(stream) => stream,
+            none => none.insert(self.context.source.watch(&self.position)?),
+        };
+        match stream.poll() {
+            Ok(polled) => {
+                self.buffer.extend(polled.changes);
+                self.buffer_end = polled.token;
+                self.received_until = self.received_until.max(polled.complete_until);
+                self.source_time = polled.source_time;
+            }
+            // The cursor timed out during a copy or an index build.
+            Err(Error::CursorLost(_)) => {
+                self.received_until = self.reached();
+                (self.stream, self.buffer_end) = (None, None);
+                self.buffer.clear();
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// The number of buffered events to apply next: one barrier, or whole transactions.
+    fn next_batch(&self) -> usize {
+        let mut count = 0;
+        for change in &self.buffer {
+            let starts_group = count == 0 || self.buffer[count - 1].time != change.time;
+            let is_complete = change.time <= self.received_until;
+            if starts_group && (!is_complete || count >= self.batch_changes) {
+                break;
+            }
+            count += 1;
+        }
+        let bytes = |it: &Change| {
+            size_of::<Change>()
+                + it.token.as_bytes().len()
+                + it.id().map_or(0, |id| id.bytes().len())
+        };
+        if count == 0 && self.buffer.iter().map(bytes).sum::<usize>() > BUFFER_BYTES_MAX {
+            count = self.buffer.len();
+        }
+        let barrier = self.buffer.iter().take(count).position(Change::is_barrier);
+        barrier.map_or(count, |position| position.max(1))
+    }
+
+    fn skip_idle_time(&mut self) -> Result<()> {
+        if self.buffer.is_empty()
+            && let Some(token) = self.buffer_end.take()
+        {
+            self.position = Position::After(token);
+            self.checkpoint(&[], self.received_until, false)?;
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, count: usize) -> Result<()> {
+        let changes: Vec<Change> = self.buffer.drain(..count).collect();
+        let (first, last) = (&changes[0], &changes[count - 1]);
+        for change in &changes {
+            self.follow_catalog(change)?;
+        }
+        let mut changed: BTreeMap<&Namespace, Vec<&Change>> = BTreeMap::new();
+        for change in changes.iter().filter(|it| it.id().is_some()) {
+            if self
+                .collections
+                .identity(&change.namespace)
+                .is_some_and(|it| it.is_followed)
+            {
+                changed.entry(&change.namespace).or_default().push(change);
+            }
+        }
+        let before = std::mem::replace(&mut self.position, Position::After(last.token.clone()));
+        match self.write_atomically(&changed, last) {
+            Ok(()) => {
+                self.batch_changes = BATCH_CHANGES_MAX.min(self.batch_changes + count / 4 + 1)
+            }
+            Err(Error::TooLarge) if first.time != last.time && self.batch_changes > 1 => {
+                (self.position, self.batch_changes) =
+                    (before, count.min(self.batch_changes).div_ceil(4));
+                changes
+                    .into_iter()
+                    .rev()
+                    .for_each(|it| self.buffer.push_front(it));
+                return Ok(());
+            }
+            Err(error @ (Error::TooLarge | Error::Rejected(_))) => {
+                if matches!(error, Error::TooLarge) {
+                    let message = "a transaction of the source is too large to apply atomically; \
+                                   applying it in parts";
+                    self.context.progress.warn(message);
+                }
+                for (namespace, changes) in &changed {
+                    self.write_in_chunks(namespace, changes, last.time)?;
+                }
+                self.checkpoint(&[], last.time, true)?;
+            }
+            Err(error) => return Err(error),
+        }
+        self.context
+            .progress
+            .update(|status| status.changes += count as u64);
+        Ok(())
+    }
+
+    fn write_atomically(
+        &mut self,
+        changed: &BTreeMap<&Namespace, Vec<&Change>>,
+        last: &Change,
+    ) -> Result<()> {
+        let (mut atomic, mut capped, mut room) = (Vec::new(), Vec::new(), BATCH_BYTES_MAX);
+        for (&namespace, changes) in changed {
+            // Neither server lets a transaction write to a capped collection.
+            if self
+                .collections
+                .identity(namespace)
+                .is_some_and(|it| it.shape == Shape::Capped)
+            {
+                capped.push((namespace, changes));
+                continue;
+            }
+            let stale = refresh::stale_documents(changes);
+            let at = ReadAt::Snapshot(last.time);
+            let found = refresh::read(self.context.source, namespace, &stale, at, room)?;
+            if !found.is_snapshot {
+                self.collections.note_unpinned_read(namespace)?;
+            }
+            let bytes = found.documents.iter().map(|it| it.as_bytes().len()).sum();
+            room = room.checked_sub(bytes).ok_or(Error::TooLarge)?;
+            atomic.push((namespace, refresh::writes(&stale, found.documents)));
+        }
+        for (namespace, changes) in capped {
+            self.write_in_chunks(namespace, changes, last.time)?;
+        }
+        // Replaying a barrier would cost another copy.
+        self.checkpoint(&atomic, last.time, last.is_barrier())
+    }
+
+    fn write_in_chunks(
+        &mut self,
+        namespace: &Namespace,
+        changes: &[&Change],
+        time: Time,
+    ) -> Result<()> {
+        let (source, stale) = (self.context.source, refresh::stale_documents(changes));
+        refresh::read_in_chunks(source, namespace, &stale, ReadAt::After(time), |writes| {
+            self.write_past_rejections(namespace, writes)
+        })?;
+        self.collections.note_unpinned_read(namespace)
+    }
+
+    /// The target can reject a document only because the two are from different times: an index
+    /// that the source has since dropped or had not yet built, or another spelling of the `_id`.
+    fn write_past_rejections(&mut self, namespace: &Namespace, mut writes: Writes) -> Result<()> {
+        let Context { source, target, .. } = self.context;
+        let write = |writes: &Writes| match target.write(namespace, writes) {
+            Err(Error::Rejected(_)) => Ok(false),
+            other => other.map(|()| true),
+        };
+        if write(&writes)? {
+            return Ok(());
+        }
+        self.mark_outdated(namespace);
+        let current = source.list(&Scope::one(namespace))?.pop();
+        if target.drop_indexes(namespace, current.as_ref())? && write(&writes)? {
+            return Ok(());
+        }
+        if target.drop_indexes(namespace, None)? && write(&writes)? {
+            return Ok(());
+        }
+        writes
+            .deletes
+            .extend(writes.replacements.iter().filter_map(|it| Id::of(it)));
+        writes
+            .inserts
+            .splice(..0, std::mem::take(&mut writes.replacements));
+        target.write(namespace, &writes)
+    }
+
+    fn checkpoint(
+        &mut self,
+        writes: &[(&Namespace, Writes)],
+        time: Time,
+        is_forced: bool,
+    ) -> Result<()> {
+        let idle_seconds = time
+            .seconds()
+            .saturating_sub(self.checkpoint_time.seconds());
+        if is_forced || !writes.is_empty() || idle_seconds >= IDLE_CHECKPOINT_SECONDS {
+            self.context.target.commit(writes, &self.position)?;
+            self.checkpoint_time = time;
+        }
+        Ok(())
+    }
+
+    /// Idempotent for all events but barriers, so that a batch can be split and tried again.
+    fn follow_catalog(&mut self, change: &Change) -> Result<()> {
+        let namespace = &change.namespace;
+        let is_owned = self.collections.identity(namespace).is_some();
+        match &change.kind {
+            Kind::Insert(_) | Kind::Update(_) | Kind::Delete(_) => {
+                if !is_owned {
+                    self.mark_outdated(namespace);
+                }
+                return Ok(());
+            }
+            Kind::Create {
+                uuid: uuid @ Some(_),
+            } if !is_owned && self.context.source.is_selected(namespace) => {
+                // Filling it from the stream keeps its first transactions atomic. A capped
+                // collection is copied, because `cloneCollectionAsCapped` emits no inserts.
+                let listed = self.context.source.list(&Scope::one(namespace))?.pop();
+                if let Some(definition) = listed
+                    && definition.identity.uuid == *uuid
+                    && definition.identity.shape == Shape::Ordinary
+                {
+                    self.collections.create(&definition, CopyState::Copied)?;
+                }
+            }
+            Kind::Create { .. } | Kind::Modify => {}
+            Kind::Drop => self.collections.discard(namespace)?,
+            Kind::Rename { to } => {
+                self.collections.rename(namespace, to, change.time)?;
+                self.void_listing(to);
+            }
+            Kind::DropDatabase => {
+                for name in self
+                    .collections
+                    .names(|it| it.database == namespace.database)
+                {
+                    self.collections.discard(&name)?;
+                    self.void_listing(&name);
+                }
+                let listed = self.listing.iter().flat_map(|it| &it.definitions);
+                let listed: Vec<Namespace> = listed.map(|it| it.namespace.clone()).collect();
+                for name in listed.iter().filter(|it| it.database == namespace.database) {
+                    self.void_listing(name);
+                }
+            }
+        }
+        self.void_listing(namespace);
+        Ok(())
+    }
+
+    fn void_listing(&mut self, namespace: &Namespace) {
+        if let Some(listing) = &mut self.listing {
+            listing.void.insert(namespace.clone());
+        }
+        self.mark_outdated(namespace);
+    }
+
+    fn mark_outdated(&mut self, namespace: &Namespace) {
+        if !self.context.source.is_selected(namespace) {
+            return;
+        }
+        match &mut self.outdated {
+            Some(Scope::All) => {}
+            Some(Scope::Only(names)) => drop(names.insert(namespace.clone())),
+            none => *none = Some(Scope::one(namespace)),
+        }
+    }
+
+    fn reconcile(&mut self, listing: &Listing) -> Result<()> {
+        let is_valid =
+            |name: &Namespace| listing.scope.contains(name) && !listing.void.contains(name);
+        let listed = listing
+            .definitions
+            .iter()
+            .filter(|it| is_valid(&it.namespace));
+        let listed: BTreeMap<_, _> = listed.map(|it| (&it.namespace, it)).collect();
+        for name in self.collections.names(is_valid) {
+            if listed.get(&name).map(|it| &it.identity) != self.collections.identity(&name) {
+                self.collections.discard(&name)?;
+            }
+        }
+        for definition in listed.values() {
+            self.adopt(definition, Stage::Following)?;
+        }
+        // A later listing builds their indexes, when the stream has passed the end of the copy.
+        for name in self.collections.copy_pending()? {
+            self.mark_outdated(&name);
+        }
+        self.is_indexed |= matches!(listing.scope, Scope::All);
+        Ok(())
+    }
+
+    /// Creates a listed collection on the target, or updates its options and indexes.
+    fn adopt(&mut self, definition: &Definition, stage: Stage) -> Result<()> {
+        for finding in &definition.unsupported {
+            self.context
+                .progress
+                .warn_once(&format!("unsupported: {finding}"));
+        }
+        match self.collections.identity(&definition.namespace) {
+            None if definition.identity.shape == Shape::Unsupported => Ok(()),
+            None => self.collections.create(definition, CopyState::Copying),
+            Some(owned) if *owned == definition.identity => {
+                self.context.target.define(definition, stage)
+            }
+            // An event that is still to come explains the difference.
+            Some(_) => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The options of a migration, and the namespaces that they select.
+
+use data_transfer::{Pattern, Selection};
+use serde::{Deserialize, Serialize};
+
+use crate::{Error, Result};
+
+/// What to migrate, and how far.
+#[derive(clap::Args, Debug)]
+pub struct MigrateOptions {
+    /// Only report what the source uses that is unsupported; needs no target
+    #[arg(long, conflicts_with_all = ["cut_over", "recopy"])]
+    pub(crate) dry_run: bool,
+    /// Finish the migration and verify it; stop the application's writes first
+    #[arg(long)]
+    pub(crate) cut_over: bool,
+    /// Include only namespaces that match this pattern, for example shop.*
+    #[arg(long, alias = "nsInclude", value_name = "DB.COLL", value_parser = pattern)]
+    ns_include: Vec<String>,
+    /// Exclude namespaces that match this pattern
+    #[arg(long, alias = "nsExclude", value_name = "DB.COLL", value_parser = pattern)]
+    ns_exclude: Vec<String>,
+    /// Skip and report unsupported options, indexes, views and users
+    #[arg(long)]
+    pub(crate) skip_unsupported: bool,
+    /// Discard the unfinished migration's copy of these namespaces; '*' starts over
+    #[arg(long, value_name = "DB.COLL")]
+    pub(crate) recopy: Vec<Pattern>,
+    /// Number of collections to copy or compare in parallel
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(crate) parallel: u8,
+    /// Minimum time without writes on the source for a cut-over to succeed
+    #[arg(long, value_name = "SECONDS", default_value_t = 2)]
+    pub(crate) quiet_period: u32,
+    /// Exit if the source or the target stays unavailable for this long
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    pub(crate) retry_for: u32,
+}
+
+/// The selection as typed, which is stored with the checkpoint.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Patterns {
+    included: Vec<String>,
+    excluded: Vec<String>,
+}
+
+impl MigrateOptions {
+    /// The selection of a new migration, or of one that began with `stored`. Exclusions can be
+    /// added later. Other inclusions would mean another migration.
+    pub(crate) fn patterns(&self, stored: Option<&Patterns>) -> Result<Patterns> {
+        let mut patterns = Patterns {
+            included: self.ns_include.clone(),
+            excluded: self.ns_exclude.clone(),
+        };
+        patterns.included.sort();
+        if let Some(stored) = stored {
+            if !patterns.included.is_empty() && patterns.included != stored.included {
+                return Err(Error::Failed(format!(
+                    "the target has an unfinished migration with other --ns-include patterns \
+                     ({:?}); omit the flag to resume it",
+                    stored.included
+                )));
+            }
+            patterns.included.clone_from(&stored.included);
+            patterns.excluded.extend_from_slice(&stored.excluded);
+        }
+        patterns.excluded.sort();
+        patterns.excluded.dedup();
+        Ok(patterns)
+    }
+}
+
+impl Patterns {
+    pub fn selection(&self) -> Result<Selection> {
+        let parse = |texts: &[String]| -> Result<Vec<Pattern>> {
+            let parsed = texts.iter().map(|text| text.parse().map_err(Error::Failed));
+            parsed.collect()
+        };
+        Ok(Selection {
+            included: parse(&self.included)?,
+            excluded: parse(&self.excluded)?,
+        })
+    }
+}
+
+fn pattern(text: &str) -> Result<String, String> {
+    text.parse::<Pattern>()?;
+    if !text.contains(['.', '*', '$']) {
+        return Err(format!("expected DB.COLL; a whole database is '{text}.*'"));
+    }
+    Ok(text.to_owned())
+}

@@ -1,0 +1,130 @@
+//! What a migration reports while it runs. The caller renders it.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+use serde::Serialize;
+
+use crate::Report;
+
+/// One message to the user.
+#[derive(Debug, Serialize)]
+#[serde(tag = "type", rename_all = "camelCase")]
+pub enum Notice<'a> {
+    /// The findings about the source, before anything is copied.
+    Report(&'a Report),
+    /// Sent every second, and when the phase changes.
+    Progress(Status),
+    /// Something was skipped, repeated or is being waited for.
+    Warning {
+        /// A complete sentence.
+        message: &'a str,
+    },
+}
+
+/// What the migration is doing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Phase {
+    /// Reading the checkpoint and creating collections.
+    #[default]
+    Starting,
+    /// Copying documents.
+    Copying,
+    /// Applying changes, before the indexes are built.
+    CatchingUp,
+    /// Building indexes.
+    Indexing,
+    /// Applying changes; ready for the cut-over.
+    Following,
+    /// Comparing the source and the target.
+    Verifying,
+    /// Enabling uniqueness, expiry and capped limits.
+    Finishing,
+    /// Waiting for the source or the target.
+    Retrying,
+}
+
+/// The counters of this process.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Status {
+    /// What the migration is doing.
+    pub phase: Phase,
+    /// Documents that the latest copy or comparison has passed.
+    pub documents: u64,
+    /// An estimate of their total.
+    pub documents_total: u64,
+    /// Documents that a resumed copy found on the target and did not transfer again.
+    pub documents_skipped: u64,
+    /// Change events processed.
+    pub changes: u64,
+    /// How far the target is behind the source; unknown unless changes are being applied.
+    pub lag_seconds: Option<u32>,
+}
+
+pub(crate) struct Progress<'a> {
+    status: Mutex<Status>,
+    warned: Mutex<BTreeSet<String>>,
+    notify: &'a (dyn Fn(Notice<'_>) + Sync),
+}
+
+impl<'a> Progress<'a> {
+    pub fn new(notify: &'a (dyn Fn(Notice<'_>) + Sync)) -> Self {
+        Progress {
+            status: Mutex::default(),
+            warned: Mutex::default(),
+            notify,
+        }
+    }
+
+    pub fn status(&self) -> Status {
+        *self.status.lock()
+    }
+
+    pub fn update(&self, change: impl FnOnce(&mut Status)) {
+        change(&mut self.status.lock());
+    }
+
+    pub fn enter(&self, phase: Phase) {
+        let mut status = self.status.lock();
+        if std::mem::replace(&mut status.phase, phase) != phase {
+            if !matches!(phase, Phase::CatchingUp | Phase::Following) {
+                status.lag_seconds = None;
+            }
+            (self.notify)(Notice::Progress(*status));
+        }
+    }
+
+    /// Enters a phase that counts documents.
+    pub fn count(&self, phase: Phase, total: u64) {
+        self.update(|status| (status.documents, status.documents_total) = (0, total));
+        self.enter(phase);
+    }
+
+    pub fn emit(&self) {
+        (self.notify)(Notice::Progress(*self.status.lock()));
+    }
+
+    pub fn warn(&self, message: &str) {
+        (self.notify)(Notice::Warning { message });
+    }
+
+    /// For findings that every listing of the catalog repeats.
+    pub fn warn_once(&self, message: &str) {
+        if self.is_new(message) {
+            self.warn(message);
+        }
+    }
+
+    pub fn report(&self, report: &Report) {
+        for finding in &report.unsupported {
+            self.is_new(&format!("unsupported: {finding}"));
+        }
+        (self.notify)(Notice::Report(report));
+    }
+
+    fn is_new(&self, message: &str) -> bool {
+        self.warned.lock().insert(message.to_owned())
+    }
+}

@@ -1,0 +1,339 @@
+//! One process's part in a migration: the checks before the first write, the lease, and attempts
+//! from the checkpoint until a cut-over or a permanent failure.
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use bson::{DateTime, Uuid, rawdoc};
+use client::{Access, Password};
+
+use crate::accounts::Accounts;
+use crate::collections::Context;
+use crate::cut_over::CutOver;
+use crate::definition::Definition;
+use crate::endpoints::{CopyState, Record, Scope, Source, Target};
+use crate::follow::Follower;
+use crate::progress::{Notice, Phase, Progress};
+use crate::source::driver::Driver;
+use crate::source::{Deployment, Topology};
+use crate::target::checkpoint::{self, Checkpoint, StoredPosition};
+use crate::target::lease::{self, Lease, RENEWAL_INTERVAL, Waited};
+use crate::target::pool::Pool;
+use crate::target::{self, Cluster, STATE_COLLECTION};
+use crate::{Error, MigrateOptions, Outcome, Report, Result, Verdict};
+
+/// How often the whole catalog is listed, for changes that have no event.
+const CATALOG_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// What the command line supplies besides the options.
+pub struct Environment<'a> {
+    /// The source's connection string.
+    pub source: &'a str,
+    /// The password of this user of the source, if the connection string has none.
+    pub source_password: &'a dyn Fn(&str) -> Result<Password>,
+    /// How long one command looks for the source's primary.
+    pub patience: Duration,
+    /// Not called for a dry run.
+    pub target: &'a dyn Fn() -> Result<Access>,
+    /// Called from several threads.
+    pub notify: &'a (dyn Fn(Notice<'_>) + Sync),
+}
+
+/// Starts or resumes a migration, and returns after a cut-over; a dry run returns `None`.
+///
+/// If another process requested the cut-over and it fails, this one keeps following.
+pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Option<Outcome>> {
+    let progress = Progress::new(environment.notify);
+    let driver = Driver::open(
+        environment.source,
+        environment.patience,
+        environment.source_password,
+    )?;
+    let mut source = Deployment::new(driver, options.patterns(None)?.selection()?)?;
+    if options.dry_run {
+        return survey(&source, options, &progress).map(|_| None);
+    }
+    let pool = Pool::new((environment.target)()?);
+    check_target(&source, &pool)?;
+    if let Some(checkpoint) = Checkpoint::load(&pool)?.filter(|it| it.completed.is_none()) {
+        source.selection = options.patterns(Some(&checkpoint.patterns))?.selection()?;
+        check_same_source(&source, &checkpoint, &pool)?;
+    }
+    let free = match lease::wait(&pool, options.cut_over, &progress)? {
+        Waited::Free(stored) => stored,
+        Waited::Answered(outcome) => return Ok(Some(outcome)),
+    };
+    let previous = Checkpoint::load(&pool)?;
+    let unfinished = previous.as_ref().filter(|it| it.completed.is_none());
+    let patterns = options.patterns(unfinished.map(|it| &it.patterns))?;
+    source.selection = patterns.selection()?;
+    let definitions = survey(&source, options, &progress)?;
+    if source.topology == Topology::Standalone && !options.cut_over {
+        let advice = "a standalone source cannot be followed; stop its writes, and add --cut-over to copy and verify it";
+        return Err(Error::Failed(advice.to_owned()));
+    }
+    if unfinished.is_none() {
+        check_new_migration(&source, &definitions, &pool, previous.as_ref())?;
+    }
+    let start = StoredPosition::At(source.now()?.into());
+    let lease = Lease::acquire(&pool, &free)?;
+    let checkpoint = Checkpoint {
+        format: checkpoint::FORMAT,
+        owner: lease.owner,
+        source: source.address.clone(),
+        patterns,
+        position: unfinished.map_or(start, |it| it.position.clone()),
+        completed: None,
+    };
+    let migration = Migration {
+        source: &source,
+        target: &Cluster::new(&pool, &lease, &progress),
+        progress: &progress,
+        options,
+    };
+    let result = with_heartbeat(&lease, &progress, || {
+        migration.take_over(checkpoint, unfinished.is_some())?;
+        migration.run()
+    });
+    if !matches!(result, Err(Error::Unavailable(_))) {
+        // Otherwise it expires.
+        let _ = lease.release();
+    }
+    result.map(Some)
+}
+
+struct Migration<'a> {
+    source: &'a Deployment,
+    target: &'a Cluster<'a>,
+    progress: &'a Progress<'a>,
+    options: &'a MigrateOptions,
+}
+
+impl Migration<'_> {
+    fn take_over(&self, mut checkpoint: Checkpoint, is_resumed: bool) -> Result<()> {
+        let pool = self.target.pool;
+        if !is_resumed {
+            checkpoint::remove_records(pool)?;
+            return checkpoint.save(pool);
+        }
+        let mut has_copies = false;
+        for (namespace, record) in self.target.records()? {
+            let name = namespace.to_string();
+            if !self.source.is_selected(&namespace)
+                || self.options.recopy.iter().any(|it| it.matches(&name))
+            {
+                let state = CopyState::Invalid;
+                self.target
+                    .save_record(&namespace, Some(&Record { state, ..record }))?;
+            } else {
+                has_copies |= record.state != CopyState::Invalid;
+            }
+        }
+        if has_copies {
+            self.progress
+                .warn("resuming from the checkpoint on the target");
+        } else {
+            checkpoint.position = StoredPosition::At(self.source.now()?.into());
+        }
+        checkpoint.save(pool)
+    }
+
+    fn run(&self) -> Result<Outcome> {
+        let patience = Duration::from_secs(self.options.retry_for.into());
+        let mut failing_since = None;
+        loop {
+            let before = self.progress.status();
+            let mut has_followed = false;
+            let error = match self.attempt(&mut has_followed) {
+                Ok(outcome) if outcome.verdict == Verdict::Equal || self.options.cut_over => {
+                    return Ok(outcome);
+                }
+                Ok(outcome) => {
+                    let first = outcome.problems.first().map_or("", String::as_str);
+                    self.progress
+                        .warn(&format!("the cut-over failed ({first}); still following"));
+                    failing_since = None;
+                    continue;
+                }
+                Err(error @ (Error::Unavailable(_) | Error::CursorLost(_))) => error,
+                Err(error) => return Err(error),
+            };
+            if has_followed || self.progress.status().documents > before.documents {
+                failing_since = None;
+            }
+            if failing_since.get_or_insert_with(Instant::now).elapsed() >= patience {
+                return Err(Error::Unavailable(format!(
+                    "{error}; run the same command again to resume"
+                )));
+            }
+            self.progress.warn(&format!("{error}; retrying"));
+            self.progress.enter(Phase::Retrying);
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    fn attempt(&self, has_followed: &mut bool) -> Result<Outcome> {
+        let (lease, options) = (self.target.lease, self.options);
+        let context = Context {
+            source: self.source,
+            target: self.target,
+            progress: self.progress,
+            threads: options.parallel.into(),
+        };
+        let mut follower = Follower::start(context)?;
+        let mut listed = Instant::now();
+        while !options.cut_over && lease.request().is_none() {
+            if listed.elapsed() >= CATALOG_INTERVAL {
+                follower.recheck_catalog();
+                listed = Instant::now();
+            }
+            lease.check()?;
+            follower.step()?;
+            *has_followed = true;
+        }
+        let cut_over = CutOver {
+            context,
+            source: self.source,
+            target: self.target,
+            options,
+        };
+        let outcome = cut_over.run(&mut follower)?;
+        self.conclude(&outcome, lease.request())?;
+        Ok(outcome)
+    }
+
+    fn conclude(&self, outcome: &Outcome, request: Option<Uuid>) -> Result<()> {
+        let (pool, lease) = (self.target.pool, self.target.lease);
+        if outcome.verdict == Verdict::Equal {
+            lease.check()?;
+            let mut checkpoint = Checkpoint::load(pool)?.ok_or(Error::Superseded)?;
+            checkpoint.completed = Some(DateTime::now());
+            checkpoint.save(pool)?;
+        }
+        let answered = request.map_or(Ok(()), |request| lease.answer(request, outcome));
+        if outcome.verdict == Verdict::Equal {
+            // The migration is complete, so a failure here must not start another attempt. The next
+            // migration removes leftover records.
+            let _ = checkpoint::remove_records(pool);
+            return Ok(());
+        }
+        answered
+    }
+}
+
+/// Renews the lease and reports progress while `work` runs.
+fn with_heartbeat<T>(lease: &Lease<'_>, progress: &Progress<'_>, work: impl FnOnce() -> T) -> T {
+    // `Lease::check` reports a failed renewal. A renewal can block, so it has its own thread.
+    let tasks: [&(dyn Fn() + Sync); 2] = [&|| drop(lease.renew()), &|| progress.emit()];
+    std::thread::scope(|scope| {
+        let _running = tasks.map(|task| {
+            let (running, stopped) = mpsc::channel::<()>();
+            scope.spawn(move || {
+                while stopped.recv_timeout(RENEWAL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    task();
+                }
+            });
+            running
+        });
+        work()
+    })
+}
+
+fn survey(
+    source: &Deployment,
+    options: &MigrateOptions,
+    progress: &Progress<'_>,
+) -> Result<Vec<Definition>> {
+    let definitions = source.list(&Scope::All)?;
+    let report = Report::new(source, &definitions, &Accounts::read(source)?)?;
+    progress.report(&report);
+    if !report.unsupported.is_empty() && !options.skip_unsupported {
+        return Err(Error::Unsupported);
+    }
+    // Finds a missing privilege before anything is written.
+    source
+        .watch(&crate::change::Position::At(source.now()?))?
+        .poll()?;
+    Ok(definitions)
+}
+
+/// Both checks keep a mistyped command from writing to the source.
+fn check_target(source: &Deployment, pool: &Pool) -> Result<()> {
+    let hello = pool.run("admin", &rawdoc! { "hello": 1 })?;
+    let process = hello
+        .get_document("topologyVersion")
+        .and_then(|it| it.get_object_id("processId"));
+    if source.process.is_some() && process.ok() == source.process {
+        return Err(Error::Failed(
+            "--from and --uri are the same deployment".to_owned(),
+        ));
+    }
+    if pool
+        .run("admin", &rawdoc! { "buildInfo": 1 })?
+        .get_str("cstoreVersion")
+        .is_err()
+    {
+        let advice = "the target is not a Collection Store cluster; --from is the source and --uri the target";
+        return Err(Error::Failed(advice.to_owned()));
+    }
+    Ok(())
+}
+
+fn check_same_source(source: &Deployment, checkpoint: &Checkpoint, pool: &Pool) -> Result<()> {
+    let (now, before) = (&source.address, &checkpoint.source);
+    if now.replica_set == before.replica_set {
+        if now.hosts.iter().any(|host| before.hosts.contains(host)) {
+            return Ok(());
+        }
+        // Hosts can be replaced, and a router or a standalone server lists none.
+        let records = checkpoint::records(pool)?;
+        let uuids: Vec<_> = records
+            .iter()
+            .filter_map(|(_, it)| it.identity.uuid.as_ref())
+            .collect();
+        let is_known = |it: &Definition| {
+            it.identity
+                .uuid
+                .as_ref()
+                .is_some_and(|it| uuids.contains(&it))
+        };
+        if uuids.is_empty() || source.list(&Scope::All)?.iter().any(is_known) {
+            return Ok(());
+        }
+    }
+    Err(Error::Failed(format!(
+        "the target has an unfinished migration from another source; to abandon it, drop its \
+         collections and admin.{STATE_COLLECTION} on the target"
+    )))
+}
+
+fn check_new_migration(
+    source: &Deployment,
+    definitions: &[Definition],
+    pool: &Pool,
+    previous: Option<&Checkpoint>,
+) -> Result<()> {
+    if definitions.is_empty() && !source.selection.included.is_empty() {
+        return Err(Error::Failed(
+            "no collection of the source matches --ns-include".to_owned(),
+        ));
+    }
+    let mut occupied = Vec::new();
+    for namespace in target::namespaces(pool)? {
+        if source.is_selected(&namespace) && target::is_occupied(pool, &namespace)? {
+            occupied.push(namespace.to_string());
+        }
+    }
+    if occupied.is_empty() {
+        return Ok(());
+    }
+    let completed = previous.and_then(|it| it.completed?.try_to_rfc3339_string().ok());
+    let history =
+        completed.map(|time| format!(" (a migration to it was completed and verified at {time})"));
+    Err(Error::Failed(format!(
+        "the target already has data in {:.500}{}; nothing was changed. Drop it, or use --ns-exclude",
+        occupied.join(", "),
+        history.unwrap_or_default()
+    )))
+}

@@ -1,0 +1,187 @@
+//! Blocking, read-only access to the official driver, with documents as raw BSON.
+//!
+//! Every command to the source passes through here, and only those in [`READ_COMMANDS`] are sent.
+
+use std::time::Duration;
+
+use bson::{Document, RawDocument, RawDocumentBuf};
+use client::Password;
+use futures_util::StreamExt;
+use mongodb::Client;
+use mongodb::error::{ErrorKind, RESUMABLE_CHANGE_STREAM_ERROR};
+use mongodb::raw_batch_cursor::RawBatch;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
+
+use crate::{Error, Result};
+
+const READ_COMMANDS: [&str; 9] = [
+    "aggregate",
+    "buildInfo",
+    "count",
+    "find",
+    "hello",
+    "listCollections",
+    "listDatabases",
+    "listIndexes",
+    "ping",
+];
+/// Network failures, elections, shutdowns, killed operations and stale routing.
+const UNAVAILABLE_CODES: [i32; 19] = [
+    6, 7, 63, 89, 91, 133, 134, 150, 189, 202, 234, 262, 9001, 10107, 11600, 11601, 11602, 13435,
+    13436,
+];
+const CURSOR_LOST_CODES: [i32; 5] = [43, 136, 175, 237, 13388];
+const HISTORY_LOST_CODES: [i32; 2] = [280, 286];
+pub(crate) const UNAUTHORIZED: i32 = 13;
+
+pub(crate) struct Driver {
+    /// `None` only while dropping.
+    client: Option<Client>,
+    runtime: Runtime,
+}
+
+/// A failed command, for the callers that handle some codes.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub code: Option<i32>,
+    pub error: Error,
+}
+
+/// Reads ahead by at most two batches of 16 MiB.
+pub(crate) struct Cursor(mpsc::Receiver<mongodb::error::Result<RawBatch>>);
+
+impl Driver {
+    pub fn open(
+        uri: &str,
+        patience: Duration,
+        password: &dyn Fn(&str) -> Result<Password>,
+    ) -> Result<Driver> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build();
+        let runtime =
+            runtime.map_err(|error| Error::Failed(format!("cannot start threads: {error}")))?;
+        let client = runtime.block_on(super::connect::open(uri, patience, password))?;
+        Ok(Driver {
+            client: Some(client),
+            runtime,
+        })
+    }
+
+    pub fn run(&self, database: &str, command: RawDocumentBuf) -> Result<Document, Failure> {
+        let database = self.database(database, &command);
+        Ok(self
+            .runtime
+            .block_on(async { database.run_raw_command(command).await })?)
+    }
+
+    /// `await_time` limits how long a change stream waits for an event.
+    pub fn cursor(
+        &self,
+        database: &str,
+        command: RawDocumentBuf,
+        await_time: Option<Duration>,
+    ) -> Cursor {
+        let database = self.database(database, &command);
+        let (sender, receiver) = mpsc::channel(1);
+        self.runtime.spawn(async move {
+            let mut action = database.run_raw_cursor_command(command);
+            if let Some(time) = await_time {
+                action = action.max_time(time);
+            }
+            let mut batches = match action.batch().await {
+                Ok(batches) => batches,
+                Err(error) => return drop(sender.send(Err(error)).await),
+            };
+            while let Some(batch) = batches.next().await {
+                let has_failed = batch.is_err();
+                if sender.send(batch).await.is_err() || has_failed {
+                    return;
+                }
+            }
+        });
+        Cursor(receiver)
+    }
+
+    /// All results of a command that returns few.
+    pub fn all(
+        &self,
+        database: &str,
+        command: RawDocumentBuf,
+    ) -> Result<Vec<RawDocumentBuf>, Failure> {
+        let (mut cursor, mut all) = (self.cursor(database, command, None), Vec::new());
+        while let Some(batch) = cursor.next_batch()? {
+            all.extend(documents(&batch)?.into_iter().map(RawDocument::to_owned));
+        }
+        Ok(all)
+    }
+
+    fn database(&self, name: &str, command: &RawDocument) -> mongodb::Database {
+        let first = command.iter().next().and_then(Result::ok);
+        let is_read = first.is_some_and(|(name, _)| READ_COMMANDS.contains(&name.as_str()));
+        assert!(is_read, "the source is read-only");
+        self.client.as_ref().expect("not dropped").database(name)
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        // The client spawns a task to end its sessions.
+        let _context = self.runtime.enter();
+        self.client = None;
+    }
+}
+
+impl Cursor {
+    pub fn next_batch(&mut self) -> Result<Option<RawBatch>, Failure> {
+        Ok(self.0.blocking_recv().transpose()?)
+    }
+}
+
+pub(crate) fn documents(batch: &RawBatch) -> Result<Vec<&RawDocument>, Failure> {
+    let values = document::raw::members(batch.doc_slices()?);
+    Ok(values.filter_map(|value| value.as_document()).collect())
+}
+
+impl From<mongodb::error::Error> for Failure {
+    fn from(error: mongodb::error::Error) -> Failure {
+        let (code, text) = match &*error.kind {
+            ErrorKind::Command(it) => (Some(it.code), format!("{} (code {})", it.message, it.code)),
+            other => (None, other.to_string()),
+        };
+        let is_among = |codes: &[i32]| code.is_some_and(|code| codes.contains(&code));
+        let is_network = matches!(
+            *error.kind,
+            ErrorKind::Io(_)
+                | ErrorKind::ServerSelection { .. }
+                | ErrorKind::ConnectionPoolCleared { .. }
+                | ErrorKind::DnsResolve { .. }
+        );
+        let error = if is_among(&HISTORY_LOST_CODES) {
+            Error::HistoryLost(text)
+        } else if is_among(&CURSOR_LOST_CODES) {
+            Error::CursorLost(text)
+        } else if is_network
+            || is_among(&UNAVAILABLE_CODES)
+            || error.contains_label(RESUMABLE_CHANGE_STREAM_ERROR)
+        {
+            Error::Unavailable(format!("source: {text}"))
+        } else if code == Some(UNAUTHORIZED) {
+            Error::Failed(format!(
+                "source: {text:.300}; log in with the role readAnyDatabase, or with read on one \
+                 database and --ns-include 'DB.*'"
+            ))
+        } else {
+            Error::Failed(format!("source: {text}"))
+        };
+        Failure { code, error }
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Error {
+        failure.error
+    }
+}

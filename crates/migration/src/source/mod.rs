@@ -1,0 +1,341 @@
+//! The source deployment: MongoDB 4.4 or later, or another cluster of this server. Only its primary
+//! is read.
+
+mod connect;
+pub(crate) mod driver;
+mod stream;
+
+use std::collections::BTreeSet;
+
+use bson::oid::ObjectId;
+use bson::raw::cstr;
+use bson::{Document, RawDocumentBuf, Timestamp, rawdoc};
+use data_transfer::Selection;
+use serde::{Deserialize, Serialize};
+use state_machine::Namespace;
+
+use crate::change::{Id, Position, Time};
+use crate::definition::{Definition, Shape};
+use crate::endpoints::{Found, ReadAt, Scan, Scope, Source, Stream, Visitor};
+use crate::{Error, Result};
+use driver::{Driver, Failure, documents};
+
+/// MongoDB 5.0: snapshot reads, and events for the evictions of capped collections.
+const SNAPSHOT_WIRE_VERSION: i64 = 13;
+/// MongoDB 6.0: events for `create`, `collMod` and indexes.
+pub(crate) const EXPANDED_EVENTS_WIRE_VERSION: i64 = 17;
+/// MongoDB 7.0: a snapshot read resolves the collection's name at the snapshot's time.
+const SNAPSHOT_CATALOG_WIRE_VERSION: i64 = 21;
+/// `InvalidOptions`, `SnapshotTooOld` and `SnapshotUnavailable`.
+const NO_SNAPSHOT_CODES: [i32; 3] = [72, 239, 246];
+/// The collection was dropped, or replaced by a view.
+const GONE_CODES: [i32; 2] = [26, 166];
+/// The checkpoint of a migration into the source, and the staging collections of a restore.
+const ADMIN_INTERNAL: [&str; 3] = [crate::target::STATE_COLLECTION, "temproles", "tempusers"];
+
+pub(crate) struct Deployment {
+    pub driver: Driver,
+    pub selection: Selection,
+    pub topology: Topology,
+    pub wire_version: i64,
+    pub address: Address,
+    /// Identifies the primary's process.
+    pub process: Option<ObjectId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Topology {
+    Standalone,
+    ReplicaSet,
+    Sharded,
+}
+
+/// How the deployment names itself. A standalone server or a router has neither field.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct Address {
+    pub replica_set: Option<String>,
+    pub hosts: Vec<String>,
+}
+
+impl Deployment {
+    pub fn new(driver: Driver, selection: Selection) -> Result<Deployment> {
+        let hello = RawDocumentBuf::try_from(&driver.run("admin", rawdoc! { "hello": 1 })?)?;
+        if !hello.get_bool("isWritablePrimary").unwrap_or(false) {
+            let advice = "the source is not a primary; remove directConnection from --from, or name the primary";
+            return Err(Error::Failed(advice.to_owned()));
+        }
+        let hosts = hello.get_array("hosts").into_iter().flatten().flatten();
+        let address = Address {
+            replica_set: hello.get_str("setName").ok().map(str::to_owned),
+            hosts: hosts
+                .filter_map(|it| it.as_str())
+                .map(str::to_owned)
+                .collect(),
+        };
+        let topology = match (&address.replica_set, hello.get_str("msg")) {
+            (Some(_), _) => Topology::ReplicaSet,
+            (None, Ok("isdbgrid")) => Topology::Sharded,
+            (None, _) => Topology::Standalone,
+        };
+        let process = hello
+            .get_document("topologyVersion")
+            .and_then(|it| it.get_object_id("processId"));
+        Ok(Deployment {
+            driver,
+            selection,
+            topology,
+            wire_version: client::integer(&hello, "maxWireVersion").unwrap_or(0),
+            address,
+            process: process.ok(),
+        })
+    }
+
+    /// Watching only that database needs no privileges on others.
+    fn only_database(&self) -> Option<&str> {
+        let mut databases = self.selection.included.iter().map(|it| it.database());
+        let first = databases.next()??;
+        (!matches!(first, "admin" | "config" | "local") && databases.all(|it| it == Some(first)))
+            .then_some(first)
+    }
+
+    pub fn databases(&self) -> Result<Vec<String>> {
+        if let Some(only) = self.only_database() {
+            return Ok(vec![only.to_owned()]);
+        }
+        let reply = self
+            .driver
+            .run("admin", rawdoc! { "listDatabases": 1, "nameOnly": true })?;
+        let rows = reply.get_array("databases")?.iter();
+        let names = rows.filter_map(|row| row.as_document()?.get_str("name").ok());
+        let is_included = |name: &str| {
+            let included = &self.selection.included;
+            included.is_empty()
+                || included
+                    .iter()
+                    .any(|it| it.database().is_none_or(|it| it == name))
+        };
+        let is_excluded = |name: &str| {
+            self.selection
+                .excluded
+                .iter()
+                .any(|it| it.matches(&format!("{name}.\0")))
+        };
+        let is_wanted = |name: &&str| {
+            !matches!(*name, "config" | "local") && is_included(name) && !is_excluded(name)
+        };
+        Ok(names.filter(is_wanted).map(str::to_owned).collect())
+    }
+
+    fn is_followed(&self, namespace: &Namespace, shape: Shape) -> bool {
+        let has_events = match shape {
+            Shape::Ordinary | Shape::View => true,
+            Shape::Capped => self.wire_version >= SNAPSHOT_WIRE_VERSION,
+            Shape::TimeSeries | Shape::Unsupported => false,
+        };
+        has_events && self.topology != Topology::Standalone && namespace.database != "admin"
+    }
+
+    fn list_database(
+        &self,
+        database: &str,
+        filter: RawDocumentBuf,
+        found: &mut Vec<Definition>,
+    ) -> Result<()> {
+        for row in self
+            .driver
+            .all(database, rawdoc! { "listCollections": 1, "filter": filter })?
+        {
+            let namespace = Namespace::new(database, row.get_str("name")?);
+            // `$out` and similar commands fill a temporary collection and then rename it.
+            let is_temporary = row
+                .get_document("options")?
+                .get_bool("temp")
+                .unwrap_or(false);
+            if is_temporary || !self.is_selected(&namespace) {
+                continue;
+            }
+            let mut indexes = Vec::new();
+            if row.get_str("type")? != "view" {
+                match self
+                    .driver
+                    .all(database, rawdoc! { "listIndexes": &*namespace.collection })
+                {
+                    Err(Failure {
+                        code: Some(code), ..
+                    }) if GONE_CODES.contains(&code) => continue,
+                    listed => {
+                        for index in listed? {
+                            indexes.push(Document::try_from(index)?);
+                        }
+                    }
+                }
+            }
+            let is_followed = |shape| self.is_followed(&namespace, shape);
+            found.push(Definition::new(
+                namespace.clone(),
+                &row,
+                indexes,
+                is_followed,
+            )?);
+        }
+        Ok(())
+    }
+
+    fn find(
+        &self,
+        namespace: &Namespace,
+        mut command: RawDocumentBuf,
+        at: ReadAt,
+    ) -> driver::Cursor {
+        let concern = match at {
+            ReadAt::Snapshot(time) => {
+                rawdoc! { "level": "snapshot", "atClusterTime": Timestamp::from(time) }
+            }
+            ReadAt::After(time) => {
+                rawdoc! { "level": "majority", "afterClusterTime": Timestamp::from(time) }
+            }
+        };
+        if self.topology != Topology::Standalone {
+            command.append(cstr!("readConcern"), concern);
+        }
+        self.driver.cursor(&namespace.database, command, None)
+    }
+
+    fn lookup_at(
+        &self,
+        namespace: &Namespace,
+        ids: &[&Id],
+        at: ReadAt,
+        bytes_max: usize,
+    ) -> Result<Vec<RawDocumentBuf>, Failure> {
+        let command = rawdoc! {
+            "find": &*namespace.collection,
+            "filter": Id::filter(ids.iter().copied()),
+            "batchSize": ids.len() as i64 + 1,
+        };
+        let (mut cursor, mut found, mut bytes) = (self.find(namespace, command, at), Vec::new(), 0);
+        while let Some(batch) = cursor.next_batch()? {
+            for document in documents(&batch)? {
+                bytes += document.as_bytes().len();
+                if bytes > bytes_max && ids.len() > 1 {
+                    return Err(Failure {
+                        code: None,
+                        error: Error::TooLarge,
+                    });
+                }
+                found.push(document.to_owned());
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl Source for Deployment {
+    fn now(&self) -> Result<Time> {
+        let time = match self.topology {
+            Topology::Standalone => return Ok(Time::default()),
+            Topology::ReplicaSet => self
+                .driver
+                .run("admin", rawdoc! { "ping": 1 })?
+                .get_timestamp("operationTime")?,
+            // A router learns of the writes through other routers only by asking the shards.
+            Topology::Sharded => {
+                let reply = self
+                    .driver
+                    .run("admin", rawdoc! { "listDatabases": 1, "nameOnly": true })?;
+                reply
+                    .get_document("$clusterTime")?
+                    .get_timestamp("clusterTime")?
+            }
+        };
+        Ok(time.into())
+    }
+
+    fn is_selected(&self, namespace: &Namespace) -> bool {
+        let is_internal = match (&*namespace.database, &*namespace.collection) {
+            ("config" | "local", _) | (_, "") => true,
+            ("admin", name) if ADMIN_INTERNAL.contains(&name) => true,
+            (_, name) => name.starts_with("system."),
+        };
+        !is_internal && self.selection.has(&namespace.to_string())
+    }
+
+    fn list(&self, scope: &Scope) -> Result<Vec<Definition>> {
+        let mut found = Vec::new();
+        match scope {
+            Scope::All => {
+                for database in self.databases()? {
+                    self.list_database(&database, rawdoc! {}, &mut found)?;
+                }
+            }
+            Scope::Only(names) => {
+                for database in names.iter().map(|it| &it.database).collect::<BTreeSet<_>>() {
+                    let names = names.iter().filter(|it| it.database == *database);
+                    let names: bson::RawArrayBuf = names.map(|it| &*it.collection).collect();
+                    self.list_database(database, rawdoc! { "name": { "$in": names } }, &mut found)?;
+                }
+            }
+        }
+        found.sort_by(|left, right| left.namespace.cmp(&right.namespace));
+        Ok(found)
+    }
+
+    fn estimate(&self, namespace: &Namespace) -> Result<u64> {
+        let reply = self.driver.run(
+            &namespace.database,
+            rawdoc! { "count": &*namespace.collection },
+        )?;
+        let count = client::integer(&RawDocumentBuf::try_from(&reply)?, "n");
+        Ok(count.and_then(|it| u64::try_from(it).ok()).unwrap_or(0))
+    }
+
+    fn scan(&self, namespace: &Namespace, scan: Scan<'_>, visit: Visitor<'_>) -> Result<()> {
+        let mut cursor = self.find(
+            namespace,
+            scan.command(namespace),
+            ReadAt::After(self.now()?),
+        );
+        while let Some(batch) = cursor.next_batch()? {
+            visit(&documents(&batch)?)?;
+        }
+        Ok(())
+    }
+
+    fn lookup(
+        &self,
+        namespace: &Namespace,
+        ids: &[&Id],
+        at: ReadAt,
+        bytes_max: usize,
+    ) -> Result<Found> {
+        if matches!(at, ReadAt::Snapshot(_)) && self.wire_version >= SNAPSHOT_WIRE_VERSION {
+            match self.lookup_at(namespace, ids, at, bytes_max) {
+                Err(Failure {
+                    code: Some(code), ..
+                }) if NO_SNAPSHOT_CODES.contains(&code) => {}
+                Err(Failure {
+                    error: Error::CursorLost(_),
+                    ..
+                }) => {}
+                documents => {
+                    return Ok(Found {
+                        documents: documents?,
+                        is_snapshot: self.wire_version >= SNAPSHOT_CATALOG_WIRE_VERSION,
+                    });
+                }
+            }
+        }
+        let (ReadAt::Snapshot(time) | ReadAt::After(time)) = at;
+        Ok(Found {
+            documents: self.lookup_at(namespace, ids, ReadAt::After(time), bytes_max)?,
+            is_snapshot: false,
+        })
+    }
+
+    fn watch(&self, from: &Position) -> Result<Box<dyn Stream + '_>> {
+        Ok(match self.topology {
+            Topology::Standalone => Box::new(stream::NoChanges),
+            _ => Box::new(stream::ChangeStream::new(self, from.clone())),
+        })
+    }
+}

@@ -1,0 +1,109 @@
+//! The source's change stream, and how far each of its batches is known to be complete.
+
+use std::time::Duration;
+
+use bson::raw::cstr;
+use bson::{Timestamp, rawdoc};
+
+use super::driver::{Cursor, documents};
+use super::{Deployment, EXPANDED_EVENTS_WIRE_VERSION, Topology};
+use crate::Result;
+use crate::change::{Change, Position, Time};
+use crate::endpoints::{Polled, Stream};
+
+/// The last transaction of a burst is known to be complete only after this wait.
+const AWAIT_TIME: Duration = Duration::from_millis(200);
+
+pub(super) struct ChangeStream<'a> {
+    source: &'a Deployment,
+    position: Position,
+    cursor: Option<Cursor>,
+}
+
+/// The stream of a standalone server, which has none.
+pub(super) struct NoChanges;
+
+impl<'a> ChangeStream<'a> {
+    pub fn new(source: &'a Deployment, position: Position) -> Self {
+        ChangeStream {
+            source,
+            position,
+            cursor: None,
+        }
+    }
+
+    fn open(&self) -> Cursor {
+        // `startAfter`, unlike `resumeAfter`, continues after the database was dropped.
+        let mut stage = match &self.position {
+            Position::At(time) => rawdoc! { "startAtOperationTime": Timestamp::from(*time) },
+            Position::After(token) => rawdoc! { "startAfter": token.clone() },
+        };
+        if self.source.wire_version >= EXPANDED_EVENTS_WIRE_VERSION {
+            stage.append(cstr!("showExpandedEvents"), true);
+        }
+        let database = self.source.only_database();
+        if database.is_none() {
+            stage.append(cstr!("allChangesForCluster"), true);
+        }
+        let command = rawdoc! {
+            "aggregate": 1,
+            "pipeline": [{ "$changeStream": stage }, Change::projection()],
+            "cursor": {},
+        };
+        self.source
+            .driver
+            .cursor(database.unwrap_or("admin"), command, Some(AWAIT_TIME))
+    }
+}
+
+impl Stream for ChangeStream<'_> {
+    fn poll(&mut self) -> Result<Polled> {
+        let (batch, is_first) = loop {
+            let is_first = self.cursor.is_none();
+            let mut cursor = self.cursor.take().unwrap_or_else(|| self.open());
+            if let Some(batch) = cursor.next_batch()? {
+                self.cursor = Some(cursor);
+                break (batch, is_first);
+            }
+        };
+        let changes = documents(&batch)?.into_iter().map(Change::parse);
+        let changes = changes.collect::<Result<Vec<_>>>()?;
+        let reply = batch.as_raw_document();
+        let source_time = Time::from(reply.get_timestamp("operationTime")?);
+        let token = reply
+            .get_document("cursor")?
+            .get_document("postBatchResumeToken")
+            .ok();
+        let token_time = token.and_then(Time::of_token).unwrap_or(source_time);
+        let complete_until = match changes.last() {
+            // The next batch may have more events of the same transaction.
+            Some(last) => last.time.previous(),
+            // A first batch does not wait, and a router promises only the times before its token.
+            None if is_first || self.source.topology == Topology::Sharded => token_time.previous(),
+            None => token_time,
+        };
+        let token = token
+            .or(changes.last().map(|it| &*it.token))
+            .map(ToOwned::to_owned);
+        if let Some(token) = &token {
+            self.position = Position::After(token.clone());
+        }
+        Ok(Polled {
+            changes,
+            complete_until,
+            token,
+            source_time,
+        })
+    }
+}
+
+impl Stream for NoChanges {
+    fn poll(&mut self) -> Result<Polled> {
+        Ok(Polled {
+            changes: Vec::new(),
+            complete_until: Time(u64::MAX),
+            token: None,
+            source_time: Time::default(),
+        })
+    }
+}

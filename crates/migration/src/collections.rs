@@ -4,6 +4,7 @@
 //! migration never drops data that has no record.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bson::RawDocument;
 use state_machine::Namespace;
@@ -15,8 +16,8 @@ use crate::progress::{Phase, Progress};
 use crate::refresh::{self, Stale};
 use crate::{Error, Result, parallel};
 
-/// How many `_id`s a resumed copy checks at once.
-const RESUME_IDS_MAX: usize = 5_000;
+/// How many documents a copy inserts, or checks when it resumes, at once.
+const CHUNK_DOCUMENTS_MAX: usize = 5_000;
 /// A scan restarts when its cursor is lost, for example to a rename or a capped eviction.
 const SCAN_ATTEMPTS_MAX: usize = 10;
 
@@ -154,15 +155,22 @@ impl<'a> Collections<'a> {
         // The largest first, because one collection uses one connection.
         pending.sort_by_key(|(count, ..)| std::cmp::Reverse(*count));
         progress.count(Phase::Copying, pending.iter().map(|it| it.0).sum());
+        let has_failed = AtomicBool::new(false);
         let copied = parallel::map(&pending, threads, |&(_, namespace, owned)| {
-            self.copy(namespace, owned)?;
+            match self.copy(namespace, owned, &has_failed) {
+                // Only the first error is reported; the others stop because of it.
+                Err(error) if !has_failed.swap(true, Ordering::Relaxed) => return Err(error),
+                Err(_) => return Ok(None),
+                Ok(()) => {}
+            }
             let record = Record {
                 state: CopyState::Copied,
                 ..owned.record.clone()
             };
             target.save_record(namespace, Some(&record))?;
-            Ok((namespace.clone(), source.now()?))
+            Ok(Some((namespace.clone(), source.now()?)))
         })?;
+        let copied: Vec<_> = copied.into_iter().flatten().collect();
         for (namespace, time) in &copied {
             let owned = self.owned.get_mut(namespace).expect("listed above");
             (owned.record.state, owned.read_until) = (CopyState::Copied, *time);
@@ -170,7 +178,7 @@ impl<'a> Collections<'a> {
         Ok(copied.into_iter().map(|(namespace, _)| namespace).collect())
     }
 
-    fn copy(&self, namespace: &Namespace, owned: &Owned) -> Result<()> {
+    fn copy(&self, namespace: &Namespace, owned: &Owned, is_cancelled: &AtomicBool) -> Result<()> {
         let Context {
             source,
             target,
@@ -186,13 +194,16 @@ impl<'a> Collections<'a> {
                 source.now()?,
             );
             let scanned = source.scan(namespace, scan, &mut |batch| {
-                if resumes {
-                    let mut chunks = batch.chunks(RESUME_IDS_MAX);
-                    chunks.try_for_each(|keys| self.copy_missing(namespace, keys, started))?;
-                } else {
-                    target.insert(namespace, batch)?;
+                for chunk in batch.chunks(CHUNK_DOCUMENTS_MAX) {
+                    if is_cancelled.load(Ordering::Relaxed) {
+                        return Err(Error::Failed("the copy was cancelled".to_owned()));
+                    } else if resumes {
+                        self.copy_missing(namespace, chunk, started)?;
+                    } else {
+                        target.insert(namespace, chunk)?;
+                    }
+                    progress.update(|status| status.documents += chunk.len() as u64);
                 }
-                progress.update(|status| status.documents += batch.len() as u64);
                 Ok(())
             });
             attempts += 1;

@@ -36,6 +36,7 @@ pub(crate) struct Follower<'a> {
     buffer_end: Option<RawDocumentBuf>,
     /// Every event up to this time is applied or in the buffer.
     received_until: Time,
+    /// Of the last reply.
     source_time: Time,
     /// May be ahead of the checkpoint, by events that wrote nothing.
     position: Position,
@@ -100,15 +101,21 @@ impl<'a> Follower<'a> {
         if self.next_batch() == 0 {
             self.poll()?;
         }
+        // The target is as old as its last event, or else as the reply that had none.
+        let mut shown = self.buffer.front().map_or(self.source_time, |it| it.time);
         match self.next_batch() {
             0 => self.skip_idle_time()?,
-            count => self.apply(count)?,
+            count => {
+                shown = self.buffer[count - 1].time;
+                self.apply(count)?;
+            }
         }
         let reached = self.reached();
         if let Some(listing) = self.listing.take_if(|it| it.time <= reached) {
             self.reconcile(&listing)?;
         }
-        let lag = self.source_time.seconds().saturating_sub(reached.seconds());
+        let now = self.context.source.now()?;
+        let lag = now.seconds().saturating_sub(shown.seconds());
         let progress = self.context.progress;
         progress.update(|status| status.lag_seconds = Some(lag));
         progress.enter(if self.is_indexed {
@@ -292,7 +299,7 @@ impl<'a> Follower<'a> {
         self.collections.note_unpinned_read(namespace)
     }
 
-    /// The target can reject a document only because the two are from different times: an index
+    /// The target can reject a valid document only because the two are from different times: an index
     /// that the source has since dropped or had not yet built, or another spelling of the `_id`.
     fn write_past_rejections(&mut self, namespace: &Namespace, mut writes: Writes) -> Result<()> {
         let Context { source, target, .. } = self.context;
@@ -300,6 +307,11 @@ impl<'a> Follower<'a> {
             Err(Error::Rejected(_)) => Ok(false),
             other => other.map(|()| true),
         };
+        let mut documents = writes.replacements.iter().chain(&writes.inserts);
+        if documents.any(|it| document::validate::document(it).is_err()) {
+            // No index is to blame.
+            return target.write(namespace, &writes);
+        }
         if write(&writes)? {
             return Ok(());
         }

@@ -8,6 +8,7 @@ use bson::{DateTime, Uuid, rawdoc};
 use client::{Access, Password};
 
 use crate::accounts::Accounts;
+use crate::change::Position;
 use crate::collections::Context;
 use crate::cut_over::CutOver;
 use crate::definition::Definition;
@@ -60,7 +61,9 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
         source.selection = options.patterns(Some(&checkpoint.patterns))?.selection()?;
         check_same_source(&source, &checkpoint, &pool)?;
     }
-    let free = match lease::wait(&pool, options.cut_over, &progress)? {
+    // A running process would not know what to copy again.
+    let can_delegate = options.cut_over && options.recopy.is_empty();
+    let free = match lease::wait(&pool, can_delegate, &progress)? {
         Waited::Free(stored) => stored,
         Waited::Answered(outcome) => return Ok(Some(outcome)),
     };
@@ -252,9 +255,7 @@ fn survey(
         return Err(Error::Unsupported);
     }
     // Finds a missing privilege before anything is written.
-    source
-        .watch(&crate::change::Position::At(source.now()?))?
-        .poll()?;
+    source.watch(&Position::At(source.now()?))?.poll()?;
     Ok(definitions)
 }
 

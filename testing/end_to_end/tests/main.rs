@@ -19,6 +19,7 @@ mod file_modes;
 mod files;
 mod full_disk;
 mod membership;
+mod migration;
 mod natural_order;
 mod network;
 mod non_voting;

@@ -1,0 +1,175 @@
+"""Migrates a mongod under writes, transactions and catalog changes, and kills each of the three processes on the way."""
+
+import argparse
+import itertools
+import socket
+import tempfile
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+import comparison
+import processes
+import workload
+from processes import PASSWORD, Migrate, wait_for
+
+_SELECTION = ("--ns-exclude", "legacy.*", "--skip-unsupported")
+
+
+class Scenario:
+    def __init__(self, options: argparse.Namespace, directory: Path, cleanup: ExitStack) -> None:
+        self.options, self.directory, self.cleanup = options, directory, cleanup
+        self.started, self.runs = time.monotonic(), itertools.count()
+        ports = list(range(options.port, options.port + 4)) if options.port else _free_ports(4)
+        self.source = processes.mongod(options.mongod, directory, ports[0])
+        cleanup.callback(self.source.kill)
+        self.target = processes.cstore(options.server or options.cstore, directory, ports[1:])
+        cleanup.callback(self.target.kill)
+        self.old = cleanup.enter_context(processes.initiate(self.source))
+        self.target.wait_until()
+        self.new = cleanup.enter_context(self.target.client())
+
+    def say(self, text: str) -> None:
+        print(f"{time.monotonic() - self.started:6.1f} s  {text}", flush=True)
+
+    def migrate(self, *flags: str, user: str = "reader") -> Migrate:
+        source = f"mongodb://{user}@127.0.0.1:{self.source.port}/?replicaSet=rs"
+        arguments = [self.options.cstore, "migrate", "--from", source, "--uri", self.target.uri, *flags]
+        run = Migrate(arguments, self.directory / f"migrate-{next(self.runs)}.log")
+        self.cleanup.callback(run.kill)
+        return run
+
+    def run(self) -> None:
+        workload.fill(self.old, self.options.documents)
+        self.say(f"the source has {self.options.documents} orders")
+        self.report_unsupported_features()
+        self.leave_the_oplog_untouched()
+        load = workload.Load(self.old, self.options.documents, self.options.seed, self.options.pause)
+        self.cleanup.callback(load.stop)
+        running = self.follow_through_crashes(self.copy_through_crashes())
+        self.migrate(*_SELECTION).expect_exit(1, "another cstore migrate process")
+        self.migrate("--cut-over").expect_exit(4, "shop.orders")
+        self.say("a second run and a cut-over under writes were refused")
+        load.stop()
+        self.say(f"the load has stopped: {dict(load.done)}")
+        assert len(load.done.keys() - {"failed"}) == 4
+        self.cut_over(running)
+
+    def report_unsupported_features(self) -> None:
+        for flags in (["--dry-run"], []):
+            run = self.migrate(*flags)
+            run.expect_exit(1, *workload.UNSUPPORTED)
+            assert len(run.lines("report")[0]["unsupported"]) == len(workload.UNSUPPORTED), run.text()
+        assert not set(self.new.list_database_names()) - {"admin", "config", "local"}
+        self.migrate("--ns-include", "legacy.references").expect_exit(1, 'rejected the document with _id { $ref: "c", $id: 1 }')
+        self.new.drop_database("legacy")
+        self.new.admin.cstore_migration.drop()
+        self.say("unsupported features and a rejected document were reported")
+
+    def leave_the_oplog_untouched(self) -> None:
+        """Even with a login that could write. The server itself adds no-ops and the records of sessions."""
+        oplog = self.old.local["oplog.rs"]
+        last = next(oplog.find().sort("$natural", -1).limit(1))["ts"]
+        self.migrate("--ns-include", "kinds.*", "--cut-over", "--quiet-period", "0", user="root").expect_exit(0)
+        assert not list(oplog.find({"ts": {"$gt": last}, "op": {"$ne": "n"}, "ns": {"$not": {"$regex": r"^config\."}}}))
+        comparison.assert_equal(self.old, self.new, ["kinds"], natural_order=True)
+        self.migrate(*_SELECTION).expect_exit(1, "already has data in kinds.")
+        self.new.drop_database("kinds")
+        self.say("a migration of one database left the source's oplog untouched")
+
+    def copy_through_crashes(self) -> Migrate:
+        def wait_for_orders(count: int) -> None:
+            wait_for("the copy", lambda: running.status() and self.new.shop.orders.estimated_document_count() > count)
+
+        running = self.migrate(*_SELECTION)
+        wait_for_orders(self.options.documents // 10)
+        running.kill()
+        record = self.new.admin.cstore_migration.find_one({"_id": "shop.orders"}) or {}
+        self.say(f"killed the tool with {self.new.shop.orders.estimated_document_count()} orders on the target ({record['state']})")
+        running = self.migrate(*_SELECTION)
+        wait_for("the resumed run", lambda: running.status()["phase"] != "starting")
+        for server, name, share in ((self.target, "target", 0.4), (self.source, "source", 0.7)):
+            wait_for_orders(int(self.options.documents * share))
+            if running.status()["phase"] == "copying":
+                server.crash_and_restart()
+                self.say(f"killed the {name} during the copy")
+        running.wait_until_caught_up()
+        assert record["state"] == "copied" or running.status()["documentsSkipped"] > 0
+        self.say("caught up")
+        return running
+
+    def follow_through_crashes(self, running: Migrate) -> Migrate:
+        self.check_atomicity(running)
+        workload.rewrite_largest(self.old)
+        self.target.crash_and_restart()
+        self.check_atomicity(running)
+        self.source.crash_and_restart()
+        self.check_atomicity(running)
+        running.kill()
+        running = self.migrate(*_SELECTION)
+        self.check_atomicity(running)
+        self.say("killed the target, the source and the tool while following; transactions stayed atomic")
+        return running
+
+    def check_atomicity(self, running: Migrate) -> None:
+        """Every state of the target must have the same total, until it has shown ten of them."""
+        running.wait_until_caught_up()
+        states = set()
+
+        def has_seen_enough() -> bool:
+            running.status()
+            accounts = list(self.new.shop.accounts.find(batch_size=1000))
+            assert sum(it["balance"] for it in accounts) == workload.ACCOUNTS * workload.BALANCE
+            assert sorted(it["seat"] for it in accounts) == list(range(workload.ACCOUNTS))
+            states.add(tuple(it["balance"] for it in accounts))
+            return len(states) >= 10
+
+        wait_for("transfers on the target", has_seen_enough)
+
+    def cut_over(self, running: Migrate) -> None:
+        self.new.kinds.clustered.update_one({"_id": 2}, {"$set": {"tampered": True}})
+        self.migrate("--cut-over").expect_exit(3, "kinds.clustered: _id 2 differs")
+        self.new.kinds.clustered.update_one({"_id": 2}, {"$unset": {"tampered": True}})
+        self.say("a changed document was named")
+        request = self.migrate("--cut-over")
+        request.expect_exit(0)
+        running.expect_exit(0)
+        [result] = request.lines("result")
+        assert all(it["sourceHash"] == it["targetHash"] for it in result["collections"])
+        self.say(f"cut over: {sum(it['sourceDocuments'] for it in result['collections'])} documents have equal hashes")
+        # The target's TTL monitor starts with the cut-over, and runs once a minute.
+        self.new.admin.command("setParameter", 1, ttlMonitorSleepSecs=1)
+        wait_for("expiry", lambda: not any(it.shop.sessions.find_one() for it in (self.old, self.new)), 120)
+        # After a crash, mongod replays its inserts in parallel, which changes its own natural order.
+        count = comparison.assert_equal(self.old, self.new, ["admin", "audit", "ddl", "kinds", "other", "shop"], natural_order=False)
+        with self.target.client(username="reader", password=PASSWORD) as reader:
+            roles = reader.admin.command("connectionStatus")["authInfo"]["authenticatedUserRoles"]
+        assert {it["role"] for it in roles} == {"readAnyDatabase", "readAccounts"}
+        assert "legacy" not in self.new.list_database_names()
+        self.say(f"independent check: {count} documents, options, indexes and logins are equal")
+
+
+def _free_ports(count: int) -> list[int]:
+    with ExitStack() as stack:
+        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--mongod", required=True, help="MongoDB 6.0 or later")
+    parser.add_argument("--cstore", required=True)
+    parser.add_argument("--server", help="another cstore program for the target")
+    parser.add_argument("--documents", type=int, default=20_000)
+    parser.add_argument("--pause", type=float, default=0.02, help="seconds between a load thread's operations")
+    parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument("--port", type=int, help="the first of four ports (default: any free ones)")
+    parser.add_argument("--keep", type=Path, help="a new directory in which data and logs stay")
+    options = parser.parse_args()
+    with ExitStack() as cleanup:
+        directory = options.keep or Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
+        directory.mkdir(exist_ok=True)
+        Scenario(options, directory, cleanup).run()
+
+
+if __name__ == "__main__":
+    main()

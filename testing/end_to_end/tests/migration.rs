@@ -1,0 +1,215 @@
+//! `cstore migrate` between two clusters of this server. `migration/run.sh` uses a real mongod.
+
+use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
+
+use bson::{Document, RawDocumentBuf, doc};
+use end_to_end::program::text;
+use end_to_end::{Cluster, PATIENCE, cstore};
+use futures_util::TryStreamExt;
+use mongodb::{Client, Database};
+use test_certificates::Authority;
+
+/// Killed when dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn migrate(from: &str, to: &Cluster, flags: &[&str]) -> Command {
+    let mut command = Command::new(cstore());
+    command.args(["migrate", "--from", from, "--uri", &to.uri()]);
+    command.args(flags).stdin(Stdio::null());
+    command
+}
+
+fn start(mut command: Command) -> Running {
+    Running(command.stdout(Stdio::null()).spawn().expect("started"))
+}
+
+/// Returns everything that it printed.
+async fn expect_exit(mut command: Command, code: i32, words: &str) -> String {
+    let output = tokio::task::spawn_blocking(move || command.output()).await;
+    let Output {
+        status,
+        stdout,
+        stderr,
+    } = output.expect("no panic").expect("started");
+    let printed = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
+    assert_eq!(status.code(), Some(code), "{printed}");
+    assert!(printed.contains(words), "{printed}");
+    printed
+}
+
+async fn run_all(database: &Database, commands: impl IntoIterator<Item = Document>) {
+    for command in commands {
+        let reply = database.run_command(command).await.expect("done");
+        assert!(!reply.contains_key("writeErrors"), "{reply}");
+    }
+}
+
+/// Each collection's documents in natural order.
+async fn contents(client: &Client) -> mongodb::error::Result<Vec<(String, Vec<RawDocumentBuf>)>> {
+    let (database, mut all) = (client.database("shop"), Vec::new());
+    let mut names = database.list_collection_names().await?;
+    names.sort();
+    for name in names {
+        let found = database.collection(&name).find(doc! {}).await?;
+        all.push((name, found.try_collect().await?));
+    }
+    Ok(all)
+}
+
+async fn wait_until_equal(source: &Client, target: &Client) {
+    let (expected, deadline) = (
+        contents(source).await.expect("read"),
+        Instant::now() + PATIENCE,
+    );
+    // A collection can be dropped while it is read.
+    while contents(target).await.ok().as_ref() != Some(&expected) {
+        assert!(Instant::now() < deadline, "the target does not converge");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_migration_follows_changes_resumes_and_verifies() {
+    let (source, mut target) = tokio::join!(Cluster::start(1), Cluster::start(1));
+    let (old, new, from) = (source.client().await, target.client().await, source.uri());
+    let shop = old.database("shop");
+    let people: Vec<_> = (0..300)
+        .map(|n| doc! { "_id": n * 7 % 300, "a": 1, "seat": n })
+        .collect();
+    run_all(&shop, [
+        doc! { "insert": "people", "documents": people },
+        doc! { "createIndexes": "people", "indexes": [{ "key": { "seat": 1 }, "name": "seat", "unique": true }] },
+        doc! { "create": "log", "capped": true, "size": 4096, "max": 2 },
+        doc! { "create": "stamped", "cstore": { "timestamps": true } },
+        doc! { "insert": "stamped", "documents": [{ "_id": 1 }] },
+        doc! { "insert": "old", "documents": [{ "_id": 1 }] },
+    ]).await;
+    let running = start(migrate(&from, &target, &[]));
+    wait_until_equal(&old, &new).await;
+    expect_exit(
+        migrate(&from, &target, &[]),
+        1,
+        "another cstore migrate process",
+    )
+    .await;
+
+    target.kill(0);
+    run_all(&shop, [
+        doc! { "update": "people", "updates": [
+            { "q": { "_id": 0 }, "u": [{ "$replaceWith": { "_id": 0, "seat": 0, "a": 1 } }] },
+            { "q": { "_id": 7 }, "u": [{ "$replaceWith": { "$literal": { "_id": 7, "$a": 1, "b.0": 1, "seat": -1 } } }] },
+        ] },
+        doc! { "update": "stamped", "updates": [{ "q": {}, "u": { "$set": { "a": 1 } } }] },
+        doc! { "insert": "log", "documents": [{ "_id": 3 }, { "_id": 2 }, { "_id": 1 }] },
+    ]).await;
+    target.start_member(0);
+    wait_until_equal(&old, &new).await;
+
+    drop(running);
+    run_all(
+        &old.database("admin"),
+        [doc! { "renameCollection": "shop.old", "to": "shop.new" }],
+    )
+    .await;
+    run_all(
+        &shop,
+        [
+            doc! { "delete": "people", "deletes": [{ "q": { "_id": 14 }, "limit": 1 }] },
+            doc! { "insert": "people", "documents": [{ "_id": 14, "seat": 1 }] },
+            doc! { "collMod": "people", "validator": { "a": 2 } },
+            doc! { "create": "seated", "viewOn": "people", "pipeline": [{ "$limit": 2 }] },
+        ],
+    )
+    .await;
+    let mut running = start(migrate(&from, &target, &[]));
+    wait_until_equal(&old, &new).await;
+
+    run_all(
+        &new.database("shop"),
+        [doc! { "delete": "people", "deletes": [{ "q": { "_id": 21 }, "limit": 1 }] }],
+    )
+    .await;
+    let cut_over = migrate(&from, &target, &["--cut-over"]);
+    expect_exit(cut_over, 3, "shop.people: _id 21 is missing on the target").await;
+    assert!(
+        running.0.try_wait().expect("asked").is_none(),
+        "it keeps following"
+    );
+    drop(running);
+    let flags = ["--cut-over", "--recopy", "shop.people"];
+    expect_exit(migrate(&from, &target, &flags), 0, "cut-over complete").await;
+
+    assert!(contents(&old).await.expect("read") == contents(&new).await.expect("read"));
+    let people = new.database("shop").collection("people");
+    let duplicate = people.insert_one(doc! { "a": 2, "seat": 0 }).await;
+    assert!(
+        duplicate
+            .expect_err("unique")
+            .to_string()
+            .contains("E11000")
+    );
+    expect_exit(
+        migrate(&from, &target, &["--cut-over"]),
+        1,
+        "already has data in shop.",
+    )
+    .await;
+    expect_exit(migrate(&from, &source, &[]), 1, "the same deployment").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_source_is_verified_with_the_system_trust_store_and_its_password_stays_hidden() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let write = |name: &str, contents: String| {
+        let path = directory.path().join(name);
+        std::fs::write(&path, contents).expect("written");
+        let private = std::os::unix::fs::PermissionsExt::from_mode(0o600);
+        std::fs::set_permissions(&path, private).expect("set");
+        path
+    };
+    let authority = Authority::new("ca");
+    let trusted = write("ca.pem", authority.pem());
+    let untrusted = write("other.pem", Authority::new("other").pem());
+    let certificate = write(
+        "node.pem",
+        authority.issue("CN=node", &["127.0.0.1", "localhost"]),
+    );
+    let source = Cluster::start_with(
+        1,
+        &[
+            "--tls-mode",
+            "allow",
+            "--tls-certificate-key-file",
+            text(&certificate),
+            "--tls-ca-file",
+            text(&trusted),
+        ],
+    )
+    .await;
+    let user = doc! { "createUser": "me", "pwd": "top-secret", "roles": ["root"] };
+    run_all(&source.client().await.database("admin"), [user]).await;
+
+    let from = format!("mongodb://me@{}/?tls=true", source.listen(0));
+    for (roots, password, code, words) in [
+        (&trusted, "top-secret", 0, "1 users"),
+        (&trusted, "wrong-secret", 1, "Authentication failed"),
+        (&untrusted, "top-secret", 1, "UnknownIssuer"),
+    ] {
+        let wait = if roots == &untrusted { "3" } else { "60" };
+        let mut command = migrate(&from, &source, &["--dry-run", "--wait", wait]);
+        command
+            .env("SSL_CERT_FILE", roots)
+            .env_remove("SSL_CERT_DIR");
+        command.env("CSTORE_SOURCE_PASSWORD", password);
+        let printed = expect_exit(command, code, words).await;
+        assert!(!printed.contains("secret"), "{printed}");
+    }
+}

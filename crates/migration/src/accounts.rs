@@ -110,7 +110,7 @@ impl Accounts {
             .filter(|it| defined.is_some_and(|defined| !defined.contains(*it)))
         {
             self.unsupported
-                .push(format!("the {kind} {name}: its built-in role {role}"));
+                .push(format!("the built-in role {role} of the {kind} {name}"));
         }
         // The name of an X.509 user is its certificate's subject.
         let user = document.get_str("user").unwrap_or_default();

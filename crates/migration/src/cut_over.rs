@@ -93,10 +93,7 @@ impl CutOver<'_> {
             progress,
             ..
         } = self.context;
-        follower.drain()?;
         let (since, started) = (source.now()?, Instant::now());
-        // The first pass may still see catalog events, for whose names its listing is void.
-        follower.drain()?;
         follower.drain()?;
         let definitions = source.list(&Scope::All)?;
         let accounts = Accounts::read(self.source)?;

@@ -135,9 +135,14 @@ impl<'a> Follower<'a> {
     pub fn drain(&mut self) -> Result<()> {
         self.listing = None;
         self.recheck_catalog();
-        self.step()?;
-        while self.listing.is_some() {
-            self.step()?;
+        // Catalog events void parts of the first listing. If the source is quiet, the second has none.
+        for _ in 0..2 {
+            if self.outdated.is_some() {
+                self.step()?;
+            }
+            while self.listing.is_some() {
+                self.step()?;
+            }
         }
         Ok(())
     }

@@ -180,7 +180,7 @@ async fn the_source_is_verified_with_the_system_trust_store_and_its_password_sta
     let untrusted = write("other.pem", Authority::new("other").pem());
     let certificate = write(
         "node.pem",
-        authority.issue("CN=node", &["127.0.0.1", "localhost"]),
+        authority.issue("CN=node,O=members", &["127.0.0.1", "localhost"]),
     );
     let source = Cluster::start_with(
         1,

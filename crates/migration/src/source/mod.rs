@@ -102,9 +102,9 @@ impl Deployment {
         if let Some(only) = self.only_database() {
             return Ok(vec![only.to_owned()]);
         }
-        let reply = self
-            .driver
-            .run("admin", rawdoc! { "listDatabases": 1, "nameOnly": true })?;
+        // By default, the databases that the user cannot read would be left out silently.
+        let list = rawdoc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
+        let reply = self.driver.run("admin", list)?;
         let rows = reply.get_array("databases")?.iter();
         let names = rows.filter_map(|row| row.as_document()?.get_str("name").ok());
         let is_included = |name: &str| {
@@ -114,6 +114,7 @@ impl Deployment {
                     .iter()
                     .any(|it| it.database().is_none_or(|it| it == name))
         };
+        // No name contains a NUL, so only a pattern for the whole database matches this one.
         let is_excluded = |name: &str| {
             self.selection
                 .excluded

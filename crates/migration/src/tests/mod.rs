@@ -62,10 +62,7 @@ fn the_target_converges_despite_catalog_changes_and_crashes() {
             target.set_failure_percent(0);
             let mut follower =
                 follower.unwrap_or_else(|| Follower::start(context).expect("no failures"));
-            // As the cut-over does.
-            for _ in 0..3 {
-                follower.drain().expect("no failures");
-            }
+            follower.drain().expect("no failures");
         });
         for definition in source.list(&Scope::All).expect("listed") {
             target.define(&definition, Stage::Final).expect("it exists");

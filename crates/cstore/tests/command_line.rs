@@ -49,6 +49,7 @@ fn long_descriptions_are_shown() {
         ("health", "Check whether a node is ready"),
         ("init", "Run this once"),
         ("dump", "consistent snapshot"),
+        ("migrate", "deployment to the cluster"),
         ("completions", "cstore completions bash >"),
         ("man", "man DIR/cstore.1"),
     ] {

@@ -13,7 +13,9 @@ _DEFAULTS: Document = {"validationLevel": "strict", "validationAction": "error",
 
 
 def _settings(described: Any) -> Document:
-    kept = {name: value for name, value in described.items() if name not in ("v", "background") and _DEFAULTS.get(name, ()) != value}
+    kept = {
+        name: value for name, value in described.items() if name not in ("v", "background") and _DEFAULTS.get(name, ()) != value
+    }
     if "collation" in kept:
         kept["collation"] = {**kept["collation"], "version": None}
     if "key" in kept:
@@ -26,8 +28,12 @@ def _catalog(client: Client, database: str) -> dict[str, Document]:
     for row in client[database].list_collections():
         name = row["name"]
         if not name.startswith("system.") and name != "cstore_migration":
-            indexes = [] if row["type"] == "view" else client[database][name].list_indexes()
-            catalog[name] = {"type": row["type"], **_settings(row["options"]), "indexes": {it["name"]: _settings(it) for it in indexes}}
+            indexes: Any = [] if row["type"] == "view" else client[database][name].list_indexes()
+            catalog[name] = {
+                "type": row["type"],
+                **_settings(row["options"]),
+                "indexes": {it["name"]: _settings(it) for it in indexes},
+            }
     return catalog
 
 

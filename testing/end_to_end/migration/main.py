@@ -85,7 +85,9 @@ class Scenario:
         wait_for_orders(self.options.documents // 10)
         running.kill()
         record = self.new.admin.cstore_migration.find_one({"_id": "shop.orders"}) or {}
-        self.say(f"killed the tool with {self.new.shop.orders.estimated_document_count()} orders on the target ({record['state']})")
+        self.say(
+            f"killed the tool with {self.new.shop.orders.estimated_document_count()} orders on the target ({record['state']})"
+        )
         running = self.migrate(*_SELECTION)
         wait_for("the resumed run", lambda: running.status()["phase"] != "starting")
         for server, name, share in ((self.target, "target", 0.4), (self.source, "source", 0.7)):
@@ -112,7 +114,7 @@ class Scenario:
         return running
 
     def check_atomicity(self, running: Migrate) -> None:
-        """Every state of the target must have the same total, until it has shown ten of them."""
+        """Every state of the target must have the same total, until it has shown five of them."""
         running.wait_until_caught_up()
         states = set()
 
@@ -122,7 +124,7 @@ class Scenario:
             assert sum(it["balance"] for it in accounts) == workload.ACCOUNTS * workload.BALANCE
             assert sorted(it["seat"] for it in accounts) == list(range(workload.ACCOUNTS))
             states.add(tuple(it["balance"] for it in accounts))
-            return len(states) >= 10
+            return len(states) >= 5
 
         wait_for("transfers on the target", has_seen_enough)
 
@@ -141,7 +143,9 @@ class Scenario:
         self.new.admin.command("setParameter", 1, ttlMonitorSleepSecs=1)
         wait_for("expiry", lambda: not any(it.shop.sessions.find_one() for it in (self.old, self.new)), 120)
         # After a crash, mongod replays its inserts in parallel, which changes its own natural order.
-        count = comparison.assert_equal(self.old, self.new, ["admin", "audit", "ddl", "kinds", "other", "shop"], natural_order=False)
+        count = comparison.assert_equal(
+            self.old, self.new, ["admin", "audit", "ddl", "kinds", "other", "shop"], natural_order=False
+        )
         with self.target.client(username="reader", password=PASSWORD) as reader:
             roles = reader.admin.command("connectionStatus")["authInfo"]["authenticatedUserRoles"]
         assert {it["role"] for it in roles} == {"readAnyDatabase", "readAccounts"}

@@ -64,7 +64,18 @@ def mongod(program: str, directory: Path, port: int) -> Server:
     key = directory / "key"
     key.write_text("k" * 64)
     key.chmod(0o600)
-    arguments = [program, "--bind_ip", "127.0.0.1", "--port", str(port), "--nounixsocket", "--replSet", "rs", "--keyFile", str(key)]
+    arguments = [
+        program,
+        "--bind_ip",
+        "127.0.0.1",
+        "--port",
+        str(port),
+        "--nounixsocket",
+        "--replSet",
+        "rs",
+        "--keyFile",
+        str(key),
+    ]
     arguments += ["--dbpath", str(directory / "source"), "--wiredTigerCacheSizeGB", "1", "--oplogSize", "2000"]
     for parameter in ("diagnosticDataCollectionEnabled=false", "ttlMonitorSleepSecs=1"):
         arguments += ["--setParameter", parameter]
@@ -79,7 +90,9 @@ def initiate(source: Server) -> Client:
         source.wait_until()
         client.admin.command("createUser", "root", pwd=PASSWORD, roles=["root"])
     root = source.client(username="root", password=PASSWORD)
-    accounts = [{"resource": {"db": "admin", "collection": name}, "actions": ["find"]} for name in ("system.users", "system.roles")]
+    accounts = [
+        {"resource": {"db": "admin", "collection": name}, "actions": ["find"]} for name in ("system.users", "system.roles")
+    ]
     root.admin.command("createRole", "readAccounts", privileges=accounts, roles=[])
     root.admin.command("createUser", "reader", pwd=PASSWORD, roles=["readAnyDatabase", "readAccounts"])
     return root

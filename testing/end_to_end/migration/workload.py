@@ -32,7 +32,13 @@ def _now() -> datetime.datetime:
 
 def _order(number: int) -> Document:
     # Multiplying by an odd number spreads the `_id`s, so that natural order is not `_id` order.
-    return {"_id": number * 2654435761 % (1 << 32), "number": number, "tags": ["a", "b"], "o": {"n": 0}, "text": f"{number:x} " * 20}
+    return {
+        "_id": number * 2654435761 % (1 << 32),
+        "number": number,
+        "tags": ["a", "b"],
+        "o": {"n": 0},
+        "text": f"{number:x} " * 20,
+    }
 
 
 def _largest(fill: str) -> Document:
@@ -105,7 +111,12 @@ class Load:
         self._client, self._documents, self._next_number = client, documents, documents
         self._stopped = threading.Event()
         self.done: Counter[str] = Counter()
-        work = [(self._write, pause), (self._transfer, pause), (self._write_special, pause * 3), (self._change_catalog, pause * 10)]
+        work = [
+            (self._write, pause),
+            (self._transfer, pause),
+            (self._write_special, pause * 3),
+            (self._change_catalog, pause * 10),
+        ]
         self._threads = [
             threading.Thread(target=self._repeat, args=(step, wait, random.Random(seed + n)), daemon=True)
             for n, (step, wait) in enumerate(work)
@@ -153,7 +164,9 @@ class Load:
             payer, payee = accounts.find({"_id": {"$in": chance.sample(range(ACCOUNTS), 2)}}, session=session)
             # The two also swap a unique key.
             for account, amount, seat in ((payer, -7, -1), (payee, 7, payer["seat"]), (payer, 0, payee["seat"])):
-                accounts.update_one({"_id": account["_id"]}, {"$inc": {"balance": amount}, "$set": {"seat": seat}}, session=session)
+                accounts.update_one(
+                    {"_id": account["_id"]}, {"$inc": {"balance": amount}, "$set": {"seat": seat}}, session=session
+                )
             self._client.audit.transfers.insert_one({"payer": payer["_id"]}, session=session)
 
         with self._client.start_session() as session:
@@ -191,7 +204,9 @@ class Load:
             lambda: collection.create_index("k", unique=chance.random() < 0.5),
             lambda: (collection.delete_many({"y": [2]}), collection.create_index([("x", 1), ("y", 1)])),
             collection.drop_indexes,
-            lambda: database.command("collMod", name, validator=chance.choice([{}, {"k": {"$gte": 0}}]), validationLevel="moderate"),
+            lambda: database.command(
+                "collMod", name, validator=chance.choice([{}, {"k": {"$gte": 0}}]), validationLevel="moderate"
+            ),
             lambda: database.command("collMod", name, index={"keyPattern": {"k": 1}, "hidden": chance.random() < 0.5}),
             lambda: database.command("convertToCapped", name, size=4096),
             lambda: database.command("cloneCollectionAsCapped", name, toCollection=other, size=4096),

@@ -50,7 +50,9 @@ pub use client_listeners::ClientListeners;
 pub use database::time_series::buckets::unpack as unpack_bucket;
 pub use horizon::{BadHorizon, Horizon};
 pub use limits::MONGODB_VERSION;
-pub use mongo_wire::{DryRunCollection, DryRunError, RefusedOption, refused_options};
+pub use mongo_wire::{
+    DryRunCollection, DryRunError, RefusedOption, dry_run_account, refused_options,
+};
 pub use mongod::{MongodSettings, Readiness};
 pub use program_log::{
     BadLevel, Level, LevelOption, Levels, LogFile, LogFormat, ProgramLog, Rotation, RotationError,

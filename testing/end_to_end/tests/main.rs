@@ -22,6 +22,7 @@ mod files;
 #[cfg(target_os = "linux")]
 mod full_disk;
 mod membership;
+mod migration;
 mod mongod;
 mod natural_order;
 #[cfg(target_os = "linux")]

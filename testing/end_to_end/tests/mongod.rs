@@ -59,8 +59,11 @@ impl Machine {
     }
 
     fn start(&self, line: &str) -> Server {
+        self.start_command(&mut self.command(&format!("--dbpath db {line}")))
+    }
+
+    fn start_command(&self, command: &mut Command) -> Server {
         let output = File::create(self.path("stdout")).expect("created");
-        let mut command = self.command(&format!("--dbpath db {line}"));
         let process = command.stdout(output).spawn().expect("it starts");
         let mut server = Server {
             process,
@@ -319,6 +322,21 @@ fn directories_of_other_programs_are_left_untouched() {
         for flag in ["--listen", "--peer-listen", "--admin-listen"] {
             serve.args([flag, "127.0.0.1:0"]);
         }
+        if words.contains("migrate") {
+            serve.args(["--log-file", "db/server.log"]);
+            // The port is taken, so that `dev` exits in any case.
+            let port = loopback_ports::reserve_with_offsets(&[0, 10_000]);
+            let _taken = TcpListener::bind(("127.0.0.1", port)).expect("reserved");
+            let mut dev = Command::new(cstore());
+            dev.current_dir(&machine.0).args([
+                "dev",
+                "--data-dir",
+                "db",
+                "--base-port",
+                &port.to_string(),
+            ]);
+            assert_fails(&dev.output().expect("it runs"), 1, words);
+        }
         let words = words.replace("contains spill", "not a Collection Store directory");
         assert_fails(&serve.output().expect("it runs"), 1, &words);
         assert_eq!(contents(), before);
@@ -399,6 +417,26 @@ async fn a_key_file_enables_authentication() {
     ));
 }
 
+/// Test tools pass on the environment of a project whose `.env` file configures its container.
+#[tokio::test]
+async fn root_user_variables_are_ignored_without_authentication() {
+    let machine = Machine::new();
+    let user = ("MONGO_INITDB_ROOT_USERNAME", "admin");
+    let password = ("MONGO_INITDB_ROOT_PASSWORD", "secret");
+    for variables in [&[user, password][..], &[user]] {
+        let mut command = machine.command("--dbpath db --port 0 --noauth");
+        let server = machine.start_command(command.envs(variables.iter().copied()));
+        let reply = admin(server.port, "", doc! { "usersInfo": 1 }).await;
+        assert!(
+            reply
+                .expect("allowed")
+                .get_array("users")
+                .is_ok_and(Vec::is_empty)
+        );
+        assert!(server.log.contains("ignoring MONGO_INITDB_ROOT"));
+    }
+}
+
 /// `init` checks the same options as `serve`, and opens no socket.
 #[test]
 fn serve_takes_the_opt_in_and_its_address_from_the_environment() {
@@ -414,6 +452,12 @@ fn serve_takes_the_opt_in_and_its_address_from_the_environment() {
             .expect("it runs")
     };
     assert_fails(&init(&[("CSTORE_INSECURE", "0")]), 1, "CSTORE_INSECURE=1");
+    // Outside a container, this variable does not enable authentication.
+    assert_fails(
+        &init(&[("MONGO_INITDB_ROOT_USERNAME", "a")]),
+        1,
+        "set --auth",
+    );
     assert_fails(
         &init(&[("CSTORE_INSECURE", "maybe")]),
         1,

@@ -12,7 +12,8 @@ use super::{own_options, yaml};
 /// A larger file is not a configuration file.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Reads the file's text: UTF-8, or UTF-16 with a byte order mark.
+/// Reads the file's text: UTF-8, or UTF-16 with a byte order mark. Comments may be in another
+/// encoding; [`Given::insert`] rejects a value that is.
 pub(super) fn read(path: &str) -> Result<String, Error> {
     let unreadable = |cause: &dyn std::fmt::Display| {
         Error::Usage(format!(
@@ -38,7 +39,7 @@ fn decode(bytes: &[u8]) -> Option<String> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok()?,
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
     };
     (!text.contains('\0')).then_some(text)
 }
@@ -66,7 +67,9 @@ fn settings(text: &str) -> impl Iterator<Item = (usize, &str)> {
 
 fn parse_yaml(text: &str) -> Result<Given, Error> {
     let mut given = Given::default();
-    for yaml::Leaf { key, values } in yaml::leaves(text).map_err(Error::Usage)? {
+    // YAML allows a tab after a key, but the parser does not.
+    let text = text.replace(":\t", ": ");
+    for yaml::Leaf { key, values } in yaml::leaves(&text).map_err(Error::Usage)? {
         let single = || match &values[..] {
             [value] => Ok(value.as_str()),
             _ => Err(Error::usage(&key, "expects a single value")),

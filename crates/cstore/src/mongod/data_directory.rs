@@ -7,6 +7,7 @@
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::mem::ManuallyDrop;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -100,6 +101,12 @@ pub(super) fn shut_down(path: &Path) -> Result<(), Error> {
         .filter(|id| *id > 0)
         .and_then(Pid::from_raw)
         .ok_or_else(absent)?;
+    if is_unrelated(id, &lock) {
+        return Err(Error::Setup(format!(
+            "the server on --dbpath {} runs in another container or on another machine; stop it there",
+            path.display()
+        )));
+    }
     let _ = writeln!(
         io::stdout(),
         "Killing process with pid: {}",
@@ -111,6 +118,22 @@ pub(super) fn shut_down(path: &Path) -> Result<(), Error> {
         std::thread::sleep(LOCK_POLL_PERIOD);
     }
     Ok(())
+}
+
+/// Whether `/proc` shows that this process does not have `lock` open. The ID of a server in another
+/// PID namespace, usually 1, names a different process here.
+fn is_unrelated(process: Pid, lock: &File) -> bool {
+    let descriptors = std::fs::read_dir(format!("/proc/{}/fd", process.as_raw_nonzero()));
+    let (Ok(mut descriptors), Ok(lock)) = (descriptors, lock.metadata()) else {
+        return false;
+    };
+    let is_other = |descriptor: io::Result<std::fs::DirEntry>| match descriptor
+        .and_then(|it| it.path().metadata())
+    {
+        Ok(file) => (file.dev(), file.ino()) != (lock.dev(), lock.ino()),
+        Err(error) => error.kind() != io::ErrorKind::PermissionDenied,
+    };
+    descriptors.all(is_other)
 }
 
 /// Rejects a directory that cannot be used; returns whether it has the marker.

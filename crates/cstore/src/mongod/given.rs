@@ -19,6 +19,9 @@ pub(super) const COMPONENT: &str = "systemLog.component.";
 /// Shown in place of a secret.
 pub(super) const REDACTED: &str = "<password>";
 
+/// Longer than any option's key. Bounds the nesting of [`Given::document`].
+const KEY_BYTES_MAX: usize = 200;
+
 /// Options by their keys in a YAML file.
 #[derive(Debug, Default)]
 pub(super) struct Given(BTreeMap<String, Entry>);
@@ -82,6 +85,17 @@ impl Given {
     pub fn insert(&mut self, key: String, name: &str, value: Bson) -> Result<(), Error> {
         if value.as_str().is_some_and(|text| text.contains('\0')) || key.contains('\0') {
             return Err(Error::usage(name, "contains a NUL character"));
+        }
+        if value
+            .as_str()
+            .is_some_and(|text| text.contains(char::REPLACEMENT_CHARACTER))
+        {
+            return Err(Error::usage(name, "is not UTF-8 text"));
+        }
+        if key.len() > KEY_BYTES_MAX {
+            return Err(Error::Usage(format!(
+                "an option's name is longer than {KEY_BYTES_MAX} bytes"
+            )));
         }
         let entry = Entry {
             name: name.to_owned(),

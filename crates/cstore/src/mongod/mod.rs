@@ -150,15 +150,6 @@ fn merge(
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Given, Error> {
     let mut given = config_file::parse(flags.text("config").unwrap_or_default(), config)?;
-    if given.is_on("net.bindIpAll")
-        && given.entry("net.bindIp").is_some()
-        && flags.entry("net.bindIp").is_none()
-    {
-        return Err(Error::usage(
-            given.name("net.bindIpAll"),
-            format!("conflicts with {}", given.name("net.bindIp")),
-        ));
-    }
     given.override_with(container::from_environment(&variable)?);
     given.override_with(own_options::from_environment(variable)?);
     given.override_with(flags);

@@ -59,7 +59,7 @@ const TUNING: &str = "\
 
 /// Parameters that a tuning pattern could match, although they promise security or durability.
 const GUARANTEES: &str = "ldap* oidc* kmip* audit* ocsp* tlsOCSP* sasl* scram* recover* \
-    watchdog* failpoint.* *ncrypt* *Password* *Auth*";
+    watchdog* authFailed* failpoint.* *ncrypt* *Password* *Auth*";
 
 /// Checks all parameters, and returns the names of those that are ignored.
 pub(super) fn classify(given: &Given) -> Result<Vec<String>, Error> {

@@ -270,6 +270,7 @@ fn security_is_never_weaker_than_in_mongod() {
             "--clusterAuthMode sendKeyFile --keyFile k",
             "must be keyFile or x509",
         ),
+        ("--setParameter authFailedDelayMs=1000", "not supported"),
         (TLS, "--tlsCertificateKeyFile requires --tlsMode"),
         (
             "--tlsMode requireTLS --tlsCertificateKeyFile a",
@@ -352,10 +353,11 @@ fn mistakes_are_named() {
             "net:\n  tls.mode: disabled\n  ssl.mode: disabled",
             "net.ssl.mode conflicts with net.tls.mode",
         ),
+        // As in mongod, bindIpAll wins.
         (
             "",
-            "net:\n  bindIp: a\n  bindIpAll: true",
-            "conflicts with net.bindIp",
+            "net:\n  bindIp: localhost\n  bindIpAll: true",
+            "net.bindIpAll would accept remote connections",
         ),
         (
             "",
@@ -396,6 +398,17 @@ fn mistakes_are_named() {
 }
 
 #[test]
+fn a_small_file_cannot_exhaust_memory_or_the_stack() {
+    let aliases = format!("a: &a {}\n{}", "x".repeat(500_000), "b: *a\n".repeat(9_000));
+    let prefix = format!("? {}\n: {{{}}}", "x".repeat(500_000), "b: 1,".repeat(9_000));
+    for file in [aliases, prefix] {
+        assert_rejected("", &file, "too many keys or values");
+    }
+    let deep = format!("--setParameter internal{}=1", ".a".repeat(50_000));
+    assert_rejected(&deep, "", "name is longer than");
+}
+
+#[test]
 fn secrets_are_not_shown() {
     for (line, file) in [
         ("--tlsCertificateKeyFilePassword hunter2", ""),
@@ -433,20 +446,17 @@ fn files_are_read_in_the_encodings_that_editors_write() {
         text.into(),
         utf16(u16::to_le_bytes),
         utf16(u16::to_be_bytes),
+        b"# gr\xfc\xdfe\nnet:\n  port:\t5\t# \xd6\xd0\n".to_vec(),
     ] {
         assert_eq!(
             parsed("", &read(&bytes).expect("text")),
             doc! { "net": { "port": 5 } }
         );
     }
-    for bytes in [&utf16(u16::to_le_bytes)[2..], b"a: \xe9"] {
-        assert!(
-            read(bytes)
-                .expect_err("no text")
-                .to_string()
-                .contains("not UTF-8")
-        );
-    }
+    let error = read(&utf16(u16::to_le_bytes)[2..]).expect_err("no text");
+    assert!(error.to_string().contains("not UTF-8"));
+    let latin_1 = read(b"storage.dbPath: caf\xe9").expect("text");
+    assert_rejected("", &latin_1, "storage.dbPath is not UTF-8");
 }
 
 #[test]

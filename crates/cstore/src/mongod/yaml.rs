@@ -9,8 +9,8 @@ use yaml_rust2::parser::{Event, Parser};
 
 /// Deeper than any option.
 const DEPTH_MAX: usize = 16;
-/// Bounds what aliases can expand to.
-const LEAVES_MAX: usize = 10_000;
+/// Bounds the memory that aliases and long key prefixes can expand to.
+const COPIED_BYTES_MAX: usize = 16 << 20;
 
 /// A scalar, or a list of scalars, and the keys that lead to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +27,7 @@ pub(super) fn leaves(text: &str) -> Result<Vec<Leaf>, String> {
         parser: Parser::new_from_str(text),
         line: 1,
         anchors: BTreeMap::new(),
+        copied_bytes: 0,
     };
     let mut leaves = Vec::new();
     loop {
@@ -44,6 +45,7 @@ struct Reader<'t> {
     parser: Parser<std::str::Chars<'t>>,
     line: usize,
     anchors: BTreeMap<usize, Vec<Leaf>>,
+    copied_bytes: usize,
 }
 
 impl Reader<'_> {
@@ -108,6 +110,7 @@ impl Reader<'_> {
             };
             let value = self.next()?;
             for Leaf { key, values } in self.node(value, depth + 1)? {
+                self.charge(&name, &key, &values)?;
                 let key = if key.is_empty() {
                     name.clone()
                 } else {
@@ -115,9 +118,18 @@ impl Reader<'_> {
                 };
                 leaves.push(Leaf { key, values });
             }
-            if leaves.len() > LEAVES_MAX {
-                return Err(self.error("the YAML has too many keys"));
-            }
         }
+    }
+
+    /// Accounts for one leaf, in each mapping that contains it.
+    fn charge(&mut self, name: &str, key: &str, values: &[String]) -> Result<(), String> {
+        let texts = values.iter().map(String::as_str).chain([name, key]);
+        self.copied_bytes += texts
+            .map(|it| it.len() + size_of::<String>())
+            .sum::<usize>();
+        if self.copied_bytes > COPIED_BYTES_MAX {
+            return Err(self.error("the YAML expands to too many keys or values"));
+        }
+        Ok(())
     }
 }

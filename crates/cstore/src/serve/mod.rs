@@ -15,7 +15,7 @@ mod settings;
 mod tests;
 
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 pub(crate) use addresses::PEER_PORT_OFFSET;
@@ -42,6 +42,7 @@ pub(crate) fn run(flags: ServeFlags) -> ExitCode {
     };
     let (options, initialization, settings) = match plan(flags) {
         Ok(plan) => plan,
+        Err(error @ InitdbError::Serve(_)) => return fail(error, ExitCode::FAILURE),
         Err(error) => return fail(error, ExitCode::from(USAGE)),
     };
     match initialization.run(&options) {
@@ -70,6 +71,9 @@ pub(crate) fn run(flags: ServeFlags) -> ExitCode {
 /// it.
 pub(crate) fn found(flags: ServeFlags) -> Result<(PathBuf, Founding), String> {
     let options = flags.options().map_err(|error| error.to_string())?;
+    if let Some(data_dir) = &options.data_dir {
+        reject_mongodb(data_dir).map_err(|error| error.to_string())?;
+    }
     let config = Settings::resolve(&options)
         .map_err(|error| error.to_string())?
         .node;
@@ -96,6 +100,18 @@ pub(crate) fn prepare(options: &ServeOptions) -> Result<Settings, SettingsError>
     Settings::resolve(options)
 }
 
+/// Rejects a directory with MongoDB's files. The node does so too, but log files are opened before
+/// it starts, and may be inside that directory.
+pub(crate) fn reject_mongodb(data_dir: &Path) -> Result<(), node::StartError> {
+    let entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
+    let names: Vec<_> = entries.map(|it| it.file_name()).collect();
+    if node::is_mongodb(names.iter().filter_map(|name| name.to_str())) {
+        let path = data_dir.to_owned();
+        return Err(node::StartError::MongoDb { path });
+    }
+    Ok(())
+}
+
 /// What an error on standard error begins with.
 pub(crate) fn error_prefix() -> &'static str {
     journal::prefix(Severity::Error)
@@ -112,6 +128,9 @@ fn tune_process() {
 
 fn plan(flags: ServeFlags) -> Result<(ServeOptions, Initialization, Settings), InitdbError> {
     let options = flags.options().map_err(SettingsError::from)?;
+    if let Some(data_dir) = &options.data_dir {
+        reject_mongodb(data_dir).map_err(ServeError::from)?;
+    }
     let settings = Settings::resolve(&options)?;
     let initialization = Initialization::plan(&options)?;
     Ok((options, initialization, settings))

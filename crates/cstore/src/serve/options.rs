@@ -415,7 +415,10 @@ impl ServeFlags {
             options.insecure = parse_switch(&value).ok_or(ConfigError::Insecure(value))?;
         }
         options.advertise = advertise.or(options.advertise);
-        options.auth |= super::initdb::has_root_user(|name| std::env::var(name).ok());
+        // Outside a container the variables may be meant for another server, as in a project's
+        // `.env` file, and must not lock this one's clients out.
+        options.auth |= std::env::var_os(super::initdb::SCRIPTS_VARIABLE).is_some()
+            && super::initdb::has_root_user(|name| std::env::var(name).ok());
         Ok(options)
     }
 

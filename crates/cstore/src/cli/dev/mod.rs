@@ -239,6 +239,8 @@ fn describe(nodes: &[Node], replica_set: &str, auth: bool) -> String {
 /// What each node is started with. Checks that the ports are free, since a child could only say so
 /// in its log.
 fn plan(args: &DevArgs) -> Result<Vec<Plan>, CliError> {
+    crate::serve::reject_mongodb(&args.data_dir)
+        .map_err(|error| CliError::Failed(error.to_string()))?;
     let executable = std::env::current_exe().map_err(|error| {
         CliError::Failed(format!("cannot locate the cstore executable: {error}"))
     })?;

@@ -60,7 +60,13 @@ impl Initialization {
     /// Reads the environment and the data directory, and changes nothing.
     pub(crate) fn plan(options: &ServeOptions) -> Result<Initialization, InitdbError> {
         let mut plan = Initialization::default();
-        let credentials = RootCredentials::from_env()?;
+        let mut credentials = None;
+        if options.auth {
+            credentials = RootCredentials::from_env()?;
+        } else if has_root_user(|name| std::env::var(name).ok()) {
+            let remark = "ignoring MONGO_INITDB_ROOT_*, because authentication is off (see --auth)";
+            plan.remarks.push(remark.to_owned());
+        }
         if !is_first_start(options) {
             plan.remarks.extend(credentials.map(|_| {
                 format!(

@@ -64,6 +64,7 @@ fn images_have_the_version_of_the_program() {
             .filter(|tag| tag.starts_with(|first: char| first.is_ascii_digit()));
         let tags: Vec<&str> = tags
             .filter_map(|tag| tag.split_whitespace().next())
+            .map(|tag| tag.trim_end_matches("-mongo"))
             .collect();
         assert!(!tags.is_empty(), "{file} names no image");
         assert!(tags.iter().all(|tag| *tag == version), "{file}: {tags:?}");

@@ -6,6 +6,7 @@ mod change_history;
 mod claims;
 mod cluster_time;
 mod compatibility;
+#[cfg(target_os = "linux")]
 mod containers;
 mod control;
 mod damage;

@@ -163,8 +163,8 @@ pub(crate) enum CliError {
 /// Runs the command line and returns the process's exit code.
 pub fn main() -> ExitCode {
     platform::panics::end_process();
-    if let Some(arguments) = crate::container::arguments() {
-        return crate::container::run(&arguments);
+    if let Some(code) = crate::container::enter() {
+        return code;
     }
     // clap cannot parse mongod's syntax; its subcommand exists for the help and the completions.
     if let Some(arguments) = crate::mongod::arguments() {

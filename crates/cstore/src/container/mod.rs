@@ -1,21 +1,20 @@
-//! The entry point of the container image: `cstore entrypoint`, or this program under the name
-//! `docker-entrypoint.sh`. The image has no shell, so this does the work of the usual script.
+//! The entry points of the container images, which have no shell: `cstore entrypoint` in the default
+//! image, and this program under the name `docker-entrypoint.sh` in the `mongo` target.
 //!
-//! It chooses a command, prepares the volume, drops root and replaces itself with that command,
-//! which thus becomes PID 1. The first initialization is the server's job (`serve::initdb`).
+//! Both choose a command and replace themselves with it, so that it becomes PID 1. Only the second
+//! changes owners and drops root. The first initialization is the server's job (`serve::initdb`).
 
 mod account;
 mod neighbors;
-mod volumes;
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use account::Account;
-use volumes::{Usage, Volumes};
+use account::USER;
 
 use crate::mongod::Summary;
 use crate::serve::initdb::SCRIPTS_VARIABLE;
@@ -24,28 +23,34 @@ const SCRIPT_NAME: &str = "docker-entrypoint.sh";
 const SCRIPTS: &str = "/docker-entrypoint-initdb.d";
 /// The `mongo` image also gives this volume to its user, and setups keep keyfiles there.
 const CONFIG_VOLUME: &str = "/data/configdb";
-/// The working directory of the base image, which only its own user may enter.
-const NONROOT_HOME: &str = "/home/nonroot";
+/// The volume of the `mongo` target. In the default image it exists only if the user mounts it.
+const MONGO_DATA: &str = "/data/db";
+/// The data directory in the volume of the default image.
+const DEFAULT_DATA: &str = "/var/lib/cstore/data";
 const PORT: u16 = 27017;
+
+/// The target of the Containerfile, known by the name of its entry point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Image {
+    Default,
+    Mongo,
+}
 
 /// Why the container cannot start.
 #[derive(Debug, thiserror::Error)]
 enum EntryError {
     #[error(
-        "{} and {} both hold data; choose one with --dbpath, or remove the other volume",
-        volumes::MONGOD,
-        volumes::SERVE_DATA
-    )]
-    TwoVolumes,
-    #[error(
-        "the server would start in {} and ignore the volume at {}; add --dbpath {}, or --dbpath {} \
-         to confirm",
-        volumes::MONGOD,
-        volumes::SERVE,
-        volumes::SERVE_DATA,
-        volumes::MONGOD
+        "this image would ignore the volume at {MONGO_DATA}; to replace the mongo image, build the \
+         Containerfile with `--target mongo`, or else mount the volume at /var/lib/cstore"
     )]
     IgnoredVolume,
+    #[error(
+        "this user cannot write to {MONGO_DATA}; to replace the mongo image, build the \
+         Containerfile with `--target mongo`, or else run as the volume's owner (--user)"
+    )]
+    UnwritableVolume,
+    #[error("cannot create {DEFAULT_DATA}: {0}; run as the volume's owner (--user)")]
+    Create(io::Error),
     #[error(
         "the server would accept remote connections without authentication. Set \
          MONGO_INITDB_ROOT_USERNAME and MONGO_INITDB_ROOT_PASSWORD, pass --auth, or accept the \
@@ -53,50 +58,46 @@ enum EntryError {
     )]
     Unprotected,
     #[error(
-        "the server runs as user {1} and cannot read the keyfile {path}; on the host, run \
-         `chown {1}:{1}` and `chmod 400` on it, or run the container as its owner (--user)",
-        path = .0.display()
+        "the server runs as user {USER} and cannot read the keyfile {}; on the host, run \
+         `chown {USER}:{USER}` and `chmod 400` on it, or run the container as its owner (--user)",
+        .0.display()
     )]
-    KeyFile(PathBuf, u32),
+    KeyFile(PathBuf),
     #[error(
-        "cannot give {} to user {user}: {source}; run the container as the directory's owner \
+        "cannot give {} to user {USER}: {source}; run the container as the directory's owner \
          (--user)",
         path.display()
     )]
-    Ownership {
-        path: PathBuf,
-        user: u32,
-        source: io::Error,
-    },
+    Ownership { path: PathBuf, source: io::Error },
     #[error(
         "{0} is neither a cstore subcommand nor a program in this image, which has no shell and no \
          MongoDB tools; use another image for this container, or a derived one"
     )]
     NotFound(String),
     #[error(
-        "cannot switch to user {0} and run the command: {1}; without the capabilities SETUID and \
-         SETGID, set --user {0}:{0}"
+        "cannot switch to user {USER} and run the command: {0}; without the capabilities SETUID \
+         and SETGID, set --user {USER}:{USER}"
     )]
-    Switch(u32, io::Error),
+    Switch(io::Error),
     #[error("cannot run the command: {0}")]
     Exec(io::Error),
 }
 
-/// The container's command, if the process was started as the entry point.
-pub(crate) fn arguments() -> Option<Vec<OsString>> {
+/// Runs the container's command if the process was started as an entry point. Returns an exit code
+/// only if the command cannot be started.
+pub(crate) fn enter() -> Option<ExitCode> {
     let words: Vec<OsString> = std::env::args_os().collect();
-    after_entry_point(&words).map(<[_]>::to_vec)
-}
-
-/// Returns only if the command cannot be started.
-pub(crate) fn run(arguments: &[OsString]) -> ExitCode {
-    let error = prepare(arguments).map_or_else(|error| error, exec);
+    let (image, arguments) = after_entry_point(&words)?;
+    let error = prepare(image, arguments).map_or_else(|error| error, exec);
     eprintln!("cstore: {error}");
-    ExitCode::from(match error {
+    Some(ExitCode::from(match error {
         EntryError::NotFound(_) => 127,
-        EntryError::Ownership { .. } | EntryError::Switch(..) | EntryError::Exec(_) => 1,
+        EntryError::Ownership { .. }
+        | EntryError::Create(_)
+        | EntryError::Switch(_)
+        | EntryError::Exec(_) => 1,
         _ => 2,
-    })
+    }))
 }
 
 /// The admin port of the container's main process, if that runs in mongod mode, whose `--port`
@@ -113,56 +114,59 @@ fn admin_address_of(line: &str) -> Option<String> {
         all => all,
     };
     let arguments = match after_entry_point(words) {
-        Some(command) => mongod_arguments(command)?,
+        Some((image, command)) => mongod_arguments(image, command)?,
         None => after_mongod(words)?,
     };
     Some(Summary::of(arguments)?.admin_address)
 }
 
-/// A command, and the account to run it as if that is not the current one.
-type Launch = (Command, Option<Account>);
-
-fn prepare(arguments: &[OsString]) -> Result<Launch, EntryError> {
-    let volumes = Volumes::inspect();
-    if arguments.is_empty() && volumes.prefer_serve() {
-        return default_serve(volumes);
-    }
-    if let Some(arguments) = mongod_arguments(arguments) {
-        return as_mongod(arguments, volumes);
-    }
-    let (first, rest) = arguments.split_first().expect("mongod takes no arguments");
-    if has_name(first, "cstore") {
-        subcommand(rest, volumes)
-    } else if first == "-V" || first.to_str().is_some_and(crate::cli::is_subcommand) {
-        subcommand(arguments, volumes)
-    } else {
-        // As in the `mongo` image, a shell keeps root, in order to prepare files.
-        let mut command = Command::new(first);
-        command.args(rest);
-        Ok((command, None))
-    }
+/// A command, and whether it runs as [`USER`] instead of root.
+struct Launch {
+    command: Command,
+    drops_root: bool,
 }
 
-fn as_mongod(arguments: &[OsString], volumes: Volumes) -> Result<Launch, EntryError> {
+fn prepare(image: Image, arguments: &[OsString]) -> Result<Launch, EntryError> {
     let mut command = this_program()?;
-    command.arg("mongod").args(arguments);
-    let account = rustix::process::geteuid()
-        .is_root()
-        .then_some(Account::MONGODB);
-    if std::env::current_dir().is_ok_and(|directory| directory == Path::new(NONROOT_HOME)) {
-        command.current_dir("/");
-    }
-    // mongod mode prints the help, or says what is wrong.
-    let Some(summary) = Summary::of(arguments) else {
-        return Ok((command, account));
-    };
-    if summary.db_path.is_none() {
-        if volumes.prefer_serve() {
-            return Err(EntryError::IgnoredVolume);
-        } else if volumes.serve == Usage::HasData {
-            return Err(EntryError::TwoVolumes);
+    let mut drops_root = image == Image::Mongo && rustix::process::geteuid().is_root();
+    match (mongod_arguments(image, arguments), arguments.split_first()) {
+        (Some(arguments), _) => {
+            command.arg("mongod").args(arguments);
+            // Without a summary, mongod mode prints the help, or says what is wrong.
+            if let Some(summary) = Summary::of(arguments) {
+                add_mongod_defaults(&mut command, image, &summary)?;
+                if drops_root {
+                    take_files(summary)?;
+                }
+            }
+        }
+        (None, None) => add_default_serve(&mut command)?,
+        (None, Some((first, rest))) if has_name(first, "cstore") => {
+            command.args(rest);
+        }
+        (None, Some((first, _)))
+            if is_option(first) || first.to_str().is_some_and(crate::cli::is_subcommand) =>
+        {
+            command.args(arguments);
+        }
+        (None, Some((first, rest))) => {
+            // As in the `mongo` image, a shell keeps root, in order to prepare files.
+            drops_root = false;
+            command = Command::new(first);
+            command.args(rest);
         }
     }
+    Ok(Launch {
+        command,
+        drops_root,
+    })
+}
+
+fn add_mongod_defaults(
+    command: &mut Command,
+    image: Image,
+    summary: &Summary,
+) -> Result<(), EntryError> {
     if !summary.has_bind_address {
         if !summary.may_listen_remotely {
             return Err(EntryError::Unprotected);
@@ -170,78 +174,61 @@ fn as_mongod(arguments: &[OsString], volumes: Volumes) -> Result<Launch, EntryEr
         command.arg("--bind_ip_all");
     }
     command.env("CSTORE_ADMIN_LISTEN", &summary.admin_address);
-    if let Some(account) = account {
-        if Path::new(CONFIG_VOLUME).exists() {
-            // It may be read-only, and the server itself does not use it.
-            let _ = account.take(Path::new(CONFIG_VOLUME));
-        }
-        let data_dir = summary.db_path.as_deref();
-        take_data_dir(data_dir.unwrap_or(Path::new(volumes::MONGOD)), account)?;
-        if let Some(path) = summary.key_file
-            && path.metadata().is_ok_and(|file| !account.can_read(&file))
-        {
-            return Err(EntryError::KeyFile(path, account.0));
-        }
+    if image == Image::Mongo || summary.db_path.is_some() {
+        return Ok(());
     }
-    Ok((command, account))
+    if Path::new(MONGO_DATA).exists() {
+        let access = rustix::fs::access(MONGO_DATA, rustix::fs::Access::WRITE_OK);
+        return access.map_err(|_| EntryError::UnwritableVolume);
+    }
+    command.args(["--dbpath", DEFAULT_DATA]);
+    let mut builder = std::fs::DirBuilder::new();
+    let created = builder.recursive(true).mode(0o700).create(DEFAULT_DATA);
+    created.map_err(EntryError::Create)
 }
 
-/// One member with authentication in `/var/lib/cstore`.
-fn default_serve(volumes: Volumes) -> Result<Launch, EntryError> {
-    let mut words = vec![
-        "serve".to_owned(),
-        format!("--data-dir={}", volumes::SERVE_DATA),
-        format!("--listen=0.0.0.0:{PORT}"),
-        "--peer-listen=127.0.0.1:17017".to_owned(),
-        "--admin-listen=127.0.0.1:28017".to_owned(),
-        "--auth".to_owned(),
-    ];
+/// One member with authentication.
+fn add_default_serve(command: &mut Command) -> Result<(), EntryError> {
+    // The data would go to an anonymous volume, and be deleted with it.
+    if Path::new(MONGO_DATA).exists() && !Path::new(DEFAULT_DATA).exists() {
+        return Err(EntryError::IgnoredVolume);
+    }
+    command
+        .args(["serve", "--auth", "--data-dir", DEFAULT_DATA])
+        .arg(format!("--listen=0.0.0.0:{PORT}"))
+        .args([
+            "--peer-listen=127.0.0.1:17017",
+            "--admin-listen=127.0.0.1:28017",
+        ]);
     if std::env::var_os("CSTORE_ADVERTISE").is_none_or(|address| address.is_empty()) {
-        words.push(format!("--advertise=localhost:{PORT}"));
+        command.arg(format!("--advertise=localhost:{PORT}"));
         let horizons = neighbors::horizons(PORT).into_iter();
-        words.extend(horizons.map(|horizon| format!("--advertise-to={horizon}")));
+        command.args(horizons.map(|horizon| format!("--advertise-to={horizon}")));
     }
-    let (command, account) = subcommand(&words, volumes)?;
-    // The engine creates a missing bind mount source as root.
-    if let Some(account) = account.filter(|_| volumes.serve == Usage::Mounted) {
-        take_data_dir(Path::new(volumes::SERVE), account)?;
-    }
-    Ok((command, account))
+    Ok(())
 }
 
-fn subcommand(arguments: &[impl AsRef<OsStr>], volumes: Volumes) -> Result<Launch, EntryError> {
-    let data_dir = if volumes.mongod > volumes.serve {
-        volumes::MONGOD
-    } else {
-        volumes::SERVE_DATA
-    };
-    let mut command = this_program()?;
-    command.args(arguments);
-    let account = account::is_image_default().then(|| Account::of(Path::new(data_dir)));
-    Ok((command, account))
-}
-
-/// Takes only a directory that is empty or ours: MongoDB's files, and whatever else a mistyped path
-/// names, keep their owner. The server then says what is wrong.
-fn take_data_dir(path: &Path, account: Account) -> Result<(), EntryError> {
-    let Ok(entries) = std::fs::read_dir(path) else {
-        return Ok(());
-    };
-    let names: Vec<OsString> = entries.flatten().map(|it| it.file_name()).collect();
-    let names = names.iter().map(|name| name.to_str().unwrap_or_default());
-    let has_mongodb = (names.clone()).any(|name| node::is_mongodb(std::iter::once(name)));
+/// Takes only a data directory that is empty or ours: whatever else a mistyped path names keeps its
+/// owner, and the server then says what is wrong.
+fn take_files(summary: Summary) -> Result<(), EntryError> {
+    // It may be missing or read-only, and the server itself does not use it.
+    let _ = account::take(Path::new(CONFIG_VOLUME));
+    let path = summary.db_path.unwrap_or_else(|| MONGO_DATA.into());
     // The volume is meant for data whatever it holds, such as a `.gitkeep`.
-    let is_volume = [volumes::MONGOD, volumes::SERVE]
-        .map(Path::new)
-        .contains(&path);
-    if has_mongodb || (!is_volume && node::is_foreign(names)) {
-        return Ok(());
+    let is_for_data = |names: Vec<String>| {
+        path == Path::new(MONGO_DATA) || !node::is_foreign(names.iter().map(String::as_str))
+    };
+    if account::names_in(&path).is_ok_and(is_for_data)
+        && let Err(source) = account::take(&path)
+    {
+        return Err(EntryError::Ownership { path, source });
     }
-    account.take(path).map_err(|source| EntryError::Ownership {
-        path: path.to_owned(),
-        user: account.0,
-        source,
-    })
+    match summary.key_file {
+        Some(path) if path.metadata().is_ok_and(|file| !account::can_read(&file)) => {
+            Err(EntryError::KeyFile(path))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn this_program() -> Result<Command, EntryError> {
@@ -250,10 +237,11 @@ fn this_program() -> Result<Command, EntryError> {
     Ok(command)
 }
 
-fn exec((mut command, account): Launch) -> EntryError {
-    if let Some(account) = account {
-        account.take_output_pipes();
-        return EntryError::Switch(account.0, command.uid(account.0).gid(account.0).exec());
+fn exec(launch: Launch) -> EntryError {
+    let mut command = launch.command;
+    if launch.drops_root {
+        account::take_output_pipes();
+        return EntryError::Switch(command.uid(USER).gid(USER).exec());
     }
     match command.exec() {
         error if error.kind() == ErrorKind::NotFound => {
@@ -266,12 +254,21 @@ fn exec((mut command, account): Launch) -> EntryError {
 }
 
 /// mongod's arguments, if the container's command selects mongod mode.
-fn mongod_arguments(command: &[OsString]) -> Option<&[OsString]> {
-    let is_option = |word: &OsString| word.as_encoded_bytes().starts_with(b"-") && word != "-V";
-    if command.first().is_none_or(is_option) {
-        return Some(command);
+fn mongod_arguments(image: Image, command: &[OsString]) -> Option<&[OsString]> {
+    let own_options: &[&str] = match image {
+        Image::Default => &["-V", "--version", "-h", "--help"],
+        Image::Mongo => &["-V"],
+    };
+    match command.first() {
+        None => (image == Image::Mongo).then_some(command),
+        Some(first) if own_options.iter().any(|option| first == option) => None,
+        Some(first) if is_option(first) => Some(command),
+        Some(_) => after_mongod(command),
     }
-    after_mongod(command)
+}
+
+fn is_option(word: &OsStr) -> bool {
+    word.as_encoded_bytes().starts_with(b"-")
 }
 
 fn after_mongod(words: &[OsString]) -> Option<&[OsString]> {
@@ -282,10 +279,10 @@ fn after_mongod(words: &[OsString]) -> Option<&[OsString]> {
     }
 }
 
-fn after_entry_point(words: &[OsString]) -> Option<&[OsString]> {
+fn after_entry_point(words: &[OsString]) -> Option<(Image, &[OsString])> {
     match words {
-        [program, rest @ ..] if has_name(program, SCRIPT_NAME) => Some(rest),
-        [_, mode, rest @ ..] if mode == "entrypoint" => Some(rest),
+        [program, rest @ ..] if has_name(program, SCRIPT_NAME) => Some((Image::Mongo, rest)),
+        [_, mode, rest @ ..] if mode == "entrypoint" => Some((Image::Default, rest)),
         _ => None,
     }
 }
@@ -304,7 +301,8 @@ mod tests {
             ("cstore mongod --port 27020 --bind_ip_all", Some(28020)),
             ("/usr/bin/mongod --port=65000", Some(64000)),
             ("mongod --admin-listen 127.0.0.1:5", Some(5)),
-            ("docker-init -- /usr/bin/cstore entrypoint", Some(28017)),
+            ("docker-init -- docker-entrypoint.sh", Some(28017)),
+            ("docker-init -- /usr/bin/cstore entrypoint", None),
             (
                 "docker-init -- docker-entrypoint.sh mongod --port 1",
                 Some(1001),

@@ -26,7 +26,7 @@ const HOST: &str = "host";
 /// The machine of the clients that stand for another container.
 pub const NEIGHBOR: &str = "app";
 
-/// The arguments of `docker run`.
+/// The arguments of `docker run`; the image is the `mongo` target unless it is changed.
 #[derive(Clone, Default)]
 pub struct Run {
     host_name: String,
@@ -34,6 +34,7 @@ pub struct Run {
     environment: Vec<(String, String)>,
     mounts: Vec<(PathBuf, String)>,
     user: Option<String>,
+    is_default_image: bool,
 }
 
 impl Run {
@@ -48,6 +49,11 @@ impl Run {
 
     pub fn arguments(mut self, arguments: &str) -> Run {
         self.arguments = words(arguments);
+        self
+    }
+
+    pub fn default_image(mut self) -> Run {
+        self.is_default_image = true;
         self
     }
 
@@ -71,7 +77,8 @@ impl Run {
 pub struct Engine {
     network: Network,
     machines: Vec<&'static str>,
-    image: Image,
+    default_image: Image,
+    mongo_image: Image,
     directory: TempDir,
     containers: AtomicU32,
 }
@@ -93,17 +100,20 @@ impl Engine {
         Some(Engine {
             network,
             machines,
-            image: Image::read(),
+            default_image: Image::read(None),
+            mongo_image: Image::read(Some("mongo")),
             directory: tempfile::tempdir().expect("a directory"),
             containers: AtomicU32::new(0),
         })
     }
 
-    /// A named volume. A new one gets the owner that `target` has in the image.
+    /// A named volume. A new one gets the owner that `target` has in either image.
     pub fn volume(&self, name: &str, target: &str) -> PathBuf {
         let path = self.directory.path().join(format!("volumes/{name}/_data"));
         if !path.exists() {
-            let owner = self.image.directories.iter().find(|it| it.0 == target);
+            let images = [&self.default_image, &self.mongo_image];
+            let mut directories = images.into_iter().flat_map(|image| &image.directories);
+            let owner = directories.find(|it| it.0 == target);
             make_directory(&path, owner.map_or(0, |it| it.1));
         }
         path
@@ -133,12 +143,17 @@ impl Engine {
         let number = self.containers.fetch_add(1, Ordering::Relaxed);
         let directory = self.directory(&format!("container-{number}"), 0);
         let root = directory.join("root");
-        self.unpack(&root);
-        let mut mounts = vec![(end_to_end::cstore().to_owned(), self.image.program.clone())];
+        let image = if run.is_default_image {
+            &self.default_image
+        } else {
+            &self.mongo_image
+        };
+        self.unpack(image, &root);
+        let mut mounts = vec![(end_to_end::cstore().to_owned(), image.program.clone())];
         let shared = ["/lib", "/lib64", "/dev/null", "/dev/urandom"];
         let shared = shared.into_iter().filter(|path| Path::new(path).exists());
         mounts.extend(shared.map(|path| (path.into(), path.to_owned())));
-        for (index, target) in self.image.volumes.iter().enumerate() {
+        for (index, target) in image.volumes.iter().enumerate() {
             let anonymous = self.volume(&format!("{number:032x}{index:032x}"), target);
             mounts.push((anonymous, target.clone()));
         }
@@ -158,7 +173,7 @@ impl Engine {
             }
             script += &format!("mount --bind '{}' root{target}; ", source.display());
         }
-        let user = run.user.as_ref().unwrap_or(&self.image.user);
+        let user = run.user.as_ref().unwrap_or(&image.user);
         script += &format!(r#"exec chroot --userspec={user} root "$@""#);
         let log = File::create(directory.join("log")).expect("writable");
         let namespace = self.network.namespace(self.machine(&run.host_name));
@@ -166,7 +181,7 @@ impl Engine {
         command
             .args(["--mount", "--uts", "--pid", "--fork", "--kill-child"])
             .args(["sh", "-ec", &script, "sh"])
-            .args(self.image.entry_point.iter().chain(&run.arguments))
+            .args(image.entry_point.iter().chain(&run.arguments))
             .env_clear()
             .env("PATH", PATH)
             .envs(run.environment.iter().cloned())
@@ -175,7 +190,8 @@ impl Engine {
             .stdout(log.try_clone().expect("a descriptor"))
             .stderr(log);
         Container {
-            engine: self,
+            image,
+            user: user.clone(),
             unshare: command.spawn().expect("unshare runs"),
             directory,
         }
@@ -236,15 +252,15 @@ impl Engine {
         found.expect(host_name)
     }
 
-    fn unpack(&self, root: &Path) {
+    fn unpack(&self, image: &Image, root: &Path) {
         for path in ["etc", "proc", "tmp"] {
             make_directory(&root.join(path), 0);
         }
         fs::set_permissions(root.join("tmp"), Permissions::from_mode(0o1777)).expect("root may");
-        for (path, owner) in &self.image.directories {
+        for (path, owner) in &image.directories {
             make_directory(&root.join(&path[1..]), *owner);
         }
-        for (link, target) in &self.image.links {
+        for (link, target) in &image.links {
             let link = root.join(&link[1..]);
             make_directory(link.parent().expect("below the root"), 0);
             symlink(target, link).expect("writable");
@@ -259,7 +275,8 @@ impl Engine {
 
 /// A started container; it is killed when dropped.
 pub struct Container<'a> {
-    engine: &'a Engine,
+    image: &'a Image,
+    user: String,
     unshare: Child,
     directory: PathBuf,
 }
@@ -277,8 +294,10 @@ impl Container<'_> {
 
     /// Runs a program in the container, as `docker exec` does.
     pub fn exec(&self, command: &[String]) -> Option<Output> {
+        let (user, group) = self.user.split_once(':').expect("a user and a group");
         let mut nsenter = Command::new("nsenter");
         nsenter
+            .args(["--setuid", user, "--setgid", group])
             .args(["--target", &self.pid()?.to_string()])
             .args(["--mount", "--uts", "--net", "--pid", "--root", "--wd"])
             .args(command)
@@ -290,7 +309,7 @@ impl Container<'_> {
     pub fn is_healthy(&self) -> bool {
         // Before the entry point runs, the root file system is still this machine's.
         let has_started = !self.log().is_empty();
-        let check = || self.exec(&self.engine.image.health_check);
+        let check = || self.exec(&self.image.health_check);
         has_started && check().is_some_and(|output| output.status.success())
     }
 
@@ -300,7 +319,7 @@ impl Container<'_> {
         let deadline = Instant::now() + PATIENCE;
         let mut pause = Duration::from_millis(1);
         while !condition(self) {
-            let is_running = self.unshare.try_wait().expect("a child").is_none();
+            let is_running = self.is_running();
             assert!(
                 is_running && Instant::now() < deadline,
                 "never {what}:\n{}",
@@ -319,7 +338,7 @@ impl Container<'_> {
     }
 
     #[track_caller]
-    fn exits_with(mut self, code: i32) -> String {
+    pub fn exits_with(mut self, code: i32) -> String {
         let deadline = Instant::now() + PATIENCE;
         let status = loop {
             if let Some(status) = self.unshare.try_wait().expect("a child") {
@@ -330,6 +349,10 @@ impl Container<'_> {
         };
         assert_eq!(status.code(), Some(code), "{}", self.log());
         self.log()
+    }
+
+    pub fn is_running(&mut self) -> bool {
+        self.unshare.try_wait().expect("a child").is_none()
     }
 
     fn signal(&self, signal: Signal) {

@@ -5,7 +5,7 @@ mod engine;
 mod initialization;
 mod shipped;
 
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, symlink};
 
 use bson::doc;
 
@@ -141,9 +141,15 @@ fn listening_without_authentication_takes_an_opt_in() {
     assert_contains(&refusal, "MONGO_INITDB_ROOT_USERNAME");
     assert_contains(&refusal, "CSTORE_INSECURE=1");
 
-    let db = engine.start_healthy(&Run::new("db", "--quiet").env("CSTORE_INSECURE", "1"));
+    let mut db = engine.start_healthy(&Run::new("db", "--quiet").env("CSTORE_INSECURE", "1"));
     let uri = format!("mongodb://{}", engine.address("db"));
     assert_eq!(count(engine.ask_as_neighbor(&uri, insert())), 1);
+    let shutdown = doc! { "shutdown": 1, "force": true };
+    let remote = engine.ask_as_neighbor(&uri, shutdown.clone());
+    assert_contains(&remote.expect_err("refused"), "must run from localhost");
+    let published = engine.ask_on_host(("db", 27017), "mongodb://localhost", shutdown);
+    assert_contains(&published.expect_err("refused"), "must run from localhost");
+    assert!(db.is_running() && db.is_healthy());
     db.stop();
 
     let file = engine.file("mongod.conf", "net:\n  bindIp: 127.0.0.1\n", 0, 0o644);
@@ -153,15 +159,21 @@ fn listening_without_authentication_takes_an_opt_in() {
 }
 
 #[test]
-fn a_volume_at_var_lib_cstore_keeps_the_serve_command() {
+fn the_default_image_runs_serve_without_root() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
     };
     let volume = engine.volume("cstore", "/var/lib/cstore");
-    let run = Run::new("db", "").mount(&volume, "/var/lib/cstore");
-    let password = engine.file("password", PASSWORD, 0, 0o600);
+    let run = Run::new("db", "")
+        .default_image()
+        .mount(&volume, "/var/lib/cstore");
+    let password = engine.file("password", PASSWORD, 65532, 0o600);
     let db = engine.start_healthy(&run.clone().mount(&password, "/password"));
     assert_eq!(db.user(), 65532);
+    let create_user = doc! { "createUser": "u", "pwd": "p", "roles": ["root"] };
+    let remote =
+        engine.ask_as_neighbor(&format!("mongodb://{}", engine.address("db")), create_user);
+    assert_contains(&remote.expect_err("not local"), "requires authentication");
     let add = words("cstore user add admin --role root --new-password-file /password");
     let added = db.exec(&add).expect("running");
     assert!(added.status.success(), "{added:?}");
@@ -187,12 +199,8 @@ fn a_volume_at_var_lib_cstore_keeps_the_serve_command() {
     assert_eq!(reply.expect("a reply").get_str("me").ok(), Some("db:27017"));
     db.stop();
 
-    let ignoring = engine.run(&run.clone().arguments("--auth"), 2);
-    assert_contains(&ignoring, "--dbpath /var/lib/cstore/data");
-    let db = engine.start_healthy(
-        &run.clone()
-            .arguments("--auth --dbpath /var/lib/cstore/data"),
-    );
+    // mongod's options apply to the same data.
+    let db = engine.start_healthy(&run.clone().arguments("--auth"));
     assert_eq!(
         count(engine.ask_as_neighbor(&uri(address, ""), insert())),
         1
@@ -203,13 +211,56 @@ fn a_volume_at_var_lib_cstore_keeps_the_serve_command() {
             .arguments("check --data-dir /var/lib/cstore/data"),
         0,
     );
+}
 
-    let other = engine.directory("other", 999);
-    engine.file("other/identity", "", 999, 0o600);
+#[test]
+fn the_default_image_needs_no_volume_and_ignores_none() {
+    let Some(engine) = Engine::new(&["db"]) else {
+        return;
+    };
+    let run = |arguments| Run::new("db", arguments).default_image();
+    assert_eq!(engine.start_healthy(&run("")).user(), 65532);
+    for arguments in [
+        "",
+        "mongod",
+        "serve --data-dir /tmp/data --listen 0.0.0.0:27017 --advertise db --peer-listen 127.0.0.1:1717 --admin-listen 127.0.0.1:28017",
+    ] {
+        let _db = engine.start_healthy(&with_root(run(arguments)));
+        let admin = uri(engine.address("db"), "?directConnection=true");
+        assert_eq!(count(engine.ask_as_neighbor(&admin, insert())), 1);
+    }
+    assert_eq!(engine.start_healthy(&run("--auth").user("0:0")).user(), 0);
+
+    let data = engine.directory("data", 1000);
+    let mounted = |arguments| run(arguments).mount(&data, "/data/db");
+    for arguments in ["", "--auth"] {
+        assert_contains(&engine.run(&mounted(arguments), 2), "--target mongo");
+    }
+    let _db = engine.start_healthy(&mounted("--auth").user("1000:1000"));
+    assert!(data.join("identity").exists());
+}
+
+#[test]
+fn shutdown_does_not_signal_the_process_id_of_another_container() {
+    let Some(engine) = Engine::new(&["db"]) else {
+        return;
+    };
+    let data = engine.volume("data", "/data/db");
+    let run = |name, arguments| Run::new(name, arguments).mount(&data, "/data/db");
+    let db = engine.start_healthy(&run("db", "--auth"));
     assert_contains(
-        &engine.run(&run.mount(&other, "/data/db"), 2),
-        "both hold data",
+        &engine.run(&run(NEIGHBOR, "--auth"), 100),
+        "already running",
     );
+    // Both servers are PID 1.
+    let other = Run::new(NEIGHBOR, "--auth").mount(&data, "/other");
+    let mut other = engine.start_healthy(&other);
+    let refusal = other.exec(&words("mongod --dbpath /other --shutdown"));
+    let refusal = refusal.expect("running").stderr;
+    assert_contains(&String::from_utf8_lossy(&refusal), "another container");
+    assert!(other.is_running() && other.is_healthy());
+    db.exec(&words("mongod --shutdown"));
+    db.exits_with(0);
 }
 
 #[test]
@@ -224,7 +275,13 @@ fn bind_mounts_and_explicit_users_work() {
     let db = engine.start_healthy(&run(&data).user("1000:1000"));
     assert_eq!((db.user(), owner(&data.join("identity"))), (1000, 1000));
     db.stop();
-    let db = engine.start_healthy(&run(&data));
+    // Neither the target of a link nor a copy of MongoDB's files changes its owner.
+    let outside = engine.directory("outside", 0);
+    symlink("/outside", data.join("link")).expect("writable");
+    let copy = engine.directory("data/copy", 0);
+    engine.file("data/copy/WiredTiger", "", 0, 0o644);
+    let db = engine.start_healthy(&run(&data).mount(&outside, "/outside"));
+    assert_eq!((owner(&outside), owner(&copy)), (0, 0));
     assert_eq!((db.user(), owner(&data.join("identity"))), (999, 999));
     db.stop();
 
@@ -232,6 +289,8 @@ fn bind_mounts_and_explicit_users_work() {
     let file = engine.file("old/WiredTiger", "", 0, 0o644);
     let refusal = engine.run(&with_root(run(&wired_tiger)), 100);
     assert_contains(&refusal, "cstore migrate");
+    let as_config = Run::new("db", "--auth --dbpath /data/configdb");
+    engine.run(&as_config.mount(&wired_tiger, "/data/configdb"), 100);
     assert_eq!((owner(&wired_tiger), owner(&file)), (0, 0));
     assert_eq!(wired_tiger.read_dir().expect("readable").count(), 1);
 
@@ -240,8 +299,7 @@ fn bind_mounts_and_explicit_users_work() {
     assert_contains(&engine.run(&unreadable.mount(&key, "/key"), 2), "chown 999");
 
     let serve = Run::new("db", "serve --data-dir /tmp/data");
-    assert_eq!(engine.start_healthy(&serve).user(), 65532);
-    assert_eq!(engine.start_healthy(&serve.user("0:0")).user(), 0);
+    assert_eq!(engine.start_healthy(&serve).user(), 999);
 }
 
 #[test]
@@ -257,6 +315,10 @@ fn other_commands_run_or_are_reported_missing() {
     );
     assert_contains(&output("cstore --version", 0), "cstore ");
     assert_contains(&output("help", 0), "serve");
+    for (option, expected) in [("--version", "cstore 0."), ("--help", "Usage: cstore")] {
+        let run = Run::new(NEIGHBOR, option).default_image();
+        assert_contains(&engine.run(&run, 0), expected);
+    }
     let missing = output(&format!("mongosh -p {PASSWORD}"), 127);
     assert_contains(&missing, "mongosh is neither");
     assert!(!missing.contains(PASSWORD));

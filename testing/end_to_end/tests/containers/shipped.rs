@@ -7,7 +7,7 @@ use yaml_rust2::{Yaml, YamlLoader};
 
 use super::engine::{Engine, Run};
 
-/// The final stage of the Containerfile.
+/// One target of the Containerfile.
 pub struct Image {
     pub entry_point: Vec<String>,
     pub health_check: Vec<String>,
@@ -31,8 +31,19 @@ pub fn words(text: &str) -> Vec<String> {
 }
 
 impl Image {
-    pub fn read() -> Image {
-        let text = read("Containerfile").replace("\\\n", "");
+    /// Without a name, the last stage.
+    pub fn read(target: Option<&str>) -> Image {
+        let file = read("Containerfile").replace("\\\n", "");
+        let stages: Vec<&str> = file.split("\nFROM ").collect();
+        let stage = |name: &str| {
+            let found = stages
+                .iter()
+                .find(|it| it.contains(&format!(" AS {name}\n")));
+            *found.expect(name)
+        };
+        let own = target.map_or(stages[stages.len() - 1], stage);
+        assert!(own.starts_with("base "), "not emulated");
+        let text = [stage("build"), stage("base"), own].join("\n");
         let all =
             |keyword: &'static str| text.lines().filter_map(move |it| it.strip_prefix(keyword));
         let one = |keyword| all(keyword).next().expect(keyword);
@@ -41,10 +52,10 @@ impl Image {
             serde_json::from_str(&line[start..]).expect("a JSON array")
         };
         assert_eq!(all("CMD ").chain(all("ENV ")).count(), 0, "not emulated");
-        let link_root = one("COPY --from=build /links/ ");
+        let link_root = all("COPY --from=build /links/ ").next();
         let links = one("RUN ").split("&&").filter_map(|command| {
             let (target, link) = command.trim().strip_prefix("ln -s ")?.split_once(' ')?;
-            Some((link.replace("/links/", link_root), target.to_owned()))
+            Some((link.replace("/links/", link_root?), target.to_owned()))
         });
         let directories = all("COPY --from=build --chown=").map(|line| {
             let (owner, path) = line.split_once(" /empty ").expect("an empty directory");
@@ -82,6 +93,9 @@ impl Compose {
         let text = |value: &Yaml| value.as_str().expect("a string").to_owned();
         let command = self.field(name, "command");
         let mut run = Run::new(name, command.as_str().unwrap_or_default());
+        if !text(&self.field(name, "image")).ends_with("-mongo") {
+            run = run.default_image();
+        }
         for (variable, value) in self
             .field(name, "environment")
             .into_hash()

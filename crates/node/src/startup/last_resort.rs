@@ -15,7 +15,7 @@ use state_machine::StateMachine;
 use storage_engine::{Engines, LsmEngines};
 use write_ahead_log::{Examination, WalError, WriteAheadLog, cut_at_damage};
 
-use crate::cluster::member_context::MemberContext;
+use crate::cluster::member_context::{MemberContext, reannounced};
 use crate::cluster::peers::GROUP;
 use crate::directory::engine_dirs;
 use crate::directory::entry_codec::{
@@ -281,7 +281,12 @@ impl<D: Disk> LastResort<D> {
         if given_up.other_members {
             self.found_cluster(entropy, &mut done)?;
         }
-        self.begin_anew(&machine, &membership, now_ms, &mut done)?;
+        let alone = self.alone(&membership, given_up);
+        self.begin_anew(&machine, alone, now_ms, &mut done)?;
+        if given_up.other_members {
+            // Without its configuration, the first member would wait for `replSetInitiate` again.
+            repair::remove(&self.disk, &self.data_dir.join(layout::UNINITIATED))?;
+        }
         for name in [peers_file::FILE, repair::REPAIRING, repair::DAMAGED] {
             repair::remove(&self.disk, &self.data_dir.join(name))?;
         }
@@ -333,7 +338,7 @@ impl<D: Disk> LastResort<D> {
     fn begin_anew(
         &self,
         machine: &StateMachine,
-        old: &Membership,
+        alone: Membership,
         now_ms: i64,
         done: &mut Vec<String>,
     ) -> Result<(), StartError> {
@@ -379,7 +384,7 @@ impl<D: Disk> LastResort<D> {
         let entry = Entry {
             index: LogIndex(last.index.0 + 1),
             term,
-            kind: EntryKind::Membership(self.alone(old)),
+            kind: EntryKind::Membership(alone),
         };
         if let EntryKind::Membership(membership) = &entry.kind {
             let payload = [&entry_header(&entry)[..], &encode_membership(membership)];
@@ -400,7 +405,7 @@ impl<D: Disk> LastResort<D> {
         Ok(())
     }
 
-    fn alone(&self, old: &Membership) -> Membership {
+    fn alone(&self, old: &Membership, given_up: AcceptedLosses) -> Membership {
         let id = self.identity.node_id;
         let mut member = old.members.get(&id).cloned().unwrap_or_else(|| Member {
             context: MemberContext {
@@ -410,6 +415,12 @@ impl<D: Disk> LastResort<D> {
             .encode(),
             priority: consensus::DEFAULT_PRIORITY,
         });
+        if given_up.other_members {
+            // The replica set configuration may make the survivor hidden and unelectable, and its
+            // write concern modes count lost members.
+            let non_voting = MemberContext::decode(&member.context).non_voting;
+            member.context = reannounced(&member.context, &[], non_voting);
+        }
         // With priority 0, the only voter would never campaign.
         member.priority = member.priority.max(consensus::DEFAULT_PRIORITY);
         Membership {

@@ -483,3 +483,95 @@ async fn a_cluster_from_cstore_serve_can_be_reconfigured() {
     );
     assert!(cluster.log(follower).contains("overrides --priority"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_that_is_down_joins_when_it_starts_unless_it_has_data() {
+    let ([a, mut b], mut c) = (uninitiated().await, Mongod::start(&[]));
+    c.says(primary()).await;
+    c.insert(7, 1).await;
+    b.kill();
+    c.kill();
+    a.ok(initiate(&[a.member(0)])).await;
+    a.ok(reconfig(2, &[a.member(0), b.member(1), c.member(2)]))
+        .await;
+    let status = a.ok(doc! { "replSetGetStatus": 1 }).await;
+    assert_eq!(column(&status, "state"), bson!([1, 8, 8]));
+    assert_eq!(a.config().await.get_i32("version").ok(), Some(2));
+    a.insert(1, "majority").await;
+
+    b.restart(SET);
+    c.restart(SET);
+    b.says(secondary()).await;
+    a.insert(2, 2).await;
+    let deadline = Instant::now() + PATIENCE;
+    while !a.log().contains("data of its own (shop.c)") {
+        assert!(Instant::now() < deadline, "{}", a.log());
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert!(!c.has("invited") && !c.has("former-1"));
+    let mistyped = doc! { "_id": 1, "host": loopback_ports::reserve_address() };
+    a.fails(reconfig(9, &[a.member(0), mistyped]), 74, "refused")
+        .await;
+    a.ok(reconfig(9, &[a.member(0), b.member(1)])).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stale_or_unsafe_reconfiguration_changes_nothing() {
+    let [a, b, mut c, d] = uninitiated().await;
+    let first = with(a.member(0), doc! { "priority": 2 });
+    let all = [first.clone(), b.member(1), c.member(2), d.member(3)];
+    a.ok(initiate(&all)).await;
+    for member in [&b, &c, &d] {
+        member.says(secondary()).await;
+    }
+    a.ok(doc! { "cstoreDemoteMember": 1, "member": 4 }).await;
+    a.fails(reconfig(2, &all), 103, "greater than 2").await;
+
+    c.kill();
+    a.insert(1, 3).await;
+    let non_voting = |member| with(member, doc! { "votes": 0, "priority": 0 });
+    let members = [first.clone(), non_voting(b.member(1)), c.member(2)];
+    a.fails(reconfig(3, &members), 103, "quorum").await;
+    assert_eq!(column(&a.config().await, "votes"), bson!([1, 1, 1, 0]));
+
+    a.ok(doc! { "cstoreRemoveMembers": 1, "members": [4] })
+        .await;
+    let members = [first, non_voting(b.member(1)), non_voting(c.member(2))];
+    a.fails(reconfig(3, &members), 103, "greater than 3").await;
+    a.ok(reconfig(4, &members)).await;
+    assert_eq!(column(&a.config().await, "votes"), bson!([1, 0, 0]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copies_of_a_new_directory_form_a_set_and_either_can_be_recovered() {
+    let [mut a, mut b] = uninitiated().await;
+    a.kill();
+    b.kill();
+    let [from, to] = [&a, &b].map(|it| it.directory.path().join("db"));
+    std::fs::remove_dir_all(&to).expect("removable");
+    let copied = Command::new("cp").arg("-R").args([from, to]).status();
+    assert!(copied.expect("cp runs").success());
+    for member in [&mut a, &mut b] {
+        member.restart(SET);
+        member.says(no_config()).await;
+    }
+    let hidden = with(b.member(1), doc! { "priority": 0, "hidden": true });
+    a.ok(initiate(&[a.member(0), hidden])).await;
+    a.insert(1, 2).await;
+
+    for member in [&mut b, &mut a] {
+        // A clean stop flushes the configuration to the storage engine.
+        let stop = doc! { "shutdown": 1, "force": true };
+        member.run("admin", stop).await;
+        let exit = member.process.take().expect("started").wait();
+        assert!(exit.expect("exits").success());
+        let mut recover = Command::new(cstore());
+        recover.args(["recover", "--force-new-cluster", "--yes", "--data-dir"]);
+        let output = recover.arg(member.directory.path().join("db")).output();
+        assert!(output.expect("cstore runs").status.success());
+        member.restart(SET);
+        member.says(primary()).await;
+        assert_eq!(member.count().await, Some(1));
+        assert_eq!(column(&member.config().await, "hidden"), bson!([false]));
+    }
+}

@@ -5,7 +5,8 @@
 //! Only the leader carries them out; any other member answers that it is not primary. Each may be
 //! asked again after an answer got lost, and is to be after `ExceededTimeLimit`: what is done
 //! already is a success. A leader that is to be removed or demoted first transfers leadership, and
-//! leaves the change to its successor.
+//! leaves the change to its successor. A repeated change raises the configuration's version again,
+//! because the first attempt may have failed just before that step.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ use crate::diagnostics::cluster_status;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::replica_set::changes::{
-    ANSWER_TIMEOUT, change_members, explain, leading, refused, require_member, settled, under_way,
+    ANSWER_TIMEOUT, change_members, explain, leading, raise_version, refused, require_member,
+    settled, under_way,
 };
 use crate::mongo_wire::server::Server;
 use crate::request::Fields;
@@ -97,6 +99,7 @@ fn run_remove<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
         let named = named(invocation)?;
+        let _turn = server.reconfiguring.lock().await;
         let status = settled(server).await?;
         let (remove, gone): (BTreeSet<NodeId>, BTreeSet<NodeId>) = named
             .into_iter()
@@ -119,6 +122,7 @@ fn run_remove<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             };
             fields.i64("index", number(change_members(server, change).await?));
         }
+        raise_version(server).await?;
         put_ids(&mut fields, "removed", &remove);
         put_ids(&mut fields, "gone", &gone);
         Ok(fields.into())
@@ -129,6 +133,7 @@ fn run_promote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
         let id = one(invocation, "member")?.ok_or_else(|| invocation.request.missing("member"))?;
+        let _turn = server.reconfiguring.lock().await;
         let status = settled(server).await?;
         require_member(&status, id)?;
         let already = status.membership.voters.contains(&id);
@@ -137,6 +142,7 @@ fn run_promote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             let change = MembershipChange::Promote(id);
             fields.i64("index", number(change_members(server, change).await?));
         }
+        raise_version(server).await?;
         fields.bool("already", already);
         Ok(fields.into())
     })
@@ -146,6 +152,7 @@ fn run_demote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
         let id = one(invocation, "member")?.ok_or_else(|| invocation.request.missing("member"))?;
+        let _turn = server.reconfiguring.lock().await;
         let status = settled(server).await?;
         let unknown = || explain(server, MembershipRefusal::UnknownMember(id));
         let change = status.demotion(id).ok_or_else(unknown)?;
@@ -174,6 +181,7 @@ fn run_demote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if !already {
             fields.i64("index", number(change_members(server, change).await?));
         }
+        raise_version(server).await?;
         fields.bool("already", already);
         Ok(fields.into())
     })

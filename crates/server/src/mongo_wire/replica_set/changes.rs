@@ -1,10 +1,12 @@
 //! Membership changes on the leader, and the errors that explain their refusal.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use node::{
     MembershipChange, MembershipOutcome, MembershipRefusal, NodeId, NodeStatus, VOTERS_MAX,
+    configured_record,
 };
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -116,6 +118,27 @@ pub(crate) async fn change_members(
             MembershipOutcome::Stopping => return Err(database::ErrorKind::ShuttingDown.into()),
         }
     }
+}
+
+/// Raises the version of the replica set configuration, if there is one, so that a `replSetReconfig`
+/// that was prepared earlier fails. The caller holds [`Server::reconfiguring`].
+pub(crate) async fn raise_version(server: &Server) -> Result<(), Failure> {
+    let is_configured = |status: &NodeStatus| status.members().any(|it| it.1.configured.is_some());
+    if !is_configured(&server.node.status()) {
+        return Ok(());
+    }
+    let status = settled(server).await?;
+    let raised = status.members().filter_map(|(id, member)| {
+        let mut configured = member.configured?;
+        configured.version_offset += 1;
+        let old = &status.membership.members[&id];
+        let mut new = configured_record(&old.context, &configured, member.non_voting);
+        new.priority = old.priority;
+        Some((id, new))
+    });
+    let (members, learners) = (raised.collect(), BTreeMap::new());
+    change_members(server, MembershipChange::Update { members, learners }).await?;
+    Ok(())
 }
 
 /// What the operator is told of a refusal: why, and what to do.

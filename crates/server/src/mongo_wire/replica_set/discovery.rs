@@ -30,9 +30,25 @@ pub(super) struct Discovered {
     pub peers: Vec<String>,
 }
 
-/// The error is the reason why `host` cannot be a member.
-pub(super) async fn discover(server: &Server, host: &str) -> Result<Discovered, String> {
-    let reply = timeout(TIMEOUT, hello(server, host)).await;
+/// Why a host cannot become a member now.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DiscoveryError {
+    /// Its name does not resolve, or it accepts no connection.
+    #[error("{0}")]
+    Down(io::Error),
+    #[error("{0}")]
+    Unsuitable(String),
+}
+
+pub(super) async fn discover(server: &Server, host: &str) -> Result<Discovered, DiscoveryError> {
+    let stream = timeout(TIMEOUT, TcpStream::connect(host)).await;
+    let stream = stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let identified = identify(server, host, stream.map_err(DiscoveryError::Down)?).await;
+    identified.map_err(DiscoveryError::Unsuitable)
+}
+
+async fn identify(server: &Server, host: &str, stream: TcpStream) -> Result<Discovered, String> {
+    let reply = timeout(TIMEOUT, hello(server, host, stream)).await;
     let reply = reply.map_err(|_| "timed out")?;
     let reply = reply.map_err(|error| match error.kind() {
         io::ErrorKind::UnexpectedEof => "it closed the connection; check its TLS mode".to_owned(),
@@ -82,21 +98,18 @@ pub(super) async fn is_local(server: &Server, host: &str) -> bool {
     })
 }
 
-async fn hello(server: &Server, host: &str) -> io::Result<RawDocumentBuf> {
+async fn hello(server: &Server, host: &str, mut stream: TcpStream) -> io::Result<RawDocumentBuf> {
     if let Some(encryption) = &server.settings.encryption {
         let name = host_name(host).trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(name).map_err(io::Error::other)?;
         let connector = TlsConnector::from(encryption.credentials.current().to_members.clone());
-        match connector
-            .connect(name, TcpStream::connect(host).await?)
-            .await
-        {
+        match connector.connect(name, stream).await {
             Ok(stream) => return exchange(stream).await,
             Err(error) if encryption.is_required => return Err(error),
-            Err(_) => {}
+            Err(_) => stream = TcpStream::connect(host).await?,
         }
     }
-    exchange(TcpStream::connect(host).await?).await
+    exchange(stream).await
 }
 
 async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<RawDocumentBuf> {

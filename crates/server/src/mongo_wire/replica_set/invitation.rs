@@ -105,7 +105,12 @@ impl Candidate {
         let is_ours = self.cluster == hex(&status.cluster_id);
         let level = MemberContext::decode(self.record.as_bytes()).feature_level;
         Standing::Refused(match &self.state {
-            _ if is_ours && membership.members.contains_key(&id) => return Standing::Member(id),
+            // Copies of one uninitiated directory share their ids, but are separate servers.
+            State::Initiated | State::Unavailable
+                if is_ours && membership.members.contains_key(&id) =>
+            {
+                return Standing::Member(id);
+            }
             _ if self.replica_set != server.settings.replica_set => {
                 format!("its replica set name is {:?}", self.replica_set)
             }
@@ -136,7 +141,8 @@ impl Candidate {
             process: server.process_id.to_hex(),
         })?;
         let answer = ask(server, &self.peer, REACH, request, WORK_TIMEOUT).await;
-        answer.map(drop)
+        let explain = |reason| format!("it cannot reach the peer port of this member: {reason}");
+        answer.map(drop).map_err(explain)
     }
 
     /// Invites it to become `member`, whose record must be committed.

@@ -1,8 +1,9 @@
 //! Carries out `replSetInitiate` and `replSetReconfig` on the leader.
 //!
-//! Every new host is checked before anything changes. Then members are removed and demoted, and one
-//! log entry stores the configuration and its version and adds the new members as learners. A command
-//! that fails before that entry can be repeated; after it, `upkeep` finishes the joins.
+//! Every new host and the remaining quorum are checked before anything changes. Then members are
+//! removed and demoted, and one log entry stores the configuration and its version and adds the new
+//! members as learners. A command that fails before that entry can be repeated; after it, `upkeep`
+//! finishes the joins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,15 +12,15 @@ use std::time::Duration;
 use database::Acknowledgement;
 use database::topology::{membership_version, set_version};
 use node::{
-    Configured, FEATURE_LEVEL_CONFIGURATION, MembershipChange, NodeId, NodeStatus, Part, StartMode,
-    configured_record,
+    Configured, FEATURE_LEVEL_CONFIGURATION, MemberContext, MembershipChange, MembershipRefusal,
+    NodeId, NodeStatus, Part, StartMode, configured_record,
 };
 use platform::{Entropy, OsEntropy};
 use tokio::time::{Instant, sleep};
 
-use super::changes::{change_members, refused, settled};
+use super::changes::{change_members, explain, refused, settled};
 use super::config::{self, MemberConfig, SetConfig};
-use super::discovery::{self, discover, host_name};
+use super::discovery::{self, DiscoveryError, discover, host_name};
 use super::invitation::{Candidate, Standing};
 use super::parse::{Proposal, invalid, validate};
 use crate::failure::{Code, Failure};
@@ -57,6 +58,8 @@ struct Seat<'a> {
 enum Occupant {
     Member(NodeId),
     New(Candidate),
+    /// A new host that is down; see [`config::is_placeholder`].
+    Absent,
 }
 
 /// Makes `proposal` the configuration.
@@ -181,7 +184,7 @@ async fn attempt(server: &Server, action: Action, proposal: &Proposal) -> Result
         seats.push(Seat::find(server, action, &status, config, member).await?);
     }
     let own = check_seats(server, action, &status, &seats)?;
-    seats[own].peer_host = own_peer_host(server, &seats, own).await?;
+    seats[own].peer_host = own_peer_host(server, &status, &seats, own).await?;
 
     shrink(server, &status, &seats).await?;
     let joining = store(server, config, version, &seats).await?;
@@ -254,6 +257,10 @@ impl<'a> Seat<'a> {
             host: Some(host.clone()),
             peer_host: peer.map(|peer| host_name(peer).to_owned()),
         };
+        // A mistyped new name of an existing member must not remove that member.
+        let may_be_down = matches!(action, Action::Reconfigure { .. })
+            && server.node.start_mode() == StartMode::ReplicaSet
+            && members.iter().all(|(_, old)| old.id != config.id);
         let found = match discover(server, host).await {
             Ok(found) => found,
             Err(_) if set.members.len() == 1 && discovery::is_local(server, host).await => {
@@ -264,7 +271,8 @@ impl<'a> Seat<'a> {
                     "{NOT_LISTED}: {host} failed with: {reason}"
                 )));
             }
-            Err(reason) => return Err(not_found(host, &reason)),
+            Err(DiscoveryError::Down(_)) if may_be_down => return Ok(seat(Occupant::Absent, None)),
+            Err(reason) => return Err(not_found(host, &reason.to_string())),
         };
         let has_peer_host = |id| configured(id).is_some_and(|it| it.peer_host.is_some());
         if found.process == server.process_id.to_hex() && !has_peer_host(status.id) {
@@ -287,13 +295,13 @@ impl<'a> Seat<'a> {
     fn member(&self) -> Option<NodeId> {
         match self.occupant {
             Occupant::Member(id) => Some(id),
-            Occupant::New(_) => None,
+            Occupant::New(_) | Occupant::Absent => None,
         }
     }
 
     fn candidate(&self) -> Option<&Candidate> {
         match &self.occupant {
-            Occupant::Member(_) => None,
+            Occupant::Member(_) | Occupant::Absent => None,
             Occupant::New(candidate) => Some(candidate),
         }
     }
@@ -310,7 +318,7 @@ fn check_seats(
     for (at, seat) in seats.iter().enumerate() {
         let is_same = |other: &&Seat<'_>| match (seat.candidate(), other.candidate()) {
             (Some(one), Some(other)) => one.process == other.process,
-            _ => seat.member() == other.member(),
+            _ => seat.member().is_some() && seat.member() == other.member(),
         };
         if let Some(other) = seats[..at].iter().find(is_same) {
             let (one, other) = (&seat.config.host, &other.config.host);
@@ -337,13 +345,15 @@ fn check_seats(
 /// This member's [`Configured::peer_host`], under which every new member must reach it.
 async fn own_peer_host(
     server: &Server,
+    status: &NodeStatus,
     seats: &[Seat<'_>],
     own: usize,
 ) -> Result<Option<String>, Failure> {
     let (own, advertised) = (&seats[own], &server.settings.peer_advertise);
     let mut choices = vec![own.peer_host.clone()];
     // Other members rely on the current address.
-    let is_alone = seats.iter().filter_map(Seat::member).count() == 1;
+    let mut members = seats.iter().filter_map(Seat::member);
+    let is_alone = members.all(|id| id == status.id || config::is_placeholder(status, id));
     if is_alone && seats.len() > 1 && server.node.start_mode() == StartMode::ReplicaSet {
         let hosts = [&own.config.host, advertised];
         choices = hosts.map(|it| Some(host_name(it).to_owned())).to_vec();
@@ -359,7 +369,6 @@ async fn own_peer_host(
             if let Some(candidate) = seat.candidate()
                 && let Err(reason) = candidate.reaches(server, &peer).await
             {
-                let reason = format!("it cannot reach the peer port of this member: {reason}");
                 failures.push(not_found(&seat.config.host, &reason));
                 continue 'choices;
             }
@@ -369,24 +378,41 @@ async fn own_peer_host(
     Err(failures.remove(0))
 }
 
-/// Removes and demotes members. Consensus refuses a step that would lose the quorum.
+/// Removes and demotes members. Consensus refuses a step that would lose the quorum, so the
+/// outcome is checked first, and unreachable voters leave no later than reachable ones.
 async fn shrink(server: &Server, status: &NodeStatus, seats: &[Seat<'_>]) -> Result<(), Failure> {
     let mut remove: BTreeSet<NodeId> = status.membership.members.keys().copied().collect();
     remove.retain(|id| seats.iter().all(|seat| seat.member() != Some(*id)));
+    let non_voters = seats.iter().filter(|seat| !seat.config.votes);
+    let mut demote: Vec<NodeId> = non_voters.filter_map(Seat::member).collect();
+    demote.retain(|id| !status.is_non_voting(*id));
+
+    let health = server.node.peer_health();
+    let is_up = |id: &NodeId| *id == status.id || health.get(id).is_some_and(|it| it.connected);
+    let mut voters = status.membership.voters.clone();
+    voters.retain(|id| !remove.contains(id) && !demote.contains(id));
+    let needed = voters.len() / 2 + 1;
+    let reachable = voters.iter().filter(|id| is_up(id)).count();
+    if voters != status.membership.voters && reachable < needed {
+        let refusal = MembershipRefusal::WouldLoseQuorum { reachable, needed };
+        return Err(explain(server, refusal));
+    }
+
+    let (up, down): (Vec<NodeId>, Vec<NodeId>) = demote.into_iter().partition(is_up);
+    let demotions = |ids: Vec<NodeId>| ids.into_iter().filter_map(|id| status.demotion(id));
+    let mut steps: Vec<MembershipChange> = demotions(down).collect();
     if !remove.is_empty() {
         let promote = BTreeSet::new();
-        change_members(server, MembershipChange::Reconfigure { promote, remove }).await?;
+        steps.push(MembershipChange::Reconfigure { promote, remove });
     }
-    let non_voters = seats.iter().filter(|seat| !seat.config.votes);
-    for id in non_voters.filter_map(Seat::member) {
-        if let Some(demotion) = status.demotion(id).filter(|_| !status.is_non_voting(id)) {
-            change_members(server, demotion).await?;
-        }
+    steps.extend(demotions(up));
+    for step in steps {
+        change_members(server, step).await?;
     }
     Ok(())
 }
 
-/// Commits the configuration, and invites the new members. Returns their ids.
+/// Commits the configuration, and invites the new members that are running. Returns their ids.
 async fn store(
     server: &Server,
     config: &SetConfig,
@@ -394,8 +420,9 @@ async fn store(
     seats: &[Seat<'_>],
 ) -> Result<Vec<NodeId>, Failure> {
     let status = settled(server).await?;
-    let added = seats.iter().filter_map(Seat::candidate).count() as i64;
+    let added = seats.iter().filter(|it| it.member().is_none()).count() as i64;
     let (mut members, mut learners) = (BTreeMap::new(), BTreeMap::new());
+    let mut joining = Vec::new();
     for (position, seat) in (0..).zip(seats) {
         let configured = Configured {
             id: seat.config.id,
@@ -411,6 +438,7 @@ async fn store(
             version_offset: i64::from(version) - membership_version(&status) - added,
         };
         let record = |old: &[u8]| configured_record(old, &configured, !seat.config.votes);
+        let next = NodeId(status.membership.next_node_id + learners.len() as u64);
         match &seat.occupant {
             Occupant::Member(id) => {
                 let old = status.membership.members.get(id);
@@ -418,20 +446,27 @@ async fn store(
                 members.insert(*id, record(&old.context));
             }
             Occupant::New(candidate) => {
-                let id = NodeId(status.membership.next_node_id + learners.len() as u64);
-                learners.insert(id, record(candidate.record.as_bytes()));
+                learners.insert(next, record(candidate.record.as_bytes()));
+                joining.push((next, candidate));
+            }
+            Occupant::Absent => {
+                let mut placeholder = MemberContext {
+                    feature_level: status.feature_level,
+                    ..MemberContext::default()
+                };
+                OsEntropy.fill(&mut placeholder.directory);
+                learners.insert(next, record(&placeholder.encode()));
             }
         }
     }
-    let joining: Vec<NodeId> = learners.keys().copied().collect();
     change_members(server, MembershipChange::Update { members, learners }).await?;
-    for (id, candidate) in joining.iter().zip(seats.iter().filter_map(Seat::candidate)) {
+    for (id, candidate) in &joining {
         if let Err(reason) = candidate.invite(server, *id).await {
             let sentence = format!("member {id} has not confirmed its invitation: {reason}");
             server.diagnostics.notices.warn(Part::Replication, sentence);
         }
     }
-    Ok(joining)
+    Ok(joining.into_iter().map(|(id, _)| id).collect())
 }
 
 fn warn_of_settings(server: &Server, new: &SetConfig, old: &SetConfig) {

@@ -2,7 +2,7 @@
 //!
 //! A configuration names members by their client addresses. While one is disconnected, this task
 //! looks for it there: its peer port may have changed, its join may have been interrupted, or it may
-//! have restarted with an empty directory. In the last two cases the leader invites it again.
+//! have started with an empty directory. In the last two cases the leader invites it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use node::{
 };
 
 use super::changes::{change_members, settled};
+use super::config::is_placeholder;
 use super::discovery::{discover, host_name};
 use super::invitation::{Candidate, Standing};
 use crate::mongo_wire::server::Server;
@@ -29,7 +30,9 @@ pub(crate) async fn find_members(server: Arc<Server>) {
     loop {
         tokio::time::sleep(SEARCH_PERIOD).await;
         let (status, health) = (server.node.status(), server.node.peer_health());
-        let is_disconnected = |id: &NodeId| health.get(id).is_some_and(|peer| !peer.connected);
+        let is_disconnected = |id: &NodeId| {
+            is_placeholder(&status, *id) || health.get(id).is_some_and(|peer| !peer.connected)
+        };
         reported.retain(|id, _| is_disconnected(id));
         let is_mongod = server.node.start_mode() == StartMode::ReplicaSet;
         for (id, member) in status.members().filter(|(id, _)| is_disconnected(id)) {
@@ -41,7 +44,7 @@ pub(crate) async fn find_members(server: Arc<Server>) {
             if let Err(reason) = find_member(&server, id, host).await
                 && reported.insert(id, reason.clone()).as_ref() != Some(&reason)
             {
-                let sentence = format!("{host} cannot rejoin the replica set: {reason}");
+                let sentence = format!("{host} cannot join the replica set: {reason}");
                 server.diagnostics.notices.warn(Part::Replication, sentence);
             }
         }
@@ -59,6 +62,9 @@ async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), Stri
     let status = settled(server).await;
     let standing = candidate.standing(server, status.as_ref().unwrap_or(&server.node.status()));
     let status = match (standing, status) {
+        (Standing::Member(member), Ok(status)) if is_placeholder(&status, id) => {
+            return Err(format!("it is member {member} under another name"));
+        }
         (Standing::Member(member), _) => {
             server.node.introduce(member, candidate.peer);
             return Ok(());
@@ -79,6 +85,8 @@ async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), Stri
     else {
         return Ok(());
     };
+    let own = status.member(status.id).unwrap_or_default();
+    candidate.reaches(server, &own.addresses.peer).await?;
     let configured = Configured {
         host: Some(host.to_owned()),
         peer_host: Some(host_name(&candidate.peer).to_owned()),

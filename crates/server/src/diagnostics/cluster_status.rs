@@ -182,7 +182,12 @@ pub(crate) async fn collect(diagnostics: &Arc<Diagnostics>) -> Vec<MemberStatus>
             "a peer status request",
             move || {
                 let peer = &recorded.peer_listen;
-                node.ask_peer(peer, MEMBER_REPORT, &[], ANSWER_TIMEOUT)
+                let answer = if peer.is_empty() {
+                    Err("it has not joined yet".to_owned())
+                } else {
+                    node.ask_peer(peer, MEMBER_REPORT, &[], ANSWER_TIMEOUT)
+                };
+                answer
                     .and_then(|answer| believe(&recorded, &answer, &cluster))
                     .unwrap_or_else(|error| MemberStatus {
                         error: Some(error),

@@ -1,6 +1,7 @@
 # Three members that form a cluster without `rs.initiate`. Keep both values in an .env file beside this one:
 #
 #   printf 'ROOT_PASSWORD=%s\nCLUSTER_KEY=%s\n' "$(openssl rand -hex 16)" "$(openssl rand -base64 48)" >.env
+#   docker compose --file compose-cluster.yaml run --rm init   # only for a new cluster
 #   docker compose --file compose-cluster.yaml up --wait
 #
 # Other services connect to mongodb://admin:PASSWORD@db1:27017,db2:27018,db3:27019/?replicaSet=cstore. Each member has
@@ -16,16 +17,14 @@ x-member: &member
     - source: cluster_key
       uid: "65532"
       mode: 0o400
-  depends_on:
-    init:
-      condition: service_completed_successfully
   restart: unless-stopped
   stop_grace_period: 2m
 
 services:
-  # Makes an empty volume of db1 the first member; the members themselves only join. To replace that volume in an
-  # existing cluster, start db1 with --no-deps.
+  # Makes an empty volume of db1 the first member. The members only join, and `up` does not run this service, so a
+  # lost volume cannot start a second cluster.
   init:
+    profiles: [init]
     image: cstore:0.1.0
     command: init --data-dir=/var/lib/cstore/data
     volumes:

@@ -79,7 +79,7 @@ pub(crate) fn found(flags: ServeFlags) -> Result<(PathBuf, Founding), String> {
         .node;
     initdb::defer(options).map_err(|error| error.to_string())?;
     let founding = node::found(&platform::OsDisk, &platform::OsEntropy, &config);
-    // Compose runs `cstore init` again while the member is up.
+    // Provisioning scripts run `cstore init` again while the member is up.
     let founding = founding.or_else(|error| {
         match node::Identity::read(&platform::OsDisk, &config.data_dir) {
             Ok(Some(identity)) if matches!(error, node::StartError::Locked { .. }) => {

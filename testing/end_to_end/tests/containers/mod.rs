@@ -75,7 +75,7 @@ fn the_three_member_compose_file_forms_one_cluster() {
     for member in &mut members {
         member.wait_until("healthy", engine::Container::is_healthy);
     }
-    // Every `docker compose up` runs it again.
+    // A provisioning script may run it again.
     assert_contains(&engine.run(&init, 0), "nothing was changed");
     let [first, _second, _third] = members;
     assert_contains(&first.stop(), "created the user admin");

@@ -67,7 +67,7 @@ impl Image {
             health_check: list(one("HEALTHCHECK ")),
             user: one("USER ").to_owned(),
             volumes: words(one("VOLUME ")),
-            program: one("COPY --from=build /cstore ").to_owned(),
+            program: one("COPY --from=build /source/target/release/cstore ").to_owned(),
             directories: directories.collect(),
             links: links.collect(),
         }

@@ -14,6 +14,8 @@ pub struct Supported {
     pub options: Document,
     /// Specifications for `createIndexes`, without the `_id` index.
     pub indexes: Vec<Document>,
+    /// The same indexes as this server lists them: `default_language: "en"` becomes `"english"`.
+    pub listed_indexes: Vec<Document>,
 }
 
 impl Supported {
@@ -47,7 +49,7 @@ impl Supported {
             }
         }
         let mut collection = create(&options)?;
-        let mut accepted = Vec::new();
+        let (mut accepted, mut listed_indexes) = (Vec::new(), Vec::new());
         for index in indexes {
             let mut index = index.clone();
             // Old servers list the collection's name.
@@ -57,17 +59,26 @@ impl Supported {
                 continue;
             }
             // The simple collation is not listed; without it the index would inherit the default.
-            if options.contains_key("collation") && !index.contains_key("collation") {
-                index.insert("collation", doc! { "locale": "simple" });
+            // So does the index that `create` gives a time series, here but not in MongoDB.
+            let is_simple = options.contains_key("collation")
+                && !index.contains_key("collation")
+                && collection.listed_index(&name).is_none();
+            let simple = is_simple.then(|| doc! { "collation": { "locale": "simple" } });
+            index.extend(simple.clone().unwrap_or_default());
+            if let Err(error) = collection.create_index(&raw(&index)?) {
+                unsupported.push(format!("the index {name}: {error}"));
+                continue;
             }
-            match collection.create_index(&raw(&index)?) {
-                Ok(()) => accepted.push(index),
-                Err(error) => unsupported.push(format!("the index {name}: {error}")),
-            }
+            let listed = collection.listed_index(&name).map(Document::try_from);
+            let mut listed = listed.and_then(Result::ok).unwrap_or_else(|| index.clone());
+            listed.extend(simple.unwrap_or_default());
+            listed_indexes.push(listed);
+            accepted.push(index);
         }
         Ok(Supported {
             options,
             indexes: accepted,
+            listed_indexes,
         })
     }
 }

@@ -42,7 +42,7 @@ pub(crate) struct Definition {
     pub namespace: Namespace,
     pub identity: Identity,
     pub options: Document,
-    /// Without the `_id` index.
+    /// As the target lists them, without the `_id` index.
     pub indexes: Vec<Document>,
     /// What was left out, and why.
     pub unsupported: Vec<String>,
@@ -98,13 +98,14 @@ impl Definition {
                 .map_err(|error| error.to_string()),
             Err(fault) => Err(fault.to_string()),
         };
-        let (shape, options, indexes) = match supported {
-            Ok(Supported { options, indexes }) => (Shape::of(&options), options, indexes),
+        let (shape, options, mut indexes) = match supported {
+            Ok(it) => (Shape::of(&it.options), it.options, it.listed_indexes),
             Err(reason) => {
                 unsupported.push(format!("cannot be created: {reason}"));
                 (Shape::Unsupported, Document::new(), Vec::new())
             }
         };
+        indexes.iter_mut().for_each(forget_collation_version);
         let fixed = Sha256::digest(bytes(&canonical_only(&options, |it| {
             FIXED_OPTIONS.contains(&it)
         })));
@@ -124,6 +125,14 @@ impl Definition {
             options,
             indexes,
         })
+    }
+
+    pub fn is_equivalent(&self, other: &Definition) -> bool {
+        let has = |index| other.indexes.iter().any(|it| is_equivalent(it, index));
+        self.identity == other.identity
+            && is_equivalent(&self.options, &other.options)
+            && self.indexes.len() == other.indexes.len()
+            && self.indexes.iter().all(has)
     }
 
     pub fn has_documents(&self) -> bool {
@@ -288,4 +297,51 @@ fn number(value: &Bson) -> Option<f64> {
 
 fn bytes(document: &Document) -> Vec<u8> {
     document.to_vec().expect("it was decoded from BSON")
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::rawdoc;
+
+    use super::*;
+
+    fn defined(options: RawDocumentBuf, index: Document) -> Document {
+        let (namespace, row) = (Namespace::new("d", "c"), rawdoc! { "options": options });
+        let mut it = Definition::new(namespace, &row, vec![index], |_| true).expect("valid");
+        assert!(it.unsupported.is_empty(), "{:?}", it.unsupported);
+        it.indexes.remove(0)
+    }
+
+    #[test]
+    fn indexes_take_the_form_in_which_the_target_lists_them() {
+        let text = doc! { "name": "k", "key": { "t": "text" }, "default_language": "de" };
+        let text = defined(rawdoc! {}, text);
+        assert_eq!(text.get_str("default_language").ok(), Some("german"));
+
+        let one: bson::Decimal128 = "1".parse().expect("a number");
+        let old = doc! { "name": "k", "key": { "a": one }, "bucketSize": 1, "unique": true };
+        let plain = doc! { "name": "k", "key": { "a": 1 }, "unique": true };
+        assert!(is_equivalent(&defined(rawdoc! {}, old), &plain));
+
+        let prepared =
+            doc! { "name": "k", "key": { "a": 1 }, "prepareUnique": true, "hidden": true };
+        let listed = defined(rawdoc! {}, prepared.clone());
+        assert!(is_equivalent(&listed, &prepared), "{listed}");
+    }
+
+    #[test]
+    fn only_the_initial_index_of_a_time_series_inherits_the_collation() {
+        let options = rawdoc! {
+            "timeseries": { "timeField": "t", "metaField": "m" }, "collation": { "locale": "de" },
+        };
+        for (index, locale) in [
+            (doc! { "name": "m_1_t_1", "key": { "m": 1, "t": 1 } }, "de"),
+            (doc! { "name": "v_1", "key": { "v": 1 } }, "simple"),
+        ] {
+            let index = defined(options.clone(), index);
+            let collation = index.get_document("collation").expect("explicit");
+            assert_eq!(collation.get_str("locale").ok(), Some(locale));
+            assert!(!collation.contains_key("version"));
+        }
+    }
 }

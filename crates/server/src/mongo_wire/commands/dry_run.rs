@@ -59,6 +59,13 @@ impl DryRunCollection {
         })
     }
 
+    /// The index as `listIndexes` would show it.
+    pub fn listed_index(&self, name: &str) -> Option<RawDocumentBuf> {
+        let snapshot = self.machine.reader().snapshot();
+        let indexes = &snapshot.collection(&self.namespace)?.indexes;
+        Some(indexes.iter().find(|it| it.name == name)?.spec.clone())
+    }
+
     /// Evaluates an insert and discards its effects.
     pub fn check_insert(
         &self,

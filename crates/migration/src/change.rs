@@ -2,9 +2,10 @@
 
 use bson::raw::{RawBsonRef, cstr};
 use bson::{RawArrayBuf, RawDocument, RawDocumentBuf, Timestamp, rawdoc};
+use document::validate::{NESTING_MAX, well_formed};
 use state_machine::Namespace;
 
-use crate::{Error, Result};
+use crate::Result;
 
 /// A cluster time of the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,10 +56,11 @@ pub(crate) enum Position {
 pub(crate) struct Id(Vec<u8>);
 
 impl Id {
-    /// `None` for a measurement or a view's row without an `_id`.
+    /// `None` for a measurement without an `_id`, and for an `_id` with invalid UTF-8.
     pub fn of(document: &RawDocument) -> Option<Id> {
         let mut key = RawDocumentBuf::new();
         key.append(cstr!("_id"), document.get("_id").ok()??);
+        well_formed(&key, NESTING_MAX).ok()?;
         Some(Id(key.into_bytes()))
     }
 
@@ -134,10 +136,9 @@ impl Change {
     }
 
     pub fn parse(event: &RawDocument) -> Result<Change> {
-        let id = || {
-            let id = Id::of(event.get_document("documentKey")?);
-            id.ok_or_else(|| Error::Failed("the source changed a document without an _id".into()))
-        };
+        // The target cannot hold a document with a malformed `_id`, which the cut-over notices. An
+        // error here would recur on every resume, even after the document is deleted or excluded.
+        let id = event.get_document("documentKey").ok().and_then(Id::of);
         let namespace = |field: &str| {
             let names = event.get_document(field).ok();
             let name = |part: &str| names.and_then(|it| it.get_str(part).ok());
@@ -145,9 +146,9 @@ impl Change {
         };
         let uuid = event.get_binary("collectionUUID").ok();
         let kind = match event.get_str("operationType")? {
-            "insert" => Kind::Insert(id()?),
-            "update" | "replace" => Kind::Update(id()?),
-            "delete" => Kind::Delete(id()?),
+            "insert" => id.map_or(Kind::Modify, Kind::Insert),
+            "update" | "replace" => id.map_or(Kind::Modify, Kind::Update),
+            "delete" => id.map_or(Kind::Modify, Kind::Delete),
             "create" => Kind::Create {
                 uuid: uuid.map(|uuid| uuid.bytes.to_vec()),
             },

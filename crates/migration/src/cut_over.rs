@@ -5,7 +5,7 @@
 //! expired document is not a write, and a collection with expiry that differs is compared again
 //! without the documents that are about to expire.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
 use bson::{RawDocument, rawdoc};
@@ -156,10 +156,10 @@ impl CutOver<'_> {
                 .map(|it| format!("{}: {it}", definition.namespace))
                 .collect::<Vec<_>>())
         })?;
-        if outcome.fails(
-            Verdict::SourceActive,
-            self.writes_since(since, &definitions)?,
-        ) || outcome.fails(Verdict::Different, differences.concat())
+        let mut writes = self.catalog_changes(&definitions)?;
+        writes.extend(self.writes_since(since, &definitions)?);
+        if outcome.fails(Verdict::SourceActive, writes)
+            || outcome.fails(Verdict::Different, differences.concat())
         {
             return Ok(outcome);
         }
@@ -321,6 +321,23 @@ impl CutOver<'_> {
             Ok(has_changed.then(|| format!("{namespace}: changed during the cut-over")))
         })?;
         Ok(changed.into_iter().flatten().collect())
+    }
+
+    /// Lists the source again. A standalone server, `admin` and MongoDB before 6.0 have no events
+    /// for new collections and indexes.
+    fn catalog_changes(&self, before: &[Definition]) -> Result<Vec<String>> {
+        let now = self.context.source.list(&Scope::All)?;
+        let mut changed = BTreeSet::new();
+        for (these, those) in [(before, &now[..]), (&now[..], before)] {
+            for it in these {
+                let found = those.binary_search_by_key(&&it.namespace, |it| &it.namespace);
+                if !found.is_ok_and(|position| those[position].is_equivalent(it)) {
+                    changed.insert(&it.namespace);
+                }
+            }
+        }
+        let describe = |name| format!("{name}: created, dropped or redefined during the cut-over");
+        Ok(changed.into_iter().map(describe).collect())
     }
 
     /// Counts the events after `since`, by collection.

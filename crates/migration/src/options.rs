@@ -24,7 +24,7 @@ pub struct MigrateOptions {
     #[arg(long)]
     pub(crate) skip_unsupported: bool,
     /// Discard the unfinished migration's copy of these namespaces; '*' starts over
-    #[arg(long, value_name = "DB.COLL")]
+    #[arg(long, value_name = "DB.COLL", value_parser = |text: &str| pattern(text)?.parse::<Pattern>())]
     pub(crate) recopy: Vec<Pattern>,
     /// Number of collections to copy or compare in parallel
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
@@ -71,6 +71,20 @@ impl MigrateOptions {
 }
 
 impl Patterns {
+    /// Fails for an inclusion that selects nothing, since a typo would leave data behind.
+    pub fn check_matches(&self, namespaces: &[String]) -> Result<()> {
+        let accounts = ["admin.system.users", "admin.system.roles"];
+        for (text, pattern) in self.included.iter().zip(self.selection()?.included) {
+            let mut names = namespaces.iter().map(String::as_str).chain(accounts);
+            if !names.any(|it| pattern.matches(it)) {
+                return Err(Error::Failed(format!(
+                    "no collection of the source matches --ns-include '{text}'"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     pub fn selection(&self) -> Result<Selection> {
         let parse = |texts: &[String]| -> Result<Vec<Pattern>> {
             let parsed = texts.iter().map(|text| text.parse().map_err(Error::Failed));

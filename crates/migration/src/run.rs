@@ -77,7 +77,12 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
         return Err(Error::Failed(advice.to_owned()));
     }
     if unfinished.is_none() {
-        check_new_migration(&source, &definitions, &pool, previous.as_ref())?;
+        let names: Vec<_> = definitions
+            .iter()
+            .map(|it| it.namespace.to_string())
+            .collect();
+        patterns.check_matches(&names)?;
+        check_new_migration(&source, &pool, previous.as_ref())?;
     }
     let start = StoredPosition::At(source.now()?.into());
     let lease = Lease::acquire(&pool, &free)?;
@@ -149,11 +154,12 @@ impl Migration<'_> {
             let before = self.progress.status();
             let mut has_followed = false;
             let error = match self.attempt(&mut has_followed) {
-                Ok(outcome) if outcome.verdict == Verdict::Equal || self.options.cut_over => {
+                Ok(Some(outcome)) if outcome.verdict == Verdict::Equal || self.options.cut_over => {
                     return Ok(outcome);
                 }
                 Ok(outcome) => {
-                    let first = outcome.problems.first().map_or("", String::as_str);
+                    let first = outcome.and_then(|it| it.problems.into_iter().next());
+                    let first = first.as_deref().unwrap_or("its process was interrupted");
                     self.progress
                         .warn(&format!("the cut-over failed ({first}); still following"));
                     failing_since = None;
@@ -176,7 +182,8 @@ impl Migration<'_> {
         }
     }
 
-    fn attempt(&self, has_followed: &mut bool) -> Result<Outcome> {
+    /// Returns `None` if the process that requested the cut-over no longer waits for it.
+    fn attempt(&self, has_followed: &mut bool) -> Result<Option<Outcome>> {
         let (lease, options) = (self.target.lease, self.options);
         let context = Context {
             source: self.source,
@@ -201,9 +208,16 @@ impl Migration<'_> {
             target: self.target,
             options,
         };
+        let request = lease.request();
         let outcome = cut_over.run(&mut follower)?;
-        self.conclude(&outcome, lease.request())?;
-        Ok(outcome)
+        if options.cut_over {
+            self.conclude(&outcome, lease.request())?;
+        } else if request.is_some() && request == lease.request() {
+            self.conclude(&outcome, request)?;
+        } else {
+            return Ok(None);
+        }
+        Ok(Some(outcome))
     }
 
     fn conclude(&self, outcome: &Outcome, request: Option<Uuid>) -> Result<()> {
@@ -311,15 +325,9 @@ fn check_same_source(source: &Deployment, checkpoint: &Checkpoint, pool: &Pool) 
 
 fn check_new_migration(
     source: &Deployment,
-    definitions: &[Definition],
     pool: &Pool,
     previous: Option<&Checkpoint>,
 ) -> Result<()> {
-    if definitions.is_empty() && !source.selection.included.is_empty() {
-        return Err(Error::Failed(
-            "no collection of the source matches --ns-include".to_owned(),
-        ));
-    }
     let mut occupied = Vec::new();
     for namespace in target::namespaces(pool)? {
         if source.is_selected(&namespace) && target::is_occupied(pool, &namespace)? {

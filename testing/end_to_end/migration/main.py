@@ -8,6 +8,9 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
+import bson
+from bson.raw_bson import RawBSONDocument
+
 import comparison
 import processes
 import workload
@@ -44,6 +47,8 @@ class Scenario:
         self.say(f"the source has {self.options.documents} orders")
         self.report_unsupported_features()
         self.leave_the_oplog_untouched()
+        self.name_a_malformed_document()
+        self.refuse_unsafe_cut_overs()
         load = workload.Load(self.old, self.options.documents, self.options.seed, self.options.pause)
         self.cleanup.callback(load.stop)
         running = self.follow_through_crashes(self.copy_through_crashes())
@@ -76,6 +81,47 @@ class Scenario:
         self.migrate(*_SELECTION).expect_exit(1, "already has data in kinds.")
         self.new.drop_database("kinds")
         self.say("a migration of one database left the source's oplog untouched")
+
+    def name_a_malformed_document(self) -> None:
+        def insert_malformed(document: processes.Document) -> None:
+            self.old.bytes.text.insert_one(RawBSONDocument(bson.encode(document).replace(b"???", b"\xff\xfe\xfd")))
+
+        rejected = "rejected the document with _id 1 in bytes.text"
+        insert_malformed({"_id": 1, "s": "???"})
+        self.migrate("--ns-include", "bytes.*", "--ns-include", "typo.*").expect_exit(1, "matches --ns-include 'typo.*'")
+        self.migrate("--ns-include", "bytes.*").expect_exit(1, rejected)
+        self.old.bytes.text.replace_one({"_id": 1}, {})
+        running = self.migrate()
+        running.wait_until_caught_up()
+        self.old.bytes.text.delete_one({"_id": 1})
+        insert_malformed({"_id": 1, "s": "???"})
+        running.expect_exit(1, rejected)
+        self.old.bytes.text.replace_one({"_id": 1}, {})
+        self.old.bytes.command("insert", "text", documents=[RawBSONDocument(b"\x10\0\0\0\x02_id\0\x02\0\0\0\xff\0\0")])
+        self.old.bytes.text.delete_many({"_id": {"$ne": 1}})
+        self.migrate("--cut-over").expect_exit(0)
+        comparison.assert_equal(self.old, self.new, ["bytes"], natural_order=True)
+        for client in (self.old, self.new):
+            client.drop_database("bytes")
+        self.say("invalid UTF-8 was named, and the migration resumed after its repair")
+
+    def refuse_unsafe_cut_overs(self) -> None:
+        running = self.migrate("--ns-include", "admin.s*ings*", "--quiet-period", "10")
+        running.wait_until_caught_up()
+        request = self.migrate("--cut-over")
+        wait_for("the cut-over", lambda: running.status()["phase"] == "verifying")
+        request.kill()
+        wait_for("the request to lapse", lambda: running.status() and "its process was interrupted" in running.text())
+        running.wait_until_caught_up()
+        request = self.migrate("--cut-over")
+        wait_for("the cut-over", lambda: running.status()["phase"] == "verifying")
+        self.old.admin.settings_late.insert_one({})
+        request.expect_exit(4, "admin.settings_late: created")
+        running.kill()
+        self.old.admin.settings_late.drop()
+        for name in ("settings", "settings_late", "cstore_migration"):
+            self.new.admin[name].drop()
+        self.say("an interrupted cut-over and one that missed a collection without events did not complete")
 
     def copy_through_crashes(self) -> Migrate:
         def wait_for_orders(count: int) -> None:

@@ -59,7 +59,15 @@ pub(crate) struct Address {
 
 impl Deployment {
     pub fn new(driver: Driver, selection: Selection) -> Result<Deployment> {
-        let hello = RawDocumentBuf::try_from(&driver.run("admin", rawdoc! { "hello": 1 })?)?;
+        let hello = driver.run("admin", rawdoc! { "hello": 1 });
+        let hello = hello.map_err(|failure| match failure.error {
+            Error::Unavailable(text) => Error::Unavailable(format!(
+                "{text}; if this machine cannot reach the members by the names in the replica \
+                 set's configuration, name the primary in --from and add ?directConnection=true"
+            )),
+            other => other,
+        })?;
+        let hello = RawDocumentBuf::try_from(&hello)?;
         if !hello.get_bool("isWritablePrimary").unwrap_or(false) {
             let advice = "the source is not a primary; remove directConnection from --from, or name the primary";
             return Err(Error::Failed(advice.to_owned()));

@@ -3,6 +3,9 @@
 //! The holder increments a counter on the target every second. Another process takes over after
 //! watching it stand still for five seconds, so no clocks are compared. The holder writes only
 //! within three seconds of a renewal, and its transactions check the owner besides.
+//!
+//! A request lapses unless its process keeps waiting. Otherwise an interrupted `--cut-over` would
+//! end the migration later, after the application has resumed its writes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -21,6 +24,8 @@ const VALIDITY: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Counting polls rather than time ignores an outage of the target, which stops the holder too.
 const STALE_POLLS: usize = 25;
+/// How many renewals a request outlives its process.
+const REQUEST_RENEWALS: i64 = 3;
 
 pub(crate) struct Lease<'a> {
     pool: &'a Pool,
@@ -40,9 +45,18 @@ pub(crate) struct Stored {
     renewals: i64,
     /// The pending cut-over request.
     request: Option<Uuid>,
+    /// It lapses when `renewals` passes this.
+    requested_until: i64,
     /// The last request that was answered, and its [`Outcome`] as JSON.
     answered: Option<Uuid>,
     outcome: String,
+}
+
+impl Stored {
+    fn live_request(&self) -> Option<Uuid> {
+        self.request
+            .filter(|_| self.renewals <= self.requested_until)
+    }
 }
 
 pub(crate) enum Waited {
@@ -74,15 +88,16 @@ pub(crate) fn wait(pool: &Pool, cut_over: bool, progress: &Progress<'_>) -> Resu
         if !cut_over {
             return Err(already_running(&stored));
         }
-        if stored.request.is_none() {
-            progress.warn_once(&format!(
-                "waiting for the running migration (pid {}) to cut over",
-                stored.pid
-            ));
+        progress.warn_once(&format!(
+            "waiting for the running migration (pid {}) to cut over",
+            stored.pid
+        ));
+        if stored.live_request().is_none_or(|it| it == request) {
+            let until = stored.renewals + REQUEST_RENEWALS;
             modify(
                 pool,
-                doc! { "request": null },
-                doc! { "$set": { "request": request } },
+                doc! { "request": stored.request, "answered": { "$ne": request } },
+                doc! { "$set": { "request": request, "requested_until": until } },
             )?;
         }
     }
@@ -125,7 +140,7 @@ impl<'a> Lease<'a> {
         let started = Instant::now();
         let stored = self.modify(doc! { "$inc": { "renewals": 1_i64 } })?;
         *self.renewed.lock() = started;
-        *self.request.lock() = stored.request;
+        *self.request.lock() = stored.live_request();
         Ok(())
     }
 

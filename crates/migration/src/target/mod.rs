@@ -8,6 +8,7 @@ mod writes;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, Instant};
 
 use bson::raw::cstr;
 use bson::{Binary, RawDocument, RawDocumentBuf, doc, rawdoc};
@@ -29,6 +30,8 @@ use writes::Batch;
 pub(crate) const STATE_COLLECTION: &str = "cstore_migration";
 const NAMESPACE_NOT_FOUND: i32 = 26;
 const NAMESPACE_EXISTS: i32 = 48;
+/// The target aborts a transaction after 60 s, and would do so at every retry of the same batch.
+const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) struct Cluster<'a> {
     pub pool: &'a Pool,
@@ -89,7 +92,8 @@ impl<'a> Cluster<'a> {
         let database = &batch.namespace.database;
         let reply = self
             .pool
-            .with(|client| client.write(database, &batch.command, statements))?;
+            .with(|client| client.write(database, &batch.command, statements))
+            .map_err(|error| batch.explain(error.into()))?;
         batch.check(&reply, allows_duplicates)
     }
 
@@ -115,6 +119,7 @@ impl<'a> Cluster<'a> {
             ClientError::Command { code, .. } if pool::is_too_large(code) => Error::TooLarge,
             other => other.into(),
         };
+        let started = Instant::now();
         let mut first = self.in_transaction(number, advance);
         first.append(cstr!("startTransaction"), true);
         check_owner(&connection.run("admin", first)?)?;
@@ -122,11 +127,14 @@ impl<'a> Cluster<'a> {
             .iter()
             .flat_map(|(namespace, it)| writes::all(namespace, it))
         {
+            if started.elapsed() > TRANSACTION_TIME_MAX {
+                return Err(Error::TooLarge);
+            }
             batch.command = self.in_transaction(number, batch.command);
             let statements = Some((batch.sequence, &batch.statements[..]));
             let reply =
                 connection.run_batch(&batch.namespace.database, batch.command.clone(), statements);
-            batch.check(&reply.map_err(failed)?, false)?;
+            batch.check(&reply.map_err(|it| batch.explain(failed(it)))?, false)?;
         }
         let commit = self.in_transaction(number, rawdoc! { "commitTransaction": 1 });
         connection.run("admin", commit).map(drop).map_err(failed)

@@ -1,6 +1,6 @@
 //! Connections to the target's primary, shared between threads, and the translation of their errors.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use client::{Access, Client, ClientError};
@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 use crate::endpoints::Visitor;
 use crate::{Error, Result};
 
-/// An index build replies only when it is complete.
-const BUILD_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
+/// An index build replies only when it is complete, and a primary whose machine has failed never
+/// does. So the command is repeated this often, which joins the running build.
+const BUILD_TIMEOUT: Duration = Duration::from_secs(30);
 /// `TransactionTooLarge`, and a transaction's share of the memory.
 const TOO_LARGE_CODES: [i32; 2] = [257, 462];
 /// A cursor or transaction that a restart or failover ended, a write conflict, a killed operation.
@@ -58,9 +59,14 @@ impl Pool {
         database: &str,
         command: &RawDocument,
     ) -> Result<RawDocumentBuf, ClientError> {
-        Client::new(&self.access)
-            .with_reply_timeout(BUILD_TIMEOUT)
-            .run(database, command)
+        loop {
+            let started = Instant::now();
+            let mut client = Client::new(&self.access).with_reply_timeout(BUILD_TIMEOUT);
+            match client.run(database, command) {
+                Err(ClientError::Network { .. }) if started.elapsed() >= BUILD_TIMEOUT => {}
+                finished => return finished,
+            }
+        }
     }
 
     /// Runs a command that returns a cursor.

@@ -4,6 +4,7 @@
 use bson::raw::cstr;
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use client::integer;
+use document::validate::{REQUEST_NESTING_MAX, well_formed};
 use state_machine::Namespace;
 
 use super::pool::is_too_large;
@@ -40,21 +41,31 @@ impl Batch<'_> {
                 return Err(Error::TooLarge);
             }
             let statement = integer(error, "index").and_then(|it| self.statements.get(it as usize));
-            let id = statement.and_then(|it| match self.sequence {
-                "documents" => Id::of(it),
-                _ => Id::of(it.get_document("q").ok()?),
-            });
-            let which = id.map_or_else(
-                || "a document".to_owned(),
-                |id| format!("the document with {id}"),
-            );
             let message = error.get_str("errmsg").unwrap_or_default();
-            return Err(Error::Rejected(format!(
-                "{which} in {}: {message:.300} (code {code})",
-                self.namespace
-            )));
+            return Err(self.rejected(statement, &format!("{message:.300} (code {code})")));
         }
         Ok(())
+    }
+
+    /// The server rejects the whole message for one malformed document, without naming it.
+    pub fn explain(&self, error: Error) -> Error {
+        let malformed = |it: &RawDocumentBuf| {
+            let fault = well_formed(it, REQUEST_NESTING_MAX).err()?;
+            Some(self.rejected(Some(it), &fault.to_string()))
+        };
+        self.statements.iter().find_map(malformed).unwrap_or(error)
+    }
+
+    fn rejected(&self, statement: Option<&RawDocumentBuf>, reason: &str) -> Error {
+        let id = statement.and_then(|it| match self.sequence {
+            "documents" => Id::of(it),
+            _ => Id::of(it.get_document("q").ok()?),
+        });
+        let which = id.map_or_else(
+            || "a document".to_owned(),
+            |id| format!("the document with {id}"),
+        );
+        Error::Rejected(format!("{which} in {}: {reason}", self.namespace))
     }
 }
 

@@ -214,7 +214,12 @@ impl Client {
                 return only(query::distinct(state, request).map(|it| it.as_bytes().to_vec()));
             }
         };
-        let rows = cursor.unwrap().zip(1..).map(|(row, count)| {
+        // A pipeline that only counts runs, and can fail, before it has a cursor.
+        let cursor = match cursor {
+            Ok(cursor) => cursor,
+            Err(error) => return vec![Err(error.to_string())],
+        };
+        let rows = cursor.zip(1..).map(|(row, count)| {
             after_row(count);
             row.map(|row| row.as_bytes().to_vec())
                 .map_err(|it| it.to_string())

@@ -10,7 +10,6 @@ use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::{DocumentError, raw};
 
 use super::stage::{RunStage, Stage, flat_map, map};
-use super::stages;
 use crate::context::{Context, DocumentStream, TextScores};
 use crate::filter::Filter;
 
@@ -31,11 +30,11 @@ pub(super) fn store(scores: TextScores) -> Stage {
     Stage::Other(Box::new(Store(scores)))
 }
 
-/// Parses a stage whose input carries scores.
+/// Parses a stage whose input carries scores; `parse_plain` parses it in a given context.
 pub(super) fn parse(
     stage: &RawDocument,
-    is_first: bool,
     context: &Context,
+    parse_plain: impl FnOnce(&Context) -> Result<Stage, DocumentError>,
 ) -> Result<Stage, DocumentError> {
     let name = name_of(stage);
     let mut context = context.clone();
@@ -43,7 +42,7 @@ pub(super) fn parse(
         // As in MongoDB, a filter cannot read the score.
         context = context.with_scores(TextScores::None);
     }
-    Ok(match stages::parse(stage, is_first, &context)? {
+    Ok(match parse_plain(&context)? {
         Stage::Match { filter, .. } if filter.text().is_none() => {
             Stage::Other(Box::new(MatchVisible(filter)))
         }

@@ -49,7 +49,7 @@ impl Pipeline {
 
     /// All stages, in the order in which they run after [`Pipeline::split_leading`].
     pub(super) fn reordered(self) -> Result<Pipeline, DocumentError> {
-        let placed = pushdown::reorder(&self)?;
+        let placed = pushdown::reorder(&self.stages, &self.written, &self.context)?;
         let (stages, written) = placed.into_iter().unzip();
         Ok(Pipeline {
             stages,
@@ -62,7 +62,7 @@ impl Pipeline {
 /// Takes leading `$match`, `$sort`, `$skip` and `$limit` stages, as far as one find can stand for
 /// them, and a count behind them.
 fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> {
-    let mut placed = pushdown::reorder(pipeline)?;
+    let mut placed = pushdown::reorder(&pipeline.stages, &pipeline.written, &pipeline.context)?;
     let mut filters: Vec<&RawDocumentBuf> = Vec::new();
     let mut sort = None;
     let mut skip = 0u64;

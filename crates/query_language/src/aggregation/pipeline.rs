@@ -91,10 +91,11 @@ impl Pipeline {
                 parsed.push(internal(carried_scores::store(inner.scores().clone())));
                 inner = inner.with_scores(TextScores::Carried);
             }
+            let parse = |context: &Context| stages::parse(stage, position == 0, context);
             let stage = if is_carried(&inner) {
-                carried_scores::parse(stage, position == 0, &inner)?
+                carried_scores::parse(stage, &inner, parse)?
             } else {
-                stages::parse(stage, position == 0, &inner)?
+                parse(&inner)?
             };
             inner = stage.context_behind(inner, parsed.is_empty())?;
             if stage.makes_documents() && !parsed.is_empty() {

@@ -21,7 +21,6 @@ use document::DocumentError;
 use document::path::split_first;
 use document::raw::{self, DocumentWriter, elements};
 
-use super::pipeline::Pipeline;
 use super::stage::Stage;
 use crate::context::Context;
 use crate::expression::Expression;
@@ -49,10 +48,13 @@ enum Dependence {
 }
 
 /// The stages with every condition, and then every [slice](slices), as far forward as it goes.
-pub(super) fn reorder(pipeline: &Pipeline) -> Result<Vec<PlacedStage>, DocumentError> {
-    let context = &pipeline.context;
-    let mut placed: Vec<PlacedStage> = Vec::with_capacity(pipeline.stages.len());
-    for (stage, written) in pipeline.stages.iter().zip(&pipeline.written) {
+pub(super) fn reorder(
+    stages: &[Arc<Stage>],
+    written: &[Option<usize>],
+    context: &Context,
+) -> Result<Vec<PlacedStage>, DocumentError> {
+    let mut placed: Vec<PlacedStage> = Vec::with_capacity(stages.len());
+    for (stage, written) in stages.iter().zip(written) {
         let stays = (Arc::clone(stage), *written);
         match stage.as_ref() {
             Stage::Match { specification, .. } if changes_before(&placed) => {

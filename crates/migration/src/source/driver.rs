@@ -26,10 +26,11 @@ const READ_COMMANDS: [&str; 9] = [
     "listIndexes",
     "ping",
 ];
-/// Network failures, elections, shutdowns, killed operations and stale routing.
-const UNAVAILABLE_CODES: [i32; 19] = [
-    6, 7, 63, 89, 91, 133, 134, 150, 189, 202, 234, 262, 9001, 10107, 11600, 11601, 11602, 13435,
-    13436,
+/// Network failures, elections, shutdowns, killed operations, stale routing, and a restarted server
+/// that has not loaded its configuration (94, 109) or the keys that sign cluster times (211) yet.
+const UNAVAILABLE_CODES: &[i32] = &[
+    6, 7, 24, 63, 89, 90, 91, 94, 109, 133, 134, 150, 189, 202, 211, 234, 262, 9001, 10107, 11600,
+    11601, 11602, 13435, 13436,
 ];
 const CURSOR_LOST_CODES: [i32; 5] = [43, 136, 175, 237, 13388];
 const HISTORY_LOST_CODES: [i32; 2] = [280, 286];
@@ -164,7 +165,7 @@ impl From<mongodb::error::Error> for Failure {
         } else if is_among(&CURSOR_LOST_CODES) {
             Error::CursorLost(text)
         } else if is_network
-            || is_among(&UNAVAILABLE_CODES)
+            || is_among(UNAVAILABLE_CODES)
             || error.contains_label(RESUMABLE_CHANGE_STREAM_ERROR)
         {
             Error::Unavailable(format!("source: {text}"))
@@ -183,5 +184,22 @@ impl From<mongodb::error::Error> for Failure {
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Error {
         failure.error
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_a_restarting_source_are_retried() {
+        let is_retried = |code: i32| {
+            let reply = bson::doc! { "code": code, "codeName": "", "errmsg": "" };
+            let error = bson::deserialize_from_document(reply).expect("a command error");
+            let failure = Failure::from(mongodb::error::Error::from(ErrorKind::Command(error)));
+            matches!(failure.error, Error::Unavailable(_))
+        };
+        assert!([94, 109, 211, 11600, 13436].into_iter().all(is_retried));
+        assert!(!is_retried(UNAUTHORIZED));
     }
 }

@@ -60,7 +60,7 @@ impl Stored {
 }
 
 pub(crate) enum Waited {
-    /// Nobody renews the lease.
+    /// No process renews the lease.
     Free(Stored),
     /// The holder has done the requested cut-over.
     Answered(Outcome),

@@ -12,6 +12,6 @@ if ! command -v etcd > /dev/null; then
   "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -q etcd-server >&2
 fi
 
-cargo build --release -p cstore -p benchmarks >&2
+cargo build --release -p cstore -p benchmarks -F benchmarks/bench >&2
 target=${CARGO_TARGET_DIR:-target}
 exec "$target/release/compare" --work-dir "$target/compare" "$@"

@@ -9,5 +9,5 @@ mongodb_version=7.0
 # shellcheck source=testing/end_to_end/differential/mongod.sh
 . testing/end_to_end/differential/mongod.sh
 
-cargo build --release -p cstore -p benchmarks >&2
+cargo build --release -p cstore -p benchmarks -F benchmarks/bench >&2
 exec "$target/release/compare" mongodb --mongod "$MONGOD" --work-dir "$target/compare" "$@"

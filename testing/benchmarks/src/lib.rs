@@ -1,4 +1,5 @@
 //! What the programs of this crate share: the machine they measure on, its disk, and write probes.
+#![cfg(feature = "bench")]
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

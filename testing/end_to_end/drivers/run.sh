@@ -2,12 +2,12 @@
 # pymongo, the Node driver and mongosh against `cstore dev` with three nodes; pymongo while leaders are killed, with single writes
 # and with transactions, strict ones too; then a real data set: import, index, range query, comparison of the members; twenty
 # queries whose answers are computed twice; mongodb-memory-server. Installs the drivers under target/drivers.
-# Usage: bash run.sh (after cargo build --release)
+# Usage: bash run.sh (after cargo build --release; CSTORE names another binary)
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../../.." && pwd)
 work=${CARGO_TARGET_DIR:-$root/target}/drivers
-cstore=${CARGO_TARGET_DIR:-$root/target}/release/cstore
+cstore=${CSTORE:-${CARGO_TARGET_DIR:-$root/target}/release/cstore}
 port=${CSTORE_BASE_PORT:-28017}
 mkdir -p "$work"
 

@@ -126,6 +126,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "benchmarks",
         &[
             "client",
+            "collection_store",
             "end_to_end",
             "load_generator",
             "loopback_ports",
@@ -133,6 +134,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "splitmix",
             "storage_engine",
             "wire_protocol",
+            "write_ahead_log",
         ],
     ),
     (

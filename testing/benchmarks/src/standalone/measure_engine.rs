@@ -1,5 +1,5 @@
-//! Prints what the engine's operations cost: `cargo run --release -p storage_engine --example
-//! measure_engine [documents]`.
+//! Prints what the engine's operations cost:
+//! `cargo run --release -p benchmarks -F bench --bin measure_engine [documents]`.
 
 use std::ops::Bound;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Prints what appending and syncing cost: `cargo run --release -p write_ahead_log --example measure_log [directory]`.
+//! Prints what appending and syncing cost:
+//! `cargo run --release -p benchmarks -F bench --bin measure_log [directory]`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

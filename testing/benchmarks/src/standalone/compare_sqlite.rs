@@ -1,7 +1,7 @@
 //! Benchmarks the library beside SQLite at equal durability, and prints a Markdown table.
 //!
 //! ```sh
-//! cargo run --release -p collection_store --example compare_sqlite -- [DOCUMENTS [DIRECTORY]]
+//! cargo run --release -p benchmarks -F bench --bin compare_sqlite -- [DOCUMENTS [DIRECTORY]]
 //! ```
 //!
 //! Both sync their WAL before a write returns (SQLite: `journal_mode=WAL`, `synchronous=FULL`). Both

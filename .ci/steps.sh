@@ -1,0 +1,77 @@
+# shellcheck shell=bash
+# Sourced by .ci/run and .ci/release, which define `steps` and `run_step`, and then call `run_steps`.
+target=${CARGO_TARGET_DIR:-$PWD/target}
+
+# Usage: require PROGRAM DEBIAN_PACKAGE
+require() {
+    if ! command -v "$1" >/dev/null && [ "$(id -u)" = 0 ]; then
+        apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$2" >/dev/null
+    fi
+}
+
+# Runs a range of seeds on each CPU, and prints the last line of each: the totals, or the finding.
+# Usage: simulate PROGRAM FIRST_SEED SEEDS
+simulate() {
+    local first end=$(($2 + $3)) share=$((($3 + $(nproc) - 1) / $(nproc))) run runs=() status=0
+    for ((first = $2; first < end; first += share)); do
+        ("$1" --seeds "$first..$((first + share < end ? first + share : end))" | tail -n 1) &
+        runs+=($!)
+    done
+    for run in "${runs[@]}"; do wait "$run" || status=1; done
+    return "$status"
+}
+
+logs=$(mktemp -d)
+declare -A background=()
+results=()
+
+# Tests often wait for disks and timers. A step without timeouts can use that time: it starts early, at a lower priority, and its
+# own turn only collects the result. Usage: start_early STEP NICENESS
+start_early() {
+    [[ " ${steps[*]:?} " == *" $1 "* ]] || return 0
+    # Job control gives the step a process group, which `finish` can stop as a whole.
+    set -m
+    (
+        renice -n "$2" -p "$BASHPID" >/dev/null
+        run_step "$1"
+    ) >"$logs/$1" 2>&1 </dev/null &
+    set +m
+    background[$1]=$!
+}
+
+finish() {
+    for group in "${background[@]}"; do kill -- "-$group" 2>/dev/null || true; done
+    rm -rf "$logs"
+    printf '\n=== Seconds per step\n'
+    printf '%-16s%5d %s\n' "${results[@]}" total "$SECONDS" ''
+}
+
+# Runs every step, even after a failure, so that one run reports all of them; only a failed `build` ends the run. Calls
+# `after_step STEP` after each.
+run_steps() {
+    local step began outcome status=0
+    trap finish EXIT
+    for step in "${steps[@]}"; do
+        printf '\n=== %s\n' "$step"
+        began=$SECONDS outcome=passed
+        if [ -n "${background[$step]:-}" ]; then
+            wait "${background[$step]}" || outcome=FAILED
+            unset "background[$step]"
+            cat "$logs/$step"
+        else
+            # A job, because `set -e` would not apply inside a function whose status is tested.
+            set -m
+            run_step "$step" </dev/null &
+            set +m
+            background[$step]=$!
+            wait "${background[$step]}" || outcome=FAILED
+            unset "background[$step]"
+        fi
+        results+=("$step" $((SECONDS - began)) "$outcome")
+        printf '=== %s %s in %d s\n' "$step" "$outcome" $((SECONDS - began))
+        [ "$outcome" = passed ] || status=1
+        [ "$step $outcome" != "build FAILED" ] || break
+        after_step "$step"
+    done
+    return "$status"
+}

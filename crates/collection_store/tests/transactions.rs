@@ -239,3 +239,21 @@ fn a_statement_that_exceeds_the_size_limit_is_undone() -> Result<()> {
     assert_eq!(ids(&items), [4]);
     Ok(())
 }
+
+#[test]
+fn a_count_without_a_filter_reads_the_snapshot_and_is_checked_at_commit() -> Result<()> {
+    let (_directory, database) = open();
+    for (isolation, conflicts) in [(Isolation::Snapshot, false), (Isolation::Strict, true)] {
+        let seats = database.collection::<Document>(&format!("{isolation:?}"));
+        seats.insert_one(&doc! { "_id": 0 })?;
+        let transaction = database.begin(isolation)?;
+        let inside = seats.within(&transaction);
+        assert_eq!(inside.count(doc! {})?, 1);
+        seats.insert_one(&doc! { "_id": 1 })?;
+        assert_eq!(inside.count(doc! {})?, 1);
+        inside.insert_one(&doc! { "_id": 2 })?;
+        let outcome = transaction.commit();
+        assert_eq!(matches!(outcome, Err(Error::Conflict)), conflicts);
+    }
+    Ok(())
+}

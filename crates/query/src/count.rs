@@ -10,13 +10,14 @@ use crate::scan::parallel::Preparation;
 use crate::scan::step::ScanCounts;
 
 /// How many documents match. Without a filter this is the collection's counter, which includes
-/// every write that this state shows and possibly later ones; with a filter it is exact.
+/// every write that this state shows and possibly later ones; with a filter, or in a transaction,
+/// it is exact.
 pub fn count(state: &dyn ReadableState, request: CountRequest) -> Result<u64, QueryError> {
     if state.catalog().is_view(&request.namespace) {
         return count_view(state, request);
     }
     let (skip, limit) = (request.skip, request.limit);
-    if request.filter.is_empty() && request.hint.is_none() {
+    if request.filter.is_empty() && request.hint.is_none() && state.allows_estimated_counts() {
         request.interrupt.planned(&|| PlanSummary::Counter);
         let counts = state.counts(&request.namespace);
         let documents = counts.map_or(0, |counts| counts.documents);

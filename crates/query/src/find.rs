@@ -176,6 +176,9 @@ impl ParsedFind {
             }
             None => planner::choose(state, collection, &wanted)?,
         };
+        if !matches!(plan.access, Access::Id(_)) {
+            state.note_multikey_flags_read(collection.id);
+        }
         if let Some(near) = self.filter.near().filter(|_| plan.must_sort) {
             self.sort.take_if(|sort| sort.is_empty());
             self.sort

@@ -55,6 +55,15 @@ pub trait ReadableState: Send + Sync {
         true
     }
 
+    /// Whether [`ReadableState::counts`] may be the result of a query.
+    fn allows_estimated_counts(&self) -> bool {
+        true
+    }
+
+    /// Reports that a plan for this collection relies on which of its indexes are multikey. Such a
+    /// plan may read no key at all, as for two ranges that no single value lies in.
+    fn note_multikey_flags_read(&self, _collection_id: u32) {}
+
     /// The same state, readable while the result or a clone of it lives. Cheap.
     fn pin(&self) -> Arc<dyn ReadableState>;
 }

@@ -3,6 +3,9 @@
 //! Everything that a query does comes down to keys that are looked up and stretches of keys that are
 //! read through, so that nothing is forgotten: not what was absent, nor what other collections were
 //! asked for. A stretch is as long as it was read, not as it was asked for.
+//!
+//! A plan also depends on the multikey flags, which are in the catalog. The write that sets one
+//! conflicts with every search of its collection; that happens once in the life of an index.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -25,6 +28,8 @@ pub(super) struct ReadSet {
     /// Index entries that were looked up.
     entries: BTreeSet<Vec<u8>>,
     ranges: KeyRanges,
+    /// The ids of the collections whose multikey flags a plan relied on.
+    pub multikey_flags: BTreeSet<u32>,
 }
 
 /// Shared by the clones of a view.
@@ -66,6 +71,7 @@ impl ReadSet {
         let may_be_evicted =
             collection.cap().is_some() && self.documents.iter().any(|(id, _)| *id == collection.id);
         may_be_evicted
+            || self.multikey_flags.contains(&collection.id)
             || self
                 .ranges
                 .touch(&keyspace::documents_prefix(collection.id))
@@ -87,10 +93,8 @@ impl ReadSet {
         }
         let mut indexes = collection.indexes.iter().filter(|index| !index.is_id());
         indexes.any(|index| match index.keys(document) {
-            // Scans of an index that is not multikey leave out keys that this document could match by.
-            Ok((_, true)) if !index.multikey => {
-                self.ranges.touch(&keyspace::index_prefix(index.id))
-            }
+            // Bounds on an index that is not multikey leave out keys that this document could match by.
+            Ok((_, true)) if !index.multikey => self.has_scanned(collection),
             Ok((fields, _)) => fields.iter().any(|fields| {
                 let entry = keyspace::index_entry_key(index.id, index.unique, fields, id);
                 self.ranges.hold(&entry) || self.entries.contains(&entry)

@@ -257,6 +257,17 @@ impl ReadableState for TransactionView {
         false
     }
 
+    /// The counters include writes after the snapshot, and are not in the read set.
+    fn allows_estimated_counts(&self) -> bool {
+        false
+    }
+
+    fn note_multikey_flags_read(&self, collection_id: u32) {
+        if let Some(log) = &self.log {
+            log.lock().multikey_flags.insert(collection_id);
+        }
+    }
+
     fn counts(&self, namespace: &Namespace) -> Option<CollectionCounts> {
         let collection = self.catalog.collection(namespace)?;
         let below = self.snapshot.counts(namespace).unwrap_or_default();

@@ -13,7 +13,7 @@ use query::write::{
 };
 use query::{FindRequest, Hint, Interrupt, InterruptReason, Owner};
 use state_machine::limits::CLAIM_WRITES_MAX;
-use state_machine::{Command, WriteCommand};
+use state_machine::{Command, IdKey, ReadableState, Reply, Transaction, WriteCommand, WriteReply};
 
 use crate::support::{Database, delete, namespace, raw, rows, update_one};
 
@@ -249,6 +249,36 @@ fn a_scan_overtaken_by_many_writes_is_repeated_only_if_its_candidates_are_gone()
         assert_eq!((taken(outcome), commands), (Some(first), 2));
         assert_eq!(examined.0.load(Ordering::Relaxed), scans * JOBS as u64);
     }
+}
+
+#[test]
+fn a_restarted_strict_transaction_reads_all_that_its_claim_depends_on() {
+    // Enough for the planner to keep the result of its search.
+    let mut database = queue(600);
+    let mut transaction = Transaction::strict(database.reader().snapshot());
+    let mut planner = claim(remove_first(doc! { "n": 1 }));
+    let mut search = |database: &mut Database, transaction: &Transaction| {
+        planner.snapshot(transaction.view());
+        let step = database.next_step(&mut planner).unwrap();
+        assert!(matches!(step, Step::Propose(_)), "{step:?}");
+        // What the planner is told when the statement has waited for a lock.
+        let restarted = Reply::Write(WriteReply::default());
+        planner.applied(restarted).unwrap();
+    };
+    search(&mut database, &transaction);
+    transaction.restart(database.reader().snapshot());
+    search(&mut database, &transaction);
+
+    insert(&mut database, [doc! { "_id": -7, "n": -7 }]);
+    let snapshot = database.reader().snapshot();
+    let (collection, id) = (
+        snapshot.collection(&namespace()).unwrap(),
+        RawBson::Int32(-7),
+    );
+    let id = IdKey::of(id.as_raw_bson_ref());
+    let ahead = collection.find_by_id(&id, |key| snapshot.get_key(key));
+    let ahead = ahead.unwrap().unwrap();
+    assert!(transaction.has_met(&namespace(), &ahead).unwrap());
 }
 
 proptest! {

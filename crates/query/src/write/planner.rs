@@ -362,6 +362,10 @@ impl WritePlanner {
             Reply::Failed(error) => return Err(error),
             other => panic!("unexpected reply to a write: {other:?}"),
         };
+        if reply.results.is_empty() {
+            // A transaction may have restarted, which forgets what the search has read.
+            self.previous_search = None;
+        }
         match in_flight {
             InFlight::Nothing => panic!("no command was proposed"),
             InFlight::Statements(proposed) => {

@@ -86,6 +86,8 @@ pub(super) struct Change {
     action: Action,
     /// The `_id` an upsert gives its document; drawn once, so that planning again repeats it.
     generated_id: Option<ObjectId>,
+    /// Whether its latest operation was allowed to insert.
+    is_armed: bool,
 }
 
 #[derive(Debug)]
@@ -154,6 +156,7 @@ impl Change {
                 array_filters: statement.array_filters,
             },
             generated_id: None,
+            is_armed: false,
         })
     }
 
@@ -178,6 +181,7 @@ impl Change {
             image: Image::None,
             action: Action::Delete,
             generated_id: None,
+            is_armed: false,
         })
     }
 
@@ -204,6 +208,7 @@ impl Change {
             image: Image::Before,
             action: Action::Delete,
             generated_id: None,
+            is_armed: false,
         };
         if let FindAndModifyOperation::Update {
             update,
@@ -327,9 +332,10 @@ impl Change {
 
     /// Whether a duplicate of `key` on a unique index means only that somebody else upserted the
     /// same document first: the filter asks for these values and nothing else, so the next search
-    /// will find that one.
+    /// will find that one. An operation that could not insert has failed on a match, perhaps after
+    /// changing others, and must not be repeated.
     pub(super) fn lost_upsert_race(&self, key: &RawDocument, terms: &WriteTerms) -> bool {
-        if !self.upsert || self.direct {
+        if !self.is_armed || self.direct {
             return false;
         }
         let Ok(filter) = Filter::parse_in(&self.filter, &checking(terms)) else {
@@ -355,8 +361,8 @@ impl Change {
         candidates: Vec<RawBson>,
         environment: &mut Environment<'_>,
     ) -> Operation {
-        let armed = (self.upsert && candidates.is_empty()) || self.upserts_by_id();
-        let upsert = armed.then(|| Upsert {
+        self.is_armed = (self.upsert && candidates.is_empty()) || self.upserts_by_id();
+        let upsert = self.is_armed.then(|| Upsert {
             generated_id: Some(self.id_to_insert(environment)),
         });
         match &self.action {

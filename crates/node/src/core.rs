@@ -35,7 +35,7 @@ use applied_by::AppliedBy;
 use disk_space::DiskSpace;
 use entry_waiters::EntryWaiters;
 use initial_sync::InitialSync;
-use transactions::{BlockedWrites, Transactions};
+use transactions::{BlockedWrites, LogEndWaiter, Transactions};
 
 use crate::events::{Event, ProposeOutcome, ReadDone, ReadError, StagedSnapshot};
 use crate::flow_control::backlog::Backlog;
@@ -71,6 +71,8 @@ pub(crate) struct Core {
     waiting_starts: usize,
     transactions: Transactions,
     blocked_writes: BlockedWrites,
+    /// Empty unless `waiting_proposals` has any.
+    log_end_waiters: Vec<LogEndWaiter>,
     durable: consensus::PersistPosition,
     /// Reported by the apply thread.
     applied: LogIndex,
@@ -137,6 +139,7 @@ impl Core {
             waiting_starts: 0,
             transactions: Transactions::default(),
             blocked_writes: BlockedWrites::default(),
+            log_end_waiters: Vec::new(),
             durable: consensus::PersistPosition(0),
             applied: flushed,
             backlog: Backlog::default(),
@@ -293,12 +296,14 @@ impl Core {
         }
         let effects = self.replica.step_all(inputs);
         self.carry_out(effects, out);
+        self.answer_log_end_waiters(out);
     }
 
     /// Answers requests that will not be looked at; for the end of the node.
     pub fn turn_away(&mut self, events: &mut Vec<Event>) -> Vec<Answer> {
         let mut out = Outputs::default();
         self.blocked_writes.stop(&mut out);
+        self.stop_log_end_waiters(&mut out);
         for held in std::mem::take(&mut self.waiting_proposals) {
             if let Some(waiter) = self.proposed.remove(&held.id) {
                 out.not_applied(waiter, ProposeOutcome::Stopping);
@@ -325,6 +330,7 @@ impl Core {
         self.abandon_pending_changes(&mut out);
         self.applied_by.abandon(&mut out);
         self.blocked_writes.stop(&mut out);
+        self.stop_log_end_waiters(&mut out);
         for (_, done) in std::mem::take(&mut self.reads) {
             out.answer(done, Err(ReadError::Stopping));
         }

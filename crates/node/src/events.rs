@@ -42,7 +42,7 @@ pub enum ProposeOutcome {
     /// Of the end of a transaction: others have written to what it has read through, up to this index
     /// perhaps; nothing was proposed, and it is still open.
     CheckAgain {
-        /// The end of the log now.
+        /// The end of the log, which holds every write admitted before.
         log_end: u64,
     },
     /// Of the end of a transaction: it is not open any more, or others have changed a collection
@@ -142,13 +142,13 @@ pub struct ReadCondition {
 pub enum HoldOutcome {
     /// Nobody else writes to them until the transaction ends.
     Held {
-        /// The end of the log now: who reads from there on sees them as they stay.
+        /// A snapshot at this log index or a later one shows them as they stay.
         log_end: u64,
     },
     /// They are locked, but an earlier write that names one of them is not applied yet and may or
     /// may not change it. Ask again.
     Pending {
-        /// The end of the log now, which is applied when [`crate::Node::hold_documents`] answers.
+        /// The end of the log, which is applied when [`crate::Node::hold_documents`] answers.
         log_end: u64,
     },
     /// Another transaction has written to one of them, and is still open.

@@ -14,6 +14,7 @@
 //! hashes; the record ends with the last transaction, and with the leadership.
 
 mod blocked_writes;
+mod log_end;
 mod pending_writes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -29,6 +30,7 @@ use crate::events::{
 use crate::workers::waiter::Waiter;
 
 pub(super) use blocked_writes::BlockedWrites;
+pub(super) use log_end::LogEndWaiter;
 use pending_writes::PendingWrites;
 
 /// Writes that are noted in each of two generations. When both are full, the older one goes, and
@@ -309,10 +311,16 @@ impl Core {
         done: HoldDone,
         out: &mut Outputs,
     ) {
-        let log_end = self.log_end();
+        let log_end = self.replica.last().index;
         let read_index = read_index.map(LogIndex);
-        let outcome = self.transactions.hold(id, read_index, written, log_end);
-        out.answer(done, outcome);
+        match self.transactions.hold(id, read_index, written, log_end) {
+            // Only with a read index has `hold` ruled out a waiting proposal for these documents.
+            HoldOutcome::Held { .. } if read_index.is_none() => {
+                self.await_log_end(LogEndWaiter::Held(done), out);
+            }
+            HoldOutcome::Pending { .. } => self.await_log_end(LogEndWaiter::Pending(done), out),
+            outcome => out.answer(done, outcome),
+        }
     }
 
     pub(super) fn end_transaction(&mut self, id: TransactionId, out: &mut Outputs) {
@@ -364,9 +372,12 @@ impl Core {
         let hindrance = self
             .refusal()
             .or_else(|| self.hindrance(transaction, condition.as_ref()));
-        if let Some(outcome) = hindrance {
-            out.answer(done, outcome);
-            return;
+        match hindrance {
+            Some(ProposeOutcome::CheckAgain { .. }) => {
+                return self.await_log_end(LogEndWaiter::CheckAgain(done), out);
+            }
+            Some(outcome) => return out.answer(done, outcome),
+            None => {}
         }
         match self.transactions.end(transaction) {
             // It has written no document, so only the command shows what changes: for example the
@@ -398,7 +409,7 @@ impl Core {
         id: TransactionId,
         condition: Option<&ReadCondition>,
     ) -> Option<ProposeOutcome> {
-        let log_end = self.log_end();
+        let log_end = self.replica.last().index;
         let transactions = &mut self.transactions;
         let open = transactions.open.get(&id)?;
         // Somebody may have a whole collection to himself, for the moment in which he ends.
@@ -429,11 +440,6 @@ impl Core {
             || transactions.pending.name_any(reads.places.iter())
             || transactions.is_newer(reads.places.iter(), LogIndex(condition.checked));
         is_unchecked.then_some(ProposeOutcome::CheckAgain { log_end: log_end.0 })
-    }
-
-    /// Where the log will end once what waits is in it.
-    fn log_end(&self) -> LogIndex {
-        LogIndex(self.replica.last().index.0 + self.waiting_proposals.len() as u64)
     }
 
     fn wait_for_round(&mut self, mut payload: Payload, done: ProposeDone) -> ProposalId {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bson::rawdoc;
-use consensus::{Envelope, Message, Payload};
+use consensus::{Envelope, MembershipChange, Message, Payload};
 use state_machine::{
     Command, Namespace, Operation, Statement, TransactionReads, WriteCommand, WriteSet,
 };
@@ -61,12 +61,12 @@ fn begin(core: &mut Core, id: TransactionId) -> u64 {
     start.expect("it leads").read_index
 }
 
-fn hold_all(
+fn ask_to_hold(
     core: &mut Core,
     id: TransactionId,
     read_index: Option<u64>,
     written: WriteSet,
-) -> HoldOutcome {
+) -> Told<HoldOutcome> {
     let (told, done) = Told::new();
     let event = Event::HoldDocuments {
         id,
@@ -75,7 +75,17 @@ fn hold_all(
         done,
     };
     turn(core, vec![event]);
-    told.take().expect("nobody waits in the core")
+    told
+}
+
+fn hold_all(
+    core: &mut Core,
+    id: TransactionId,
+    read_index: Option<u64>,
+    written: WriteSet,
+) -> HoldOutcome {
+    let told = ask_to_hold(core, id, read_index, written);
+    told.take().expect("the answer waits for no round")
 }
 
 fn hold(core: &mut Core, id: TransactionId, read_index: u64, written: &[u64]) -> HoldOutcome {
@@ -187,21 +197,67 @@ fn a_write_that_waits_for_its_round_counts_already() {
     turn(&mut core, vec![second]);
     assert_eq!(core.waiting_proposals.len(), 1);
     let last = core.replica.last().index.0;
-    for read_index in [read_index, last, last + 1] {
-        assert_eq!(
-            hold(&mut core, ONE, read_index, &[7]),
-            HoldOutcome::Pending { log_end: last + 1 }
-        );
-    }
+    let pending = [read_index, last, last + 1]
+        .map(|read_index| ask_to_hold(&mut core, ONE, Some(read_index), documents(&[7])));
     // A transaction that has not read yet reads behind it.
-    let outcome = hold_all(&mut core, ONE, None, documents(&[7]));
-    assert_eq!(outcome, HoldOutcome::Held { log_end: last + 1 });
+    let held = ask_to_hold(&mut core, ONE, None, documents(&[7]));
     let position = synced(&out).expect("the first round is to be synced");
     step(&mut core, Event::Durable(position), 0);
+    let log_end = last + 1;
+    for told in pending {
+        assert_eq!(told.take(), Some(HoldOutcome::Pending { log_end }));
+    }
+    assert_eq!(held.take(), Some(HoldOutcome::Held { log_end }));
     apply(&mut core);
     assert_eq!(core.replica.last().index.0, last + 1, "it has its place");
     assert!(second_told.take().is_none(), "it was let through before");
     assert!(is_held(hold(&mut core, ONE, last + 1, &[7])));
+}
+
+/// A leader with one write in its log and a second one, of document 7 in collection 100, that waits
+/// for its round. The transaction has asked for that collection, and to commit after reading it.
+fn behind_a_waiting_write() -> (Core, Told<HoldOutcome>, Told<ProposeOutcome>) {
+    let mut core = leader();
+    let read_index = begin(&mut core, ONE);
+    turn(&mut core, vec![proposal(documents(&[1])).1]);
+    turn(&mut core, vec![proposal(document_at(7, 100)).1]);
+    let held = ask_to_hold(&mut core, ONE, None, documents(&[100]));
+    let (checked, commit) = commit_if(ONE, has_read(8, 100, read_index, read_index));
+    turn(&mut core, vec![commit]);
+    (core, held, checked)
+}
+
+#[test]
+fn a_lock_covers_a_waiting_write_that_a_membership_entry_overtakes() {
+    let (mut core, held, checked) = behind_a_waiting_write();
+    let first = core.replica.last().index.0;
+    let change = Event::ChangeMembership {
+        change: MembershipChange::AddLearner {
+            id: OTHER,
+            context: Payload::from(&b""[..]),
+            priority: consensus::DEFAULT_PRIORITY,
+        },
+        done: Box::new(drop),
+    };
+    let out = turn(&mut core, vec![change]);
+    assert_eq!(core.replica.last().index.0, first + 1);
+    assert_eq!(core.waiting_proposals.len(), 1);
+    let position = synced(&out).expect("both entries are to be synced");
+    step(&mut core, Event::Durable(position), 0);
+    assert_eq!(core.replica.last().index.0, first + 2);
+    assert_eq!(held.take(), Some(HoldOutcome::Held { log_end: first + 2 }));
+    assert!(matches!(
+        checked.take(),
+        Some(ProposeOutcome::CheckAgain { log_end }) if log_end == first + 2
+    ));
+}
+
+#[test]
+fn requests_that_wait_for_a_round_are_answered_at_shutdown() {
+    let (mut core, held, checked) = behind_a_waiting_write();
+    core.abandon().into_iter().for_each(|answer| answer());
+    assert_eq!(held.take(), Some(HoldOutcome::Ended));
+    assert!(matches!(checked.take(), Some(ProposeOutcome::Stopping)));
 }
 
 /// The core looks at what nobody has named.
@@ -245,10 +301,7 @@ fn writes_from_before_the_first_transaction_are_seen_by_it_or_keep_it_off() {
     let first = WriteSet::of(&insertion(1)).documents;
     let second = WriteSet::of(&insertion(2)).documents;
     assert!(is_held(hold(&mut core, ONE, read_index, &first)));
-    assert_eq!(
-        hold(&mut core, ONE, read_index, &second),
-        HoldOutcome::Pending { log_end: last + 1 }
-    );
+    let pending = ask_to_hold(&mut core, ONE, Some(read_index), documents(&second));
     assert_eq!(
         hold(&mut core, ONE, read_index - 1, &[99]),
         HoldOutcome::Changed,
@@ -256,6 +309,8 @@ fn writes_from_before_the_first_transaction_are_seen_by_it_or_keep_it_off() {
     );
     let position = synced(&in_the_log).expect("it is to be synced");
     step(&mut core, Event::Durable(position), 0);
+    let log_end = last + 1;
+    assert_eq!(pending.take(), Some(HoldOutcome::Pending { log_end }));
     apply(&mut core);
     assert!(is_held(hold(&mut core, ONE, last + 1, &second)));
 }

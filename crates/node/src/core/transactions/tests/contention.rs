@@ -88,7 +88,7 @@ fn a_blocked_write_comes_before_the_next_transaction() {
         begin(&mut core, TWO);
         assert!(is_held(hold(&mut core, ONE, read_index, &[7])));
         blocked(&mut core, 7, None);
-        assert_eq!(core.log_end().0, read_index);
+        assert_eq!(core.replica.last().index.0, read_index);
         let (told, done) = Told::new();
         let next = Event::HoldDocuments {
             id: TWO,
@@ -130,7 +130,7 @@ fn a_no_op_passes_a_lock_only_with_a_current_proof() {
     blocked(&mut core, 7, Some(before));
     report(&mut core, index, &[7]);
     blocked(&mut core, 7, Some(before));
-    assert_eq!(core.log_end().0, index);
+    assert_eq!(core.replica.last().index.0, index);
     blocked(&mut core, 7, Some(index));
-    assert_eq!(core.log_end().0, index + 1);
+    assert_eq!(core.replica.last().index.0, index + 1);
 }

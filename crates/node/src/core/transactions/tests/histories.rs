@@ -297,6 +297,14 @@ impl Member {
         self.turn(Vec::new());
     }
 
+    /// Lets time pass while an answer waits for the next round.
+    fn place_waiting_proposals(&mut self) {
+        while !self.core.log_end_waiters.is_empty() {
+            self.sync();
+            self.wait();
+        }
+    }
+
     fn applied(&self) -> u64 {
         self.machine.applied().index
     }
@@ -444,7 +452,8 @@ impl Member {
             written: written.clone(),
             done,
         }]);
-        match told.take().expect("nobody waits in the core") {
+        self.place_waiting_proposals();
+        match told.take().expect("every proposal has its index") {
             HoldOutcome::Pending { log_end } => {
                 assert!(log_end > self.applied(), "an applied write is not pending");
                 self.apply_to(log_end);
@@ -537,6 +546,7 @@ impl Member {
                 condition,
                 done,
             }]);
+            self.place_waiting_proposals();
             match self.take_ended() {
                 None => return,
                 Some((_, ProposeOutcome::CheckAgain { log_end })) => {

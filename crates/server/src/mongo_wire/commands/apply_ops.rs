@@ -14,7 +14,7 @@ use super::{Command, Prepared};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::mongo_wire::oplog;
+use crate::mongo_wire::{oplog, read_point};
 use crate::request::{Type, unknown_field};
 use crate::security::{Need, actions};
 
@@ -226,7 +226,7 @@ async fn apply(
         return change_view(invocation, &operation).await.map(Some);
     }
     let namespace = Namespace::new(operation.database, operation.collection);
-    let snapshot = invocation.server.node.reader().snapshot();
+    let snapshot = read_point::leader_snapshot(&invocation.server.database).await?;
     let Some(collection) = snapshot.collection(&namespace) else {
         return match operation.kind {
             "d" => Ok(Some(true)),
@@ -371,7 +371,7 @@ async fn change_view(
         return Ok(true);
     }
     let namespace = Namespace::new(operation.database, view);
-    let snapshot = invocation.server.node.reader().snapshot();
+    let snapshot = read_point::leader_snapshot(&invocation.server.database).await?;
     let mut command = RawDocumentBuf::new();
     let name = match snapshot.collection(&namespace) {
         Some(_) => cstr!("collMod"),

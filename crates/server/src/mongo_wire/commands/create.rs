@@ -17,7 +17,7 @@ use super::{Command, Prepared, capped, time_series_options};
 use crate::command_entry::{Access, InTransaction};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::mongo_wire::member_collections;
+use crate::mongo_wire::{member_collections, read_point};
 use crate::request::{Fields, Request, Type, says_nothing};
 use crate::security::{Need, actions};
 
@@ -89,7 +89,12 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
                 .create(request.database, size)?;
             return Ok(DocumentWriter::new().into());
         }
-        let snapshot = invocation.server.node.reader().snapshot();
+        // Only a view's definition is checked against the catalog.
+        let snapshot = if view.is_some() {
+            read_point::leader_snapshot(&invocation.server.database).await?
+        } else {
+            invocation.server.node.reader().snapshot()
+        };
         let command = plan(request, namespace, view, &snapshot)?;
         catalog::change(&invocation.context, &command).await?;
         Ok(DocumentWriter::new().into())

@@ -25,8 +25,8 @@ use crate::diagnostics::cluster_status;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::replica_set::changes::{
-    ANSWER_TIMEOUT, change_members, explain, leading, raise_version, refused, require_member,
-    settled, under_way,
+    ANSWER_TIMEOUT, change_members, confirm, explain, leading, raise_version, refused,
+    require_member, settled, under_way,
 };
 use crate::mongo_wire::server::Server;
 use crate::request::Fields;
@@ -138,7 +138,9 @@ fn run_promote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         require_member(&status, id)?;
         let already = status.membership.voters.contains(&id);
         let mut fields = DocumentWriter::new();
-        if !already {
+        if already {
+            confirm(server, &status).await?;
+        } else {
             let change = MembershipChange::Promote(id);
             fields.i64("index", number(change_members(server, change).await?));
         }
@@ -178,7 +180,9 @@ fn run_demote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         let already = status.is_non_voting(id);
         let mut fields = DocumentWriter::new();
-        if !already {
+        if already {
+            confirm(server, &status).await?;
+        } else {
             fields.i64("index", number(change_members(server, change).await?));
         }
         raise_version(server).await?;
@@ -194,6 +198,7 @@ fn run_transfer<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let status = leading(server)?;
         let moved_already = to.is_none() && from.is_some_and(|from| from != status.id);
         if to == Some(status.id) || moved_already {
+            confirm(server, &status).await?;
             return Ok(DocumentWriter::new().into());
         }
         match to {

@@ -11,6 +11,7 @@ use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::concern_defaults::{Concerns, DefaultWriteConcern, ID, write_level};
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::read_point;
 use crate::mongo_wire::write_concern::Requirement;
 use crate::request::{Fields, Type, unknown_field, write_concern};
 use crate::security::{Needs, actions};
@@ -89,9 +90,8 @@ fn set<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 "At least one of the \"defaultReadConcern\" or \"defaultWriteConcern\" fields must be present",
             ));
         }
-        if !server.database.topology.view().is_primary() {
-            return Err(database::ErrorKind::NotLeader.into());
-        }
+        // The concern that is not given is kept, so an earlier leader's change must be applied.
+        read_point::leader_snapshot(&server.database).await?;
         let mut concerns = Concerns::clone(&server.concern_defaults.current(&server.node)?.0);
         if let Some(read) = read {
             concerns.read = read_concern(read)?;

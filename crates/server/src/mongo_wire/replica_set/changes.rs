@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::failure::{Code, Failure};
+use crate::mongo_wire::read_point;
 use crate::mongo_wire::server::Server;
 
 /// How long a command waits for what it asked for; then it says that it is under way, and is to be
@@ -43,6 +44,17 @@ pub(crate) async fn settled(server: &Server) -> Result<Arc<NodeStatus>, Failure>
             ));
         }
         sleep(RETRY_PERIOD).await;
+    }
+}
+
+/// Confirms with a majority that `status`, taken as the leader, was not that of a deposed one. For
+/// a command that finds nothing to change, and so commits no entry.
+pub(crate) async fn confirm(server: &Server, status: &NodeStatus) -> Result<(), Failure> {
+    read_point::leader_snapshot(&server.database).await?;
+    if server.node.status().term == status.term {
+        Ok(())
+    } else {
+        Err(database::ErrorKind::NotLeader.into())
     }
 }
 

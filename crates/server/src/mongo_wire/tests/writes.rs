@@ -2,7 +2,7 @@
 //! who learns of a new primary.
 
 use bson::{Bson, Document, RawDocumentBuf, Timestamp, doc};
-use node::RoleName;
+use node::{NodeId, RoleName};
 use wire_protocol::frame::MORE_TO_COME;
 
 use super::harness::{TestClient, TestServer};
@@ -161,6 +161,38 @@ async fn an_unacknowledged_write_to_a_member_that_leads_no_more_ends_the_connect
     server.server.database.topology.update(&deposed);
     client.send_command(&update, MORE_TO_COME).await;
     assert_eq!(client.reply().await, None);
+    server.stop().await;
+}
+
+/// The successor may have created the collection, or changed the membership.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deposed_leader_does_not_answer_a_write_from_its_own_state() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    let own = server.server.node.status().id.0 as i64;
+    let entry = |op: &str| doc! {"op": op, "ns": "test.c", "o": {"_id": 1}};
+    let commands = [
+        (doc! {"applyOps": [entry("d")]}, 0),
+        (doc! {"applyOps": [entry("i")]}, 26),
+        (doc! {"create": "v", "viewOn": "v", "$db": "test"}, 5),
+        (doc! {"cstorePromoteMember": 1, "member": own}, 0),
+        (doc! {"cstoreTransferLeadership": 1, "to": own}, 0),
+    ];
+    let mut answer = async |command: &Document| {
+        let mut command = command.clone();
+        command.entry("$db".to_owned()).or_insert("admin".into());
+        code(&client.command(&command).await)
+    };
+    for (command, as_leader) in &commands {
+        assert_eq!(answer(command).await, *as_leader, "{command}");
+    }
+    let topology = &server.server.database.topology;
+    let mut deposed = status(RoleName::Follower, topology.view().term + 1, false);
+    deposed.leader = Some(NodeId(2));
+    topology.update(&deposed);
+    for (command, _) in &commands {
+        assert_eq!(answer(command).await, 10107, "{command}");
+    }
     server.stop().await;
 }
 

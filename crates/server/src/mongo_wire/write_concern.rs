@@ -3,7 +3,8 @@
 //! `w: n` and tagged write concerns are met once enough members, voting or not, have applied the
 //! write, so that reads there see it. A concern that no membership can meet, or an unknown mode, is
 //! a `writeConcernError`: the write itself stands. So does one that took effect only after
-//! `wtimeout` or `maxTimeMS`.
+//! `wtimeout` (64) or `maxTimeMS` (50). Drivers depend on that difference: after 64, they retry a
+//! commit with `w: "majority"`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -104,6 +105,7 @@ impl Requirement {
     ) -> Result<(), WriteConcernError> {
         let server = invocation.server;
         let index = server.node.reader().applied_index();
+        let is_max_time = deadline == invocation.context.deadline.map(Instant::from);
         let mut others = BTreeSet::new();
         loop {
             let status = server.node.status();
@@ -111,7 +113,7 @@ impl Requirement {
                 return Ok(());
             }
             if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-                return Err(timed_out());
+                return Err(timed_out(is_max_time));
             }
             if invocation.context.caller.is_killed() {
                 return Err(WriteConcernError::new(
@@ -132,7 +134,7 @@ impl Requirement {
             let reported = match deadline {
                 Some(deadline) => timeout_at(deadline, reported)
                     .await
-                    .map_err(|_| timed_out())?,
+                    .map_err(|_| timed_out(is_max_time))?,
                 None => reported.await,
             };
             others = reported.ok_or_else(stepped_down)?;
@@ -162,7 +164,10 @@ pub(crate) async fn unmet(invocation: &Invocation<'_>) -> Option<WriteConcernErr
     Some(WriteConcernError { info, ..error })
 }
 
-fn timed_out() -> WriteConcernError {
+fn timed_out(is_max_time: bool) -> WriteConcernError {
+    if is_max_time {
+        return WriteConcernError::new(Code::MaxTimeMSExpired, "operation exceeded time limit");
+    }
     WriteConcernError::new(
         Code::WriteConcernTimeout,
         "waiting for replication timed out",
@@ -179,7 +184,8 @@ fn stepped_down() -> WriteConcernError {
 async fn wait(invocation: &Invocation<'_>) -> Result<(), WriteConcernError> {
     let concern = &invocation.request.options.write_concern;
     if invocation.context.write.is_late() {
-        return Err(timed_out());
+        let remaining = invocation.context.remaining();
+        return Err(timed_out(remaining == Some(Duration::ZERO)));
     }
     let Some(requirement) = Requirement::of(&concern.w, invocation.server)? else {
         return Ok(());

@@ -2,11 +2,12 @@
 //! who learns of a new primary.
 
 use bson::{Bson, Document, RawDocumentBuf, Timestamp, doc};
-use node::{NodeId, RoleName};
+use node::{MembershipChange, NodeId, RoleName};
 use wire_protocol::frame::MORE_TO_COME;
 
 use super::harness::{TestClient, TestServer};
 use super::status;
+use crate::mongo_wire::replica_set::changes::change_members;
 
 const EMPTY: Timestamp = Timestamp {
     time: 0,
@@ -225,6 +226,47 @@ async fn a_validator_too_costly_to_parse_in_apply_is_rejected() {
     for mut command in [doc! {"create": "d"}, doc! {"collMod": "c"}] {
         command.insert("validator", &validator);
         assert_eq!(code(&run(&mut client, command).await), 2);
+    }
+    server.stop().await;
+}
+
+/// The replies are those of MongoDB 8.0.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_concern_error_names_the_limit_that_expired() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let status = server.server.node.status();
+    let mut member = status.member(status.id).expect("it is a member");
+    member.addresses.peer = silent.local_addr().expect("bound").to_string();
+    member.non_voting = true;
+    let change = MembershipChange::AddLearner {
+        id: NodeId(status.membership.next_node_id),
+        context: member.encode(),
+        priority: status.membership.members[&status.id].priority,
+    };
+    let added = change_members(&server.server, change).await;
+    added.expect("a learner needs no other member");
+
+    let session = doc! {"lsid": {"id": bson::Uuid::new()}, "txnNumber": 1_i64, "autocommit": false};
+    let mut insert = doc! {"insert": "c", "documents": [{}], "startTransaction": true};
+    insert.extend(session.clone());
+    assert_eq!(code(&run(&mut client, insert).await), 0);
+    let commit = |fields: Document| {
+        let mut commit = doc! {"commitTransaction": 1, "$db": "admin"};
+        commit.extend(session.clone().into_iter().chain(fields));
+        commit
+    };
+    // Once it is committed, a retry only waits for the write concern.
+    assert_eq!(code(&run(&mut client, commit(doc! {})).await), 0);
+    for (wtimeout, max_time, expected) in [(0, 50, 50), (60_000, 50, 50), (50, 60_000, 64)] {
+        let concern = doc! {"w": 2, "wtimeout": wtimeout};
+        let limits = doc! {"writeConcern": concern, "maxTimeMS": max_time};
+        let reply = run(&mut client, commit(limits)).await;
+        let error = reply.get_document("writeConcernError").expect("an error");
+        let info = error.get_document("errInfo").expect("details");
+        assert_eq!((code(&reply), code(error)), (0, expected), "{reply}");
+        assert_eq!(info.contains_key("wtimeout"), expected == 64, "{reply}");
     }
     server.stop().await;
 }

@@ -147,6 +147,17 @@ impl Members {
         panic!("it takes longer than 1,000 ticks");
     }
 
+    /// Lets minutes pass, with enough ticks in each for the leader's housekeeping.
+    pub fn pass_minutes(&mut self, minutes: u32) {
+        for _ in 0..minutes {
+            for member in &self.all {
+                member.clock.0.fetch_add(59_700, Ordering::Relaxed);
+            }
+            let mut ticks = 0..30;
+            self.tick_until(|_| ticks.next().is_none().then_some(()));
+        }
+    }
+
     /// Polls a write while the members work, without a tick.
     pub fn drive<T>(&mut self, mut write: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
         let mut context = Context::from_waker(Waker::noop());

@@ -4,10 +4,13 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use node::RoleName;
+use query::write::{InsertRequest, WriteOptions, WritePlanner};
+use state_machine::SessionStamp;
 
 use super::steps::after_a_part;
 use super::*;
 use crate::testing::{runtime, status};
+use crate::tests_cluster::{options, with_cluster};
 use crate::topology::{Topology, View};
 
 /// Whether nothing has to be waited for.
@@ -79,4 +82,34 @@ fn an_overload_after_a_part_was_applied_does_not_invite_a_retry() {
     let remembered = after_a_part(Resource::Queue.into(), true);
     assert_eq!(remembered.retry, Some(crate::Retry::Operation));
     assert!(!remembered.nothing_written);
+}
+
+/// The planner's clock stands still here, so it is far behind the one that session expiry reads.
+#[test]
+fn a_session_stamped_by_a_slow_clock_lasts_for_the_whole_timeout() {
+    with_cluster(|members| {
+        members.pass_minutes(35);
+        let lsid = vec![7; 16];
+        let retryable = WriteOptions {
+            session: Some(SessionStamp {
+                lsid: lsid.clone(),
+                txn_number: 1,
+            }),
+            ..options()
+        };
+        let documents = vec![rawdoc! { "_id": 1 }];
+        let insert = WritePlanner::insert(retryable, InsertRequest { documents });
+        assert_eq!(members.write(0, insert), 1);
+        let reader = members.all[0].node.reader();
+        let recorded = || {
+            reader
+                .snapshot()
+                .latest_transaction(&lsid)
+                .expect("no fault")
+        };
+        members.pass_minutes(29);
+        assert_eq!(recorded(), Some((1, false)));
+        members.pass_minutes(4);
+        assert_eq!(recorded(), None);
+    });
 }

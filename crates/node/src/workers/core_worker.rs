@@ -291,6 +291,7 @@ impl<C: Clock> CoreWorker<C> {
 
     /// Hands out what the core asks for.
     fn hand_out(&mut self, out: Outputs) {
+        self.housekeeping.observe(&out);
         if let Some(staged) = out.install
             && !self.install(staged)
         {

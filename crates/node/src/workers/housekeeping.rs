@@ -3,21 +3,20 @@
 //! which it shows how far behind a member is. Commands like any other, so that every member does
 //! the same.
 
-use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use consensus::EntryKind;
 use parking_lot::{Mutex, RwLock};
 use platform::Clock;
 use state_machine::{Command, Reader, Reply};
 
-use crate::events::{Event, ProposeOutcome};
+use super::session_horizon::SessionHorizon;
+use crate::core::Outputs;
+use crate::events::{Event, LogWork, ProposeOutcome};
 
-/// Sessions unused for this long are forgotten; what drivers are told as
-/// `logicalSessionTimeoutMinutes`.
-const SESSION_TIMEOUT_MS: i64 = 30 * 60 * 1000;
 /// Sessions looked at by one command, at first and at most. Of a session that writes there are
 /// thousands of versions to pass over, and every member applies nothing else meanwhile: how many
 /// are right shows in how long a command takes.
@@ -30,14 +29,6 @@ const EXPIRY_COMMAND_TAKES: RangeInclusive<Duration> =
 const SESSION_EXPIRY_PERIOD: Duration = Duration::from_secs(60);
 /// Between two marks of time; drivers reckon with it (`idleWritePeriodMS` of their specifications).
 const MARK_PERIOD: Duration = Duration::from_secs(10);
-/// [`SESSION_TIMEOUT_MS`] as time that really passed.
-const SESSION_TIMEOUT: Duration = Duration::from_millis(SESSION_TIMEOUT_MS as u64);
-
-/// Both clocks at one moment.
-struct Reading {
-    at: Duration,
-    wall_ms: i64,
-}
 
 /// Decides what to propose next; one command is under way at a time.
 pub(crate) struct Housekeeping<C: Clock> {
@@ -45,8 +36,7 @@ pub(crate) struct Housekeeping<C: Clock> {
     reader: Arc<RwLock<Reader>>,
     expires_sessions: bool,
     next_session_expiry: Duration,
-    /// The wall clock as it was read here, oldest first, once a period and for one session timeout.
-    readings: VecDeque<Reading>,
+    session_horizon: SessionHorizon,
     under_way: Arc<AtomicBool>,
     /// Clients that drive an index build of their own; builds are left to them meanwhile.
     driven_by_clients: Arc<AtomicUsize>,
@@ -73,11 +63,11 @@ impl<C: Clock> Housekeeping<C> {
     pub fn new(clock: C, reader: Arc<RwLock<Reader>>, driven_by_clients: Arc<AtomicUsize>) -> Self {
         let next_session_expiry = clock.monotonic() + SESSION_EXPIRY_PERIOD;
         Housekeeping {
+            session_horizon: SessionHorizon::new(clock.monotonic()),
             clock,
             reader,
             expires_sessions: true,
             next_session_expiry,
-            readings: VecDeque::new(),
             under_way: Arc::default(),
             driven_by_clients,
             session_expiry_after: Arc::default(),
@@ -136,25 +126,28 @@ impl<C: Clock> Housekeeping<C> {
         due.then(|| Command::time_mark(self.clock.wall_ms()))
     }
 
-    /// Sessions last used before this wall time may be forgotten; `None` until this node has
-    /// watched for one timeout. A wall clock that is put forward must not make sessions old at
-    /// once, whose writes may still be retried: what the clock showed one timeout ago, by the clock
-    /// that never jumps, bounds what counts as unused.
-    fn unused_since(&mut self) -> Option<i64> {
-        let (now, wall_ms) = (self.clock.monotonic(), self.clock.wall_ms());
-        if self
-            .readings
-            .back()
-            .is_none_or(|last| now >= last.at + SESSION_EXPIRY_PERIOD)
-        {
-            self.readings.push_back(Reading { at: now, wall_ms });
+    /// Notes what enters the log and the state, in any role: a later expiry must spare its sessions.
+    pub fn observe(&mut self, out: &Outputs) {
+        if !self.expires_sessions {
+            return;
         }
-        let is_old = |reading: &Reading| reading.at + SESSION_TIMEOUT <= now;
-        while self.readings.get(1).is_some_and(is_old) {
-            self.readings.pop_front();
+        let entries = out.log.iter().flat_map(|work| match work {
+            LogWork::Persist {
+                persist: Some(persist),
+                ..
+            } => &persist.entries[..],
+            _ => &[],
+        });
+        let planned = entries.filter_map(|entry| match &entry.kind {
+            EntryKind::Command(command) => Command::planned_ms(command),
+            EntryKind::Noop | EntryKind::Membership(_) => None,
+        });
+        if out.install.is_some() {
+            self.session_horizon.observe_unknown(self.clock.monotonic());
+        } else if let Some(earliest_ms) = planned.min() {
+            self.session_horizon
+                .observe(self.clock.monotonic(), earliest_ms);
         }
-        let oldest = self.readings.front().filter(|reading| is_old(reading))?;
-        Some(oldest.wall_ms.min(wall_ms - SESSION_TIMEOUT_MS))
     }
 
     fn next_command(&mut self) -> Option<Command> {
@@ -167,7 +160,8 @@ impl<C: Clock> Housekeeping<C> {
         if !self.expires_sessions {
             return None;
         }
-        let last_used_before_ms = self.unused_since()?;
+        let (now, wall_ms) = (self.clock.monotonic(), self.clock.wall_ms());
+        let last_used_before_ms = self.session_horizon.cut_off_ms(now, wall_ms)?;
         if let Some(after) = self.session_expiry_after.lock().take() {
             return Some(Command::ExpireSessions {
                 last_used_before_ms,
@@ -175,7 +169,6 @@ impl<C: Clock> Housekeeping<C> {
                 limit: self.sessions_limit.load(Ordering::Relaxed),
             });
         }
-        let now = self.clock.monotonic();
         if now < self.next_session_expiry {
             return None;
         }

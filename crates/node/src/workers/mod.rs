@@ -8,6 +8,7 @@ pub(crate) mod housekeeping;
 pub(crate) mod log_worker;
 pub(crate) mod mailbox;
 pub(crate) mod prefetch;
+mod session_horizon;
 pub(crate) mod shared_core;
 pub(crate) mod stepped;
 pub(crate) mod threads;

@@ -176,7 +176,12 @@ impl ParsedFind {
             }
             None => planner::choose(state, collection, &wanted)?,
         };
-        if !matches!(plan.access, Access::Id(_)) {
+        let is_by_id = match &plan.access {
+            Access::Id(_) => true,
+            Access::Index(scan) => scan.index.is_primary_key(),
+            _ => false,
+        };
+        if !is_by_id {
             state.note_multikey_flags_read(collection.id);
         }
         if let Some(near) = self.filter.near().filter(|_| plan.must_sort) {

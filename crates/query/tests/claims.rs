@@ -13,7 +13,7 @@ use query::write::{
 };
 use query::{FindRequest, Hint, Interrupt, InterruptReason, Owner};
 use state_machine::limits::CLAIM_WRITES_MAX;
-use state_machine::{Command, IdKey, ReadableState, Reply, Transaction, WriteCommand, WriteReply};
+use state_machine::{Command, IdKey, Reply, Transaction, WriteCommand, WriteReply};
 
 use crate::support::{Database, delete, namespace, raw, rows, update_one};
 

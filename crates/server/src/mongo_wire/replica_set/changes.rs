@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use database::read_point;
 use node::{
     MembershipChange, MembershipOutcome, MembershipRefusal, NodeId, NodeStatus, VOTERS_MAX,
     configured_record,
@@ -12,7 +13,6 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::failure::{Code, Failure};
-use crate::mongo_wire::read_point;
 use crate::mongo_wire::server::Server;
 
 /// How long a command waits for what it asked for; then it says that it is under way, and is to be

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use database::read_point;
 use node::{
     MembershipChange, MembershipOutcome, MembershipRefusal, NodeId, NodeStatus, VOTERS_MAX,
     configured_record,
@@ -43,6 +44,17 @@ pub(crate) async fn settled(server: &Server) -> Result<Arc<NodeStatus>, Failure>
             ));
         }
         sleep(RETRY_PERIOD).await;
+    }
+}
+
+/// Confirms with a majority that `status`, taken as the leader, was not that of a deposed one. For
+/// a command that finds nothing to change, and so commits no entry.
+pub(crate) async fn confirm(server: &Server, status: &NodeStatus) -> Result<(), Failure> {
+    read_point::leader_snapshot(&server.database).await?;
+    if server.node.status().term == status.term {
+        Ok(())
+    } else {
+        Err(database::ErrorKind::NotLeader.into())
     }
 }
 

@@ -90,7 +90,7 @@ pub enum StartMode {
 }
 
 /// The newest formats that this program reads. A cluster uses what all of its members read.
-pub const FEATURE_LEVEL: u32 = 8;
+pub const FEATURE_LEVEL: u32 = 9;
 /// From this level on, no leader promotes a non-voting member, and heartbeat replies carry the
 /// applied index.
 pub const FEATURE_LEVEL_NON_VOTING: u32 = 8;

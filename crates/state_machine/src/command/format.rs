@@ -59,6 +59,12 @@ pub(super) const FORMATS: &[Format] = &[
         feature_level: 7,
         edition: Edition::Third,
     },
+    // The same rules; only commands that need it are written in it.
+    Format {
+        version: 7,
+        feature_level: 9,
+        edition: Edition::Third,
+    },
 ];
 
 /// The newest format that this build reads and writes.
@@ -145,7 +151,7 @@ impl Command {
     }
 
     /// The oldest version whose readers know the command's collection options. An unknown option
-    /// takes the newest, under whose rules apply rejects it.
+    /// takes the first version under whose rules apply rejects it.
     fn version_of_options(&self) -> u8 {
         let options = match self {
             Command::CreateCollection { options, .. } => vec![options],
@@ -164,7 +170,8 @@ impl Command {
             return first_version_of(Edition::Third);
         }
         let versions = options.into_iter().flat_map(|it| option_versions(it));
-        let versions = versions.map(|it| it.map_or(NEWEST.version, |known| known.command));
+        let rejecting = first_version_of(Edition::Third);
+        let versions = versions.map(|it| it.map_or(rejecting, |known| known.command));
         versions.max().unwrap_or(1)
     }
 

@@ -416,6 +416,7 @@ fn formats_stay_what_they_were() {
         (4, 5, Edition::Second),
         (5, 6, Edition::Second),
         (6, 7, Edition::Third),
+        (7, 9, Edition::Third),
     ];
     assert_eq!(table[..known.len()], known);
     assert_eq!(Command::Reclaim { limit: 1 }.encode()[0], 6);

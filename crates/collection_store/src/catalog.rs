@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bson::{Bson, Document, doc};
-use database::{catalog, read_point, time_series};
+use database::{catalog, index_build, read_point, time_series};
 use query_language::Context;
 use query_language::filter::Filter;
 use state_machine::{Command, IndexSelection, check_index_specs};
@@ -159,7 +159,7 @@ impl<T> Collection<T> {
         let spec = argument(index.0)?;
         self.run(async |context| {
             let specs = check_index_specs(&[&spec], false).translate()?;
-            let created = catalog::create_indexes(context, self.namespace.clone(), specs).await;
+            let created = index_build::create_indexes(context, self.namespace.clone(), specs).await;
             created.translate()?;
             Ok(spec.get_str("name")?.to_owned())
         })

@@ -164,6 +164,12 @@ pub enum ErrorKind {
     /// The collection or index that the cursor reads was dropped.
     #[error("{0}")]
     SourceDropped(String),
+    /// An index of the request, or its collection, was dropped during the build.
+    #[error("Index build failed on {0}: the collection or one of the indexes was dropped")]
+    IndexBuildAborted(Namespace),
+    /// A client dropped or renamed the collection that `$out` was filling.
+    #[error("$out cannot complete as the temp collection {0} was dropped while executing")]
+    TemporaryCollectionGone(Namespace),
     /// Several indexes have the key pattern.
     #[error("{0}")]
     AmbiguousIndex(String),

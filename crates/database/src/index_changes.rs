@@ -8,7 +8,7 @@ use state_machine::{
 };
 
 use crate::write_path::unexpected;
-use crate::{Error, ErrorKind, OperationContext, catalog, read_point};
+use crate::{Error, ErrorKind, OperationContext, catalog, index_build, read_point};
 
 /// Bytes of `_id`s in one list of violations, as in MongoDB.
 const VIOLATION_BYTES_MAX: usize = 8 << 20;
@@ -100,7 +100,7 @@ pub fn dry_run(
 }
 
 async fn finish(context: &OperationContext<'_>, id: u32) -> Result<(), Error> {
-    let built = catalog::build(context.database, id).await;
+    let built = index_build::finish(context.database, id).await;
     context.write.note_proposed();
     built.map_err(|error| match error.kind() {
         ErrorKind::Command(CommandError::IndexNotFound { .. }) => CommandError::IndexNotFound {

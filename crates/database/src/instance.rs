@@ -20,7 +20,7 @@ use crate::spill::Spill;
 use crate::topology::Topology;
 use crate::transactions::{self, Transactions};
 use crate::ttl::{self, TtlMonitor};
-use crate::write_path::{ClaimQueues, Timestamps};
+use crate::write_path::{CatalogGate, ClaimQueues, Timestamps};
 
 /// How often expired cursors, transactions and backups are closed, and new indexes are dated.
 const SWEEP_PERIOD: Duration = Duration::from_secs(4);
@@ -75,6 +75,7 @@ pub struct Database {
     /// The total time by which backpressure has delayed writes.
     pub throttled_micros: AtomicU64,
     pub(crate) config: Config,
+    pub(crate) catalog_gate: CatalogGate,
     pub(crate) claims: ClaimQueues,
     pub(crate) clock_check: ClockCheck,
     pub(crate) timestamps: Timestamps,
@@ -99,6 +100,7 @@ impl Database {
             spool: spill.for_spool(),
             spill: Arc::new(spill),
             throttled_micros: AtomicU64::new(0),
+            catalog_gate: CatalogGate::default(),
             claims: ClaimQueues::default(),
             clock_check: ClockCheck::default(),
             timestamps: Timestamps::default(),

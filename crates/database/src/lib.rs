@@ -3,9 +3,10 @@
 //! one [`node::Node`].
 //!
 //! A caller describes one operation in an [`OperationContext`], passes it to a function of
-//! [`write_path`], [`read_point`], [`transactions`], [`catalog`] or [`change_streams`], and gets a
-//! result or an [`Error`]. Clocks, timers, tasks and blocking come from the injected [`Executor`],
-//! so the server, the embedded library and the simulator all run this same code.
+//! [`write_path`], [`read_point`], [`transactions`], [`catalog`], [`index_build`] or
+//! [`change_streams`], and gets a result or an [`Error`]. Clocks, timers, tasks and blocking come
+//! from the injected [`Executor`], so the server, the embedded library and the simulator all run
+//! this same code.
 //!
 //! Knows nothing of connections, messages, command names, users or error labels. An error in a
 //! transaction aborts it only if it is a write conflict; aborting on others is the caller's policy.
@@ -23,6 +24,7 @@ pub mod cursors;
 pub mod early_read;
 mod error;
 pub mod fsync_lock;
+pub mod index_build;
 pub mod index_changes;
 mod instance;
 pub mod limits;
@@ -32,10 +34,13 @@ pub mod read_point;
 mod runtime;
 pub mod spill;
 pub mod spool;
+mod temporary;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests_cluster;
+#[cfg(test)]
+mod tests_concurrent_ddl;
 pub mod time_series;
 mod tokio_executor;
 pub mod topology;

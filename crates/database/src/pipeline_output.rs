@@ -2,9 +2,11 @@
 //! commands, through the log.
 //!
 //! `$out` fills a collection of another name, which then takes the place of the old one in one
-//! step: readers see either all of the old or all of the new. What a failed `$out` leaves is
-//! dropped; after a fail-over in its middle a collection `tmp.agg_out.…` stays, which may be
-//! dropped.
+//! step: readers see either all of the old or all of the new. That step fails if the target's
+//! options or indexes have changed since they were copied. What a failed `$out` leaves is dropped;
+//! after a failover in its middle a collection `tmp.agg_out.…` stays, which may be dropped.
+//!
+//! As in MongoDB, each statement of `$merge` finds the target by its name.
 
 mod merge;
 
@@ -13,13 +15,15 @@ use bson::rawdoc;
 use query::Row;
 use query::write::{BulkStatement, StatementOutcome, WriteOptions, WritePlanner};
 use query_language::Context;
-use state_machine::{Command as Replicated, CommandError, Namespace, Snapshot, WriteTerms};
+use state_machine::{
+    CollectionDefinition, Command as Replicated, CommandError, Namespace, Snapshot, WriteTerms,
+};
 
 use self::merge::Merge;
-use crate::catalog::catalog_reply;
 use crate::cursors::Rows;
+use crate::temporary::TemporaryCollection;
 use crate::{
-    Database, Error, ErrorKind, OperationContext, ReadLevel, read_point, time_series, values,
+    Error, ErrorKind, OperationContext, ReadLevel, catalog, read_point, time_series, values,
     write_path,
 };
 
@@ -365,49 +369,47 @@ async fn replace(
         let message = format!("namespace '{target}' is capped so it can't be used for $out");
         return Err(Error::numbered(17152, message));
     }
-    let database = context.database;
-    let name = format!("tmp.agg_out.{}", database.runtime.object_id());
-    let temporary = Namespace::new(&*target.database, name);
-    let filled = fill(context, snapshot, &target, &temporary, options, terms, rows).await;
-    if let Err(failure) = filled {
-        let drop = Replicated::DropCollection {
-            namespace: temporary,
-        };
-        // The first failure is the one to tell.
-        let _ = write_path::propose(database, &drop).await;
-        return Err(failure);
-    }
-    Ok(())
+    let replaced = CollectionDefinition::of(snapshot.catalog(), &target);
+    let mut temporary = TemporaryCollection::new(context.database, &target.database, "agg_out");
+    let filled = fill(
+        context,
+        &mut temporary,
+        &target,
+        replaced,
+        options,
+        terms,
+        rows,
+    )
+    .await;
+    let Err(failure) = filled else {
+        return Ok(());
+    };
+    let failure = match failure.kind() {
+        ErrorKind::Command(CommandError::CollectionGone { namespace, .. }) => {
+            ErrorKind::TemporaryCollectionGone(namespace.clone()).into()
+        }
+        _ => failure,
+    };
+    temporary.discard().await;
+    Err(failure)
 }
 
 async fn fill(
     context: &OperationContext<'_>,
-    snapshot: &Snapshot,
+    temporary: &mut TemporaryCollection,
     target: &Namespace,
-    temporary: &Namespace,
+    replaced: CollectionDefinition,
     options: RawDocumentBuf,
     terms: WriteTerms,
     rows: Rows,
 ) -> Result<(), Error> {
-    let database = context.database;
-    let existing = snapshot.collection(target);
-    let create = Replicated::CreateCollection {
-        namespace: temporary.clone(),
-        options,
-    };
-    catalog(database, &create).await?;
-    let specs: Vec<_> = existing
-        .iter()
-        .flat_map(|collection| collection.ready_indexes())
-        .filter(|index| !index.is_primary_key())
-        .map(|index| index.spec.clone())
-        .collect();
-    if !specs.is_empty() {
+    let created = temporary.create(context, options).await?;
+    if !replaced.indexes.is_empty() {
         let create = Replicated::CreateIndexes {
-            namespace: temporary.clone(),
-            specs,
+            namespace: created.namespace.clone(),
+            specs: replaced.indexes.clone(),
         };
-        catalog(database, &create).await?;
+        catalog::change(context, &create).await?;
     }
     let mut insert = |row: Row| Ok(BulkStatement::Insert(row.into_document()));
     let check = |outcome: &StatementOutcome| match outcome {
@@ -418,13 +420,20 @@ async fn fill(
         goes_on: false,
         check: &check,
     };
-    write(context, temporary, terms, rows, &mut insert, mode).await?;
-    let rename = Replicated::RenameCollection {
-        from: temporary.clone(),
-        to: target.clone(),
-        drop_target: true,
+    let terms = WriteTerms {
+        collection_id: Some(created.id),
+        ..terms
     };
-    catalog(database, &rename).await
+    write(context, &created.namespace, terms, rows, &mut insert, mode).await?;
+    let publish = Replicated::PublishCollection {
+        from: created.namespace.clone(),
+        from_id: created.id,
+        to: target.clone(),
+        replaces: Some(replaced),
+    };
+    catalog::change(context, &publish).await?;
+    temporary.keep();
+    Ok(())
 }
 
 /// The client knows of one collection only.
@@ -443,8 +452,4 @@ fn as_of_target(error: CommandError, target: &Namespace) -> CommandError {
         },
         other => other,
     }
-}
-
-async fn catalog(database: &Database, command: &Replicated) -> Result<(), Error> {
-    catalog_reply(write_path::propose(database, command).await?).map(drop)
 }

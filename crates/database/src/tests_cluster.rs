@@ -60,11 +60,13 @@ impl Clock for ManualClock {
 }
 
 /// Ends every sleep at its second poll, and has no background tasks.
-struct Impatient;
+struct Impatient {
+    skipped_ms: Arc<AtomicU64>,
+}
 
 impl Executor for Impatient {
     fn now(&self) -> Instant {
-        Instant::now()
+        Instant::now() + Duration::from_millis(self.skipped_ms.load(Ordering::Relaxed))
     }
 
     fn wall_ms(&self) -> i64 {
@@ -104,11 +106,18 @@ pub struct Members {
     /// Cut off from the others, with its clock stopped.
     pub isolated: Option<NodeId>,
     pub heartbeats: usize,
+    skipped_ms: Arc<AtomicU64>,
 }
 
 impl Members {
+    /// Advances the clock of operations' deadlines, but not those of the nodes.
+    pub fn skip(&self, time: Duration) {
+        self.skipped_ms
+            .fetch_add(time.as_millis() as u64, Ordering::Relaxed);
+    }
+
     /// Works until nothing is left to do without a tick.
-    fn settle(&mut self) {
+    pub fn settle(&mut self) {
         loop {
             for Member { node, .. } in &mut self.all {
                 while node.step_core() | node.step_log() | node.step_apply() {}
@@ -166,7 +175,7 @@ impl Members {
     }
 }
 
-fn start(members: &Arc<Mutex<Members>>, runtime: &Runtime, number: usize) -> Member {
+fn start(members: &Arc<Mutex<Members>>, runtime: &Runtime, number: usize, level: u32) -> Member {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let addresses = Addresses {
         client: format!("member{number}:1"),
@@ -174,6 +183,7 @@ fn start(members: &Arc<Mutex<Members>>, runtime: &Runtime, number: usize) -> Mem
         admin: String::new(),
     };
     let mut config = NodeConfig::new(directory.path().to_owned(), String::new(), addresses);
+    config.feature_level = level;
     config
         .join
         .extend((number > 0).then(|| "member0:2".to_owned()));
@@ -212,10 +222,16 @@ fn start(members: &Arc<Mutex<Members>>, runtime: &Runtime, number: usize) -> Mem
 
 /// Runs `test` on three voters, of which the first leads and has inserted `{k: 1}`.
 pub fn with_cluster(test: impl FnOnce(&mut Members)) {
-    let runtime = Runtime::new(Impatient);
+    with_cluster_at(node::FEATURE_LEVEL, test);
+}
+
+/// The same with all members held at a feature level.
+pub fn with_cluster_at(level: u32, test: impl FnOnce(&mut Members)) {
     let members = Arc::new(Mutex::new(Members::default()));
+    let skipped_ms = members.lock().skipped_ms.clone();
+    let runtime = Runtime::new(Impatient { skipped_ms });
     for number in 0..3 {
-        let member = start(&members, &runtime, number);
+        let member = start(&members, &runtime, number, level);
         let mut members = members.lock();
         members.all.push(member);
         members.tick_until(|members| {

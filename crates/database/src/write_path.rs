@@ -9,11 +9,13 @@
 //! Never reports a change of leadership that drivers cannot see: an answer that says "not primary"
 //! waits until `hello` says so too, or drivers would come straight back.
 
+mod catalog_gate;
 mod claim_queue;
 mod parts;
 mod steps;
 mod unconfirmed;
 
+pub(crate) use catalog_gate::CatalogGate;
 pub(crate) use claim_queue::ClaimQueues;
 pub use steps::{run, run_after};
 
@@ -98,6 +100,11 @@ impl WriteProgress {
     pub(crate) fn note_applied(&self, index: u64) {
         self.has_proposed.store(true, Ordering::Relaxed);
         self.last_index.store(index, Ordering::Relaxed);
+    }
+
+    /// From now on the request watches its deadline itself, and [`finish_late`] waits for it.
+    pub(crate) fn promise_answer(&self) {
+        self.owes_answer.store(true, Ordering::Relaxed);
     }
 
     /// The log index of the request's last entry, if it has one and that is known.
@@ -296,13 +303,18 @@ async fn propose_noting(
                 })
             }
         };
+        let gate = &database.catalog_gate;
+        let passage = match gate.enter(database, command, feature_level).await {
+            Ok(passage) => passage,
+            Err(error) => return Ok(Some(Reply::Failed(error))),
+        };
         let asked_in = database.topology.view();
         let proposing = propose_once(database, command, encoded, blocked, term);
         let outcome = match context {
             Some(context) => propose_in_time(context, proposing).await,
             None => proposing.await,
         };
-        drop((admitted, unpaused));
+        drop((admitted, unpaused, passage));
         match outcome {
             ProposeOutcome::Applied { reply, .. } => return Ok(Some(reply)),
             ProposeOutcome::Stopping => return Err(ErrorKind::ShuttingDown.into()),
@@ -370,7 +382,9 @@ fn changes_catalog(command: &Command) -> bool {
             | Command::DropCollection { .. }
             | Command::DropDatabase { .. }
             | Command::RenameCollection { .. }
+            | Command::PublishCollection { .. }
             | Command::CreateIndexes { .. }
+            | Command::StartIndexBuild { .. }
             | Command::IndexBuildFinish { .. }
             | Command::DropIndexes { .. }
     )

@@ -231,6 +231,8 @@ impl From<CommandError> for Failure {
             CommandError::DuplicateKey { .. } => Code::DuplicateKey,
             CommandError::NamespaceNotFound { .. } => Code::NamespaceNotFound,
             CommandError::NamespaceExists { .. } => Code::NamespaceExists,
+            CommandError::CollectionGone { .. } => Code::QueryPlanKilled,
+            CommandError::TargetChanged { .. } => Code::CommandFailed,
             CommandError::InvalidNamespace { .. } => Code::InvalidNamespace,
             CommandError::IndexOptionsConflict { .. } => Code::IndexOptionsConflict,
             CommandError::IndexKeySpecsConflict { .. } => Code::IndexKeySpecsConflict,
@@ -323,6 +325,8 @@ fn of_kind(kind: Kind) -> Failure {
         Kind::CursorNotFound(_) => Code::CursorNotFound,
         Kind::CursorInUse(_) => Code::CursorInUse,
         Kind::SourceDropped(_) => Code::QueryPlanKilled,
+        Kind::IndexBuildAborted(_) => Code::IndexBuildAborted,
+        Kind::TemporaryCollectionGone(_) => Code::CollectionUUIDMismatch,
         Kind::AmbiguousIndex(_) => Code::AmbiguousIndexKeyPattern,
         Kind::TooManyBackups(_) => Code::ConflictingOperationInProgress,
         Kind::LockTimeout => Code::LockTimeout,
@@ -370,6 +374,28 @@ mod tests {
             assert_eq!(code.number(), number);
             assert_eq!(code.name(), name);
             assert_eq!(Code::from_number(number), code);
+        }
+    }
+
+    #[test]
+    fn concurrent_catalog_changes_have_mongodbs_codes() {
+        let name = || state_machine::Namespace::new("d", "c");
+        let gone = CommandError::CollectionGone {
+            namespace: name(),
+            renamed_to: None,
+        };
+        let changed = CommandError::TargetChanged {
+            namespace: name(),
+            what: "indexes",
+        };
+        for (kind, number) in [
+            (database::ErrorKind::Command(gone), 175),
+            (database::ErrorKind::Command(changed), 125),
+            (database::ErrorKind::TemporaryCollectionGone(name()), 361),
+            (database::ErrorKind::IndexBuildAborted(name()), 276),
+        ] {
+            let failure = Failure::from(database::Error::from(kind));
+            assert_eq!(failure.code.number(), number);
         }
     }
 

@@ -36,6 +36,25 @@ pub enum CommandError {
         /// The name that is taken.
         namespace: Namespace,
     },
+    /// The collection that an operation began on was dropped, replaced or renamed (MongoDB's 175).
+    #[error("{}", match renamed_to {
+        Some(to) => format!("collection renamed from '{namespace}' to '{to}'"),
+        None => format!("collection dropped: '{namespace}'"),
+    })]
+    CollectionGone {
+        /// The name that it had.
+        namespace: Namespace,
+        /// The name that it has now, if it still exists.
+        renamed_to: Option<Namespace>,
+    },
+    /// The collection that `$out` was to replace has another definition now (MongoDB's 125).
+    #[error("{what} of target collection {namespace} changed during processing.")]
+    TargetChanged {
+        /// The target.
+        namespace: Namespace,
+        /// The part that differs.
+        what: &'static str,
+    },
     /// The name is not acceptable.
     #[error("Invalid namespace specified '{namespace}': {reason}")]
     InvalidNamespace {

@@ -48,10 +48,11 @@ pub use cluster_time::{
     CLOCK_STEP_SECONDS_MAX, ChangeTimes, ClockReading, index_of, is_wall_time, timestamp_of,
 };
 pub use command::{
-    COMMAND_FEATURE_LEVEL, ClaimOrder, Claims, CollectionChanges, Command, DecodeError,
-    DocumentChange, DocumentVersion, EventOrder, FormatTooNew, Image, IndexChange, IndexSelection,
-    KnownCollection, Operation, SessionStamp, Statement, StatementEvent, TransactionCommit,
-    UpdateEvent, Upsert, WriteCommand, WriteTerms, claim_sort_key,
+    COMMAND_FEATURE_LEVEL, ClaimOrder, Claims, CollectionChanges, CollectionDefinition, Command,
+    DecodeError, DocumentChange, DocumentVersion, EventOrder, FEATURE_LEVEL_IDENTITIES,
+    FormatTooNew, Image, IndexChange, IndexSelection, KnownCollection, Operation, SessionStamp,
+    Statement, StatementEvent, TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms,
+    claim_sort_key,
 };
 pub use document::Edition;
 pub use error::CommandError;

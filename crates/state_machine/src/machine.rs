@@ -140,6 +140,7 @@ impl StateMachine {
         });
         let is_about_access = command.is_about_access();
         let is_about_settings = command.is_about_settings();
+        let is_build_step = matches!(command, Command::IndexBuildChunk { .. });
         let position = (index, term);
         let effect = apply::run(
             &*self.engine,
@@ -171,6 +172,10 @@ impl StateMachine {
         }
         self.validation_warning = validation_warning;
         if let Some(catalog) = catalog {
+            if is_build_step && let Reply::Failed(error) = &reply {
+                let mut failed = self.shared.failed_builds.lock();
+                failed.record(&self.applied.catalog, &catalog, error);
+            }
             self.applied.catalog = Arc::new(catalog);
             self.applied.catalog_since = index;
         }

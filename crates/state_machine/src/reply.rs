@@ -143,9 +143,13 @@ pub enum CatalogReply {
         indexes_after: u32,
         /// Those of the asked-for indexes that still have to be built, by id.
         building: Vec<u32>,
+        /// The indexes among them that this command has added.
+        started: Vec<u32>,
     },
-    /// Of `IndexBuildChunk` and `IndexBuildFinish`.
+    /// Of `IndexBuildChunk` and `IndexBuildFinish`, and of an `AbortIndexBuild` that came too late.
     IndexBuild(IndexBuildProgress),
+    /// The indexes of an `AbortIndexBuild` are gone.
+    IndexBuildAborted,
     /// The indexes are gone.
     IndexesDropped {
         /// Indexes the collection had before.

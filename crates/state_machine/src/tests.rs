@@ -12,6 +12,7 @@ mod extended;
 mod geo_filters;
 mod geo_indexes;
 mod host;
+mod identities;
 mod index_build;
 mod kinds;
 mod layouts;

@@ -227,7 +227,7 @@ fn things() -> Namespace {
 
 fn commands() -> Vec<Command> {
     use state_machine::command::{Image, Operation, Statement, Upsert, WriteCommand};
-    let write = |operation: Operation| {
+    let write_to = |collection_id: Option<u32>, operation: Operation| {
         Command::Write(WriteCommand {
             namespace: things(),
             session: Some(SessionStamp {
@@ -236,13 +236,17 @@ fn commands() -> Vec<Command> {
             }),
             ordered: true,
             now_ms: 1_700_000_000_000,
-            terms: Default::default(),
+            terms: state_machine::WriteTerms {
+                collection_id,
+                ..Default::default()
+            },
             statements: vec![Statement {
                 statement_id: 0,
                 operation,
             }],
         })
     };
+    let write = |operation| write_to(None, operation);
     vec![
         Command::CreateCollection {
             namespace: things(),
@@ -286,6 +290,26 @@ fn commands() -> Vec<Command> {
             count: 3,
         },
         Command::CommitTransaction(commit()),
+        write_to(
+            Some(1),
+            Operation::Insert {
+                document: rawdoc! { "_id": 2 },
+            },
+        ),
+        Command::StartIndexBuild {
+            namespace: things(),
+            specs: vec![
+                rawdoc! { "key": { "b": 1 }, "name": "b" },
+                rawdoc! { "key": { "c": 1 }, "name": "c" },
+            ],
+        },
+        Command::AbortIndexBuild { index_id: 3 },
+        Command::PublishCollection {
+            from: things(),
+            from_id: 1,
+            to: Namespace::new("d", "other"),
+            replaces: Some(Default::default()),
+        },
     ]
 }
 

@@ -180,8 +180,9 @@ impl Plan {
             acts.push(Act::Configure);
         }
         let old = random.chance(1, 4);
-        // The first version, and the last two whose leaders promote every learner.
-        let old_level = [1, 6, 7][random.index(3)];
+        // The first version, the last two whose leaders promote every learner, and the last one
+        // whose commands name no collection by id.
+        let old_level = [1, 6, 7, 8][random.index(4)];
         let prioritised = random.chance(1, 4);
         let mut drawn = |chance: bool, values: [u32; 2]| -> Vec<u32> {
             let each = |_| values[usize::from(!chance || random.chance(1, 2))];

@@ -16,8 +16,9 @@ use state_machine::{
     Statement, StatementResult, WriteCommand, WriteTerms, keyspace,
 };
 
+use crate::temporary::TemporaryCollection;
 use crate::transactions::CollectionLock;
-use crate::{Database, Error, ErrorKind, OperationContext, catalog, read_point, write_path};
+use crate::{Error, ErrorKind, OperationContext, catalog, read_point, write_path};
 
 /// The limits of one entry of the copy.
 const BATCH_DOCUMENTS_MAX: usize = 1_000;
@@ -39,10 +40,18 @@ pub async fn clone_as_capped(
     if snapshot.collection(&target).is_some() {
         return Err(CommandError::NamespaceExists { namespace: target }.into());
     }
-    let copy = TemporaryCopy::make(context, &snapshot, &source, size).await?;
-    copy.check_intact(&context.database.node.reader().snapshot())?;
-    catalog::change(context, &copy.rename(target, false)).await?;
-    copy.keep();
+    let mut temporary = TemporaryCollection::new(context.database, &target.database, "capped");
+    let copy = fill(context, &mut temporary, &snapshot, &source, size).await?;
+    let publish = Command::PublishCollection {
+        from: copy.namespace.clone(),
+        from_id: copy.id,
+        to: target,
+        replaces: None,
+    };
+    catalog::change(context, &publish)
+        .await
+        .map_err(as_conflict)?;
+    temporary.keep();
     Ok(())
 }
 
@@ -58,17 +67,22 @@ pub async fn convert_to_capped(
     let lock = CollectionLock::acquire(context, namespace).await?;
     let snapshot = context.database.node.reader().snapshot();
     let source = find_source(&snapshot, namespace)?;
-    let copy = TemporaryCopy::make(context, &snapshot, &source, size).await?;
+    let mut temporary = TemporaryCollection::new(context.database, &namespace.database, "capped");
+    let copy = fill(context, &mut temporary, &snapshot, &source, size).await?;
     drop(snapshot);
     let check = |now: &Snapshot| {
         check_unchanged(&source, now)?;
-        copy.check_intact(now)
+        check_unchanged(&copy, now)
     };
-    let rename = copy.rename(namespace.clone(), true);
+    let rename = Command::RenameCollection {
+        from: copy.namespace.clone(),
+        to: namespace.clone(),
+        drop_target: true,
+    };
     let names = [namespace, &copy.namespace];
     catalog::catalog_reply(lock.release_with(&rename, &names, check).await?)?;
     context.write.note_proposed();
-    copy.keep();
+    temporary.keep();
     Ok(())
 }
 
@@ -103,113 +117,69 @@ fn changed(namespace: &Namespace) -> Error {
     Error::numbered(CONFLICTING_OPERATION, message)
 }
 
-/// A capped copy under a temporary name. It is dropped unless it is kept, also if the operation is
-/// cancelled.
-struct TemporaryCopy {
-    /// `None` once it is kept.
-    database: Option<Arc<Database>>,
-    namespace: Namespace,
-    created: Option<Arc<CollectionEntry>>,
-}
-
-impl TemporaryCopy {
-    async fn make(
-        context: &OperationContext<'_>,
-        snapshot: &Snapshot,
-        source: &CollectionEntry,
-        size: RawBson,
-    ) -> Result<TemporaryCopy, Error> {
-        let (database, runtime) = (context.database, &context.database.runtime);
-        let name = format!("tmp.capped.{}", runtime.object_id());
-        let mut copy = TemporaryCopy {
-            database: Some(Arc::clone(database)),
-            namespace: Namespace::new(&*source.namespace.database, name),
-            created: None,
-        };
-        let create = Command::CreateCollection {
-            namespace: copy.namespace.clone(),
-            options: capped_options(source, size)?,
-        };
-        catalog::change(context, &create).await?;
-        let now = database.node.reader().snapshot();
-        copy.created = now.collection(&copy.namespace).cloned();
-        drop(now);
-        let cap = copy.created.as_ref().and_then(|it| it.cap());
-        let cap = cap.ok_or_else(|| changed(&copy.namespace))?;
-        let mut documents = runtime.blocking(true, || newest(context, snapshot, source, cap))?;
-        loop {
-            let batch = runtime.blocking(true, || next_batch(&mut documents))?;
-            if batch.is_empty() {
-                return Ok(copy);
-            }
-            copy.insert(context, batch).await?;
-        }
-    }
-
-    async fn insert(
-        &self,
-        context: &OperationContext<'_>,
-        statements: Vec<Statement>,
-    ) -> Result<(), Error> {
-        let mut command = Command::Write(WriteCommand {
-            namespace: self.namespace.clone(),
-            session: None,
-            ordered: true,
-            now_ms: context.database.runtime.wall_ms(),
-            terms: WriteTerms {
-                bypass_validation: true,
-                ..WriteTerms::default()
-            },
-            statements,
-        });
-        loop {
-            let results = match write_path::propose_for(context, &command).await? {
-                Reply::Write(reply) => reply.results,
-                Reply::Failed(error) => return Err(error.into()),
-                other => return Err(write_path::unexpected(&other)),
-            };
-            if let Some((_, StatementResult::Failed(error))) = results.last() {
-                return Err(error.clone().into());
-            }
-            // An entry that has spent its budget leaves the remaining statements.
-            match &mut command {
-                Command::Write(write) if results.len() < write.statements.len() => {
-                    write.statements.drain(..results.len());
-                }
-                _ => return Ok(()),
-            }
-        }
-    }
-
-    /// An insert creates the collection again if a client has dropped it.
-    fn check_intact(&self, now: &Snapshot) -> Result<(), Error> {
-        let mut created = self.created.iter();
-        created.try_for_each(|created| check_unchanged(created, now))
-    }
-
-    fn rename(&self, to: Namespace, drop_target: bool) -> Command {
-        Command::RenameCollection {
-            from: self.namespace.clone(),
-            to,
-            drop_target,
-        }
-    }
-
-    fn keep(mut self) {
-        self.database = None;
+/// Reports the loss of the temporary collection as [`changed`].
+fn as_conflict(error: Error) -> Error {
+    match error.kind() {
+        ErrorKind::Command(CommandError::CollectionGone { namespace, .. }) => changed(namespace),
+        _ => error,
     }
 }
 
-impl Drop for TemporaryCopy {
-    fn drop(&mut self) {
-        let Some(database) = self.database.take() else {
-            return;
+/// Creates `temporary` as a capped copy of `source`.
+async fn fill(
+    context: &OperationContext<'_>,
+    temporary: &mut TemporaryCollection,
+    snapshot: &Snapshot,
+    source: &CollectionEntry,
+    size: RawBson,
+) -> Result<Arc<CollectionEntry>, Error> {
+    let runtime = &context.database.runtime;
+    let created = temporary.create(context, capped_options(source, size)?);
+    let copy = created.await.map_err(as_conflict)?;
+    let cap = copy.cap().ok_or_else(|| changed(&copy.namespace))?;
+    let mut documents = runtime.blocking(true, || newest(context, snapshot, source, cap))?;
+    loop {
+        let batch = runtime.blocking(true, || next_batch(&mut documents))?;
+        if batch.is_empty() {
+            return Ok(copy);
+        }
+        insert(context, &copy, batch).await.map_err(as_conflict)?;
+    }
+}
+
+async fn insert(
+    context: &OperationContext<'_>,
+    copy: &CollectionEntry,
+    statements: Vec<Statement>,
+) -> Result<(), Error> {
+    let mut command = Command::Write(WriteCommand {
+        namespace: copy.namespace.clone(),
+        session: None,
+        ordered: true,
+        now_ms: context.database.runtime.wall_ms(),
+        terms: WriteTerms {
+            bypass_validation: true,
+            collection_id: Some(copy.id),
+            ..WriteTerms::default()
+        },
+        statements,
+    });
+    loop {
+        let results = match write_path::propose_for(context, &command).await? {
+            Reply::Write(reply) => reply.results,
+            Reply::Failed(error) => return Err(error.into()),
+            other => return Err(write_path::unexpected(&other)),
         };
-        let namespace = self.namespace.clone();
-        database.runtime.clone().spawn(Box::pin(async move {
-            // The operation has already failed with its own error.
-            let _ = write_path::propose(&database, &Command::DropCollection { namespace }).await;
-        }));
+        if let Some((_, StatementResult::Failed(error))) = results.last() {
+            return Err(error.clone().into());
+        }
+        // An entry that has spent its budget leaves the remaining statements.
+        match &mut command {
+            Command::Write(write) if results.len() < write.statements.len() => {
+                write.statements.drain(..results.len());
+            }
+            _ => return Ok(()),
+        }
     }
 }
 

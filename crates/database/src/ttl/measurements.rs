@@ -11,8 +11,8 @@ use document::raw;
 use query::{FindCursor, FindRequest, Hint, QueryError, ScanDirection};
 use state_machine::catalog::time_series::Candidate;
 use state_machine::{
-    CollectionEntry, Command, Image, Operation, Reply, Snapshot, Statement, StatementResult,
-    WriteCommand, WriteTerms,
+    CollectionEntry, Command, CommandError, Image, Operation, Reply, Snapshot, Statement,
+    StatementResult, WriteCommand, WriteTerms,
 };
 
 use crate::write_path::{propose, unexpected};
@@ -86,7 +86,10 @@ impl Expiry {
             session: None,
             ordered: true,
             now_ms: database.runtime.wall_ms(),
-            terms: WriteTerms::default(),
+            terms: WriteTerms {
+                collection_id: Some(self.collection.id),
+                ..WriteTerms::default()
+            },
             statements: vec![Statement {
                 statement_id: 0,
                 operation,
@@ -94,6 +97,7 @@ impl Expiry {
         });
         let mut result = match propose(database, &command).await? {
             Reply::Write(mut reply) => reply.results.pop().map(|(_, result)| result),
+            Reply::Failed(CommandError::CollectionGone { .. }) => return Ok(None),
             other => return Err(unexpected(&other)),
         };
         if let Some(StatementResult::Suspended { done, remaining }) = result {

@@ -8,7 +8,9 @@ use std::sync::atomic::Ordering;
 
 use bson::RawBson;
 use query::write::WritePlanner;
-use state_machine::{Command, Operation, Reply, Split, StatementResult, WriteCommand, WriteReply};
+use state_machine::{
+    Command, CommandError, Operation, Reply, Split, StatementResult, WriteCommand, WriteReply,
+};
 
 use super::unconfirmed::Unconfirmed;
 use super::{propose_blocked, try_propose_for, unexpected};
@@ -20,6 +22,8 @@ pub(super) struct Parts {
     remaining: Vec<Split>,
     /// The results of complete statements; `None` until a part is applied.
     reply: Option<WriteReply>,
+    /// Set if a part was rejected because its collection is gone.
+    gone: Option<CommandError>,
     /// Of the snapshot on which the command was planned.
     unconfirmed: Unconfirmed,
 }
@@ -29,6 +33,7 @@ impl Parts {
         Parts {
             remaining: Vec::new(),
             reply: None,
+            gone: None,
             unconfirmed,
         }
     }
@@ -44,9 +49,18 @@ impl Parts {
         // The counts so far of a statement whose documents are spread over several parts.
         let mut earlier = None;
         loop {
+            let first_id = part.statements[0].statement_id;
             let Some((statements, WriteReply { mut results })) =
                 self.propose_prefix(context, planner, part).await?
             else {
+                // The planner would repeat a statement without a result, and this one has begun.
+                if earlier.is_some()
+                    && let (Some(error), Some(reply)) = (self.gone.take(), &mut self.reply)
+                {
+                    reply
+                        .results
+                        .push((first_id, StatementResult::Failed(error)));
+                }
                 return Ok(());
             };
             if context.transaction.is_none() {
@@ -98,14 +112,16 @@ impl Parts {
         self.remaining.clear();
     }
 
-    /// The results so far; `None` if nothing was applied.
-    pub(super) fn into_reply(self) -> Option<WriteReply> {
-        self.reply
+    /// The results so far, or else the error of a collection that is gone; `None` if nothing was
+    /// applied for another reason.
+    pub(super) fn into_reply(self) -> Option<Reply> {
+        let applied = self.reply.map(Reply::Write);
+        applied.or(self.gone.map(Reply::Failed))
     }
 
     /// Halves `part` until it is not blocked or cannot be split, and applies that much. Returns
     /// the number of statements proposed, and their results; `None` if the planner takes the
-    /// rest of the command back.
+    /// rest of the command back, or the collection is gone.
     async fn propose_prefix(
         &mut self,
         context: &OperationContext<'_>,
@@ -117,6 +133,10 @@ impl Parts {
         let reply = loop {
             let mut unconfirmed = std::mem::take(&mut self.unconfirmed);
             if let Some(reply) = try_propose_for(context, &command, unconfirmed.term()).await? {
+                // Below feature level 9 this rejection has no entry that confirms the snapshot.
+                if matches!(reply, Reply::Failed(CommandError::CollectionGone { .. })) {
+                    unconfirmed.confirm(context.database).await?;
+                }
                 break reply;
             }
             unconfirmed.confirm(context.database).await?;
@@ -141,6 +161,10 @@ impl Parts {
         };
         match reply {
             Reply::Write(reply) => Ok(Some((statements, reply))),
+            Reply::Failed(error @ CommandError::CollectionGone { .. }) => {
+                self.gone = Some(error);
+                Ok(None)
+            }
             Reply::Failed(error) => Err(error.into()),
             other => Err(unexpected(&other)),
         }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use document::DocumentError;
 use query::write::{Environment, Step, WriteOutcome, WritePlanner};
-use state_machine::{Command, Reply};
+use state_machine::{Command, Reply, WriteReply};
 
 use super::parts::Parts;
 use super::unconfirmed::Unconfirmed;
@@ -57,6 +57,9 @@ async fn run_steps(
     }
     let mut unconfirmed = Unconfirmed::default();
     loop {
+        if lasts {
+            planner.note_latest_catalog(|| database.node.reader().catalog());
+        }
         let step = next_step(database, &mut planner, searching);
         if let Some(transaction) = &context.transaction
             && planner.has_results()
@@ -105,9 +108,9 @@ async fn run_steps(
                 let mut parts = Parts::new(std::mem::take(&mut unconfirmed));
                 let proposed = parts.propose(context, &mut planner, command).await;
                 let reply = parts.into_reply();
-                anything_applied |= lasts && reply.is_some();
-                planner.applied(Reply::Write(reply.unwrap_or_default()))?;
-                proposed
+                anything_applied |= lasts && matches!(reply, Some(Reply::Write(_)));
+                let reply = reply.unwrap_or_else(|| Reply::Write(WriteReply::default()));
+                planner.applied(reply).map_err(Error::from).and(proposed)
             }
             Err(failure) => Err(failure),
         };

@@ -230,6 +230,11 @@ impl<D: Disk> Work<'_, D> {
         // A backup does not record its cluster's level, so the formats in the state decide.
         let has_new_formats = is_wall_time(machine.reader().clock().time)
             || machine.reader().snapshot().has_write_journals()?;
+        let feature_floor = if machine.reader().catalog().has_build_ids() {
+            Some(state_machine::FEATURE_LEVEL_IDENTITIES)
+        } else {
+            has_new_formats.then_some(FEATURE_LEVEL_FLOOR)
+        };
         drop(machine);
         drop(engine);
         self.begin_log(position)?;
@@ -239,7 +244,7 @@ impl<D: Disk> Work<'_, D> {
             node_id: NodeId(1),
             directory: random_id(self.entropy),
             founder: true,
-            feature_floor: has_new_formats.then_some(FEATURE_LEVEL_FLOOR),
+            feature_floor,
         };
         identity.store(self.disk, self.data_dir)?;
         self.remove(RESTORING)?;

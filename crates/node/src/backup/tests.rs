@@ -180,6 +180,27 @@ fn a_restored_directory_with_level_7_formats_cannot_be_held_at_level_6() {
 }
 
 #[test]
+fn a_backup_taken_during_an_index_build_needs_the_level_of_its_record() {
+    for level in [8, 9] {
+        let mut machine = machine(2);
+        let Command::Write(WriteCommand { namespace, .. }) = insert(0) else {
+            unreachable!("an insert is a write");
+        };
+        let specs = vec![bson::rawdoc! { "key": { "new": 1 }, "name": "new" }];
+        let start = Command::StartIndexBuild { namespace, specs }.encode_for(level);
+        let index = machine.applied().index + 1;
+        let applied = machine.apply(index, 3, &start.expect("it can be written"));
+        applied.expect("applied");
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let data_dir = directory.path().join("new");
+        restore_into(&data_dir, &backup(&machine), None).expect("restored");
+        let identity = Identity::read(&OsDisk, &data_dir).expect("readable");
+        let at_level_8 = identity.expect("present").check_floor(&data_dir, 8);
+        assert_eq!(at_level_8.is_ok(), level == 8);
+    }
+}
+
+#[test]
 fn a_restored_directory_is_a_member_of_a_new_cluster() {
     let machine = machine(2_000);
     let bytes = backup(&machine);

@@ -443,6 +443,7 @@ impl WritePlanner {
         if works().any(|work| !work.collation().is_empty()) {
             terms.collations = works().map(Work::collation).collect();
         }
+        terms.collection_id = terms.collection_id.or(self.expected_collection(places));
         if self.has_constants {
             terms.constants = works().map(Work::constants).collect();
         }

@@ -66,6 +66,7 @@ impl WritePlanner {
             unreachable!("only changes are searched for");
         };
         let search = self.search.as_mut().expect("begun before");
+        search.collection_id = search.collection_id.or(self.collection_id);
         if !search.remaining.is_empty() {
             return Ok(Some(std::mem::take(&mut search.remaining)));
         }
@@ -77,6 +78,10 @@ impl WritePlanner {
             none => {
                 let snapshot = self.snapshot.as_ref().expect("asked for before");
                 let request = change.search(None, &self.options, environment.now_ms);
+                // A time series is searched again for the measurements that have moved.
+                if let Some(id) = search.collection_id {
+                    snapshot.catalog().check_identity(&request.namespace, id)?;
+                }
                 if snapshot.catalog().time_series(&request.namespace).is_some() {
                     search.moved.get_or_insert_default();
                 }
@@ -107,7 +112,7 @@ impl WritePlanner {
         }
     }
 
-    fn finish_search(&mut self, outcome: StatementOutcome) {
+    pub(super) fn finish_search(&mut self, outcome: StatementOutcome) {
         self.search = None;
         self.finish(self.first_open, outcome);
     }

@@ -62,6 +62,7 @@ mod chunks;
 mod claims;
 mod field_changes;
 mod first_matches;
+mod identity;
 mod moved;
 mod outcome;
 mod pending;

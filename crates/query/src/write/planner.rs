@@ -87,6 +87,10 @@ pub struct WritePlanner {
     pub(super) competing_claims: usize,
     /// Kept while the first open statement is a claim whose search was expensive.
     pub(super) previous_search: Option<PreviousSearch>,
+    /// Whether any statement changes all of its matches.
+    pub(super) has_multi: bool,
+    /// The collection on which the next command is planned, or the one in flight was.
+    pub(super) collection_id: Option<u32>,
     projection: Option<Projection>,
     /// Its specification, if the projection depends on the time, the collation or the filter.
     unbound_projection: Option<RawDocumentBuf>,
@@ -109,6 +113,8 @@ pub(super) enum InFlight {
 #[derive(Debug, Default)]
 pub(super) struct Search {
     pub rows: Option<FindCursor>,
+    /// The collection on which the statement began.
+    pub collection_id: Option<u32>,
     /// Candidates that the last command did not reach; they come before `rows`.
     pub remaining: Vec<RawBson>,
     /// There are no candidates besides `remaining`.
@@ -234,6 +240,8 @@ impl WritePlanner {
             first_open: 0,
             has_constants: work.iter().any(Work::has_constants),
             fixed_paths: fixed_paths(&work),
+            has_multi: work.iter().any(super::identity::is_multi),
+            collection_id: None,
             options,
             work,
             snapshot: None,
@@ -349,6 +357,7 @@ impl WritePlanner {
     /// Hands in the snapshot that was asked for.
     pub fn snapshot(&mut self, snapshot: &dyn ReadableState) {
         self.snapshot = Some(snapshot.pin());
+        self.note_collection(snapshot.catalog());
     }
 
     /// Hands in the reply to the command that was asked to be proposed. One without results means
@@ -357,8 +366,12 @@ impl WritePlanner {
     pub fn applied(&mut self, reply: Reply) -> Result<(), CommandError> {
         let in_flight = std::mem::replace(&mut self.in_flight, InFlight::Nothing);
         self.snapshot = None;
+        let collection_id = self.collection_id.take();
         let reply = match reply {
             Reply::Write(reply) => reply,
+            Reply::Failed(error @ CommandError::CollectionGone { .. }) => {
+                return self.collection_gone(&in_flight, error);
+            }
             Reply::Failed(error) => return Err(error),
             other => panic!("unexpected reply to a write: {other:?}"),
         };
@@ -371,6 +384,9 @@ impl WritePlanner {
                 let mut open = 0;
                 for (index, (_, result)) in proposed.iter().zip(reply.results) {
                     open += usize::from(!self.absorb(*index, result));
+                    if let Some(search) = self.suspended.get_mut(index) {
+                        search.collection_id = collection_id;
+                    }
                 }
                 self.statements_max = match open {
                     0 => COMMAND_STATEMENTS_MAX.min(self.statements_max * 2),

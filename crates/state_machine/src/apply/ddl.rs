@@ -368,7 +368,7 @@ pub(super) fn create_indexes(
     }
     let indexes_before = collection.indexes.len() as u32;
     let empty = created_collection || is_empty(overlay, &collection)?;
-    let (mut building, mut ready) = (Vec::new(), Vec::new());
+    let (mut building, mut started, mut ready) = (Vec::new(), Vec::new(), Vec::new());
     for request in requests {
         if let Some(series) = collection.time_series() {
             series.check_index(&request, collection.collation.as_ref())?;
@@ -381,6 +381,7 @@ pub(super) fn create_indexes(
                 collection = changed;
                 let added = collection.index_by_id(id).filter(|_| empty);
                 ready.extend(added.map(|index| index.spec.clone()));
+                started.extend((!empty).then_some(id));
                 id
             }
         };
@@ -398,6 +399,7 @@ pub(super) fn create_indexes(
         indexes_before,
         indexes_after: collection.indexes.len() as u32,
         building,
+        started,
     })
 }
 
@@ -454,7 +456,9 @@ pub(super) fn drop_indexes(
     let indexes_before = collection.indexes.len() as u32;
     let mut gone = Vec::new();
     for id in selected(&collection, selection)? {
-        gone.extend(collection.index_by_id(id).map(|index| index.spec.clone()));
+        // No event has announced the indexes of an unfinished build.
+        let index = collection.index_by_id(id).filter(|it| it.build.is_none());
+        gone.extend(index.map(|index| index.spec.clone()));
         collection = drop_index(overlay, &collection, id);
     }
     if !gone.is_empty() {
@@ -463,17 +467,21 @@ pub(super) fn drop_indexes(
     Ok(CatalogReply::IndexesDropped { indexes_before })
 }
 
-/// Takes an index out of the catalog; its entries wait for `Reclaim`.
+/// Takes an index out of the catalog, with the others of its build. Their entries wait for
+/// `Reclaim`.
 pub(super) fn drop_index(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
     index_id: u32,
 ) -> Arc<CollectionEntry> {
-    overlay.mark_dropped(DroppedSpace::Index(index_id));
-    if let Some(index) = collection.index_by_id(index_id) {
+    let mut remaining = collection.clone();
+    let named = collection.index_by_id(index_id).into_iter();
+    for index in named.flat_map(|index| collection.build_members(index)) {
+        overlay.mark_dropped(DroppedSpace::Index(index.id));
         uniqueness::drop_shadow(overlay, index);
+        remaining = remaining.without_index(index.id);
     }
-    overlay.put_collection(collection.without_index(index_id))
+    overlay.put_collection(remaining)
 }
 
 fn selected(

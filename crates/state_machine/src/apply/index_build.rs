@@ -2,8 +2,8 @@
 //! go on. Writes maintain the index from its creation, so indexing a document that is indexed
 //! already changes nothing.
 //!
-//! A build that meets a duplicate or a document that cannot be indexed fails: the index is dropped,
-//! and the command that met it is answered with the reason.
+//! A build that meets a duplicate or a document that cannot be indexed fails: all of its indexes
+//! are dropped, and the command that met it is answered with the reason.
 //!
 //! From the third edition on, a step is `sorted_build`'s. The scan in this file, for one index and
 //! one document at a time, applies entries of earlier editions and finds the reason for a failure.
@@ -11,14 +11,14 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use bson::RawDocument;
+use bson::{RawDocument, RawDocumentBuf};
 use document::{DocumentError, Edition};
 
 use super::budget::Budget;
 use super::index_keys::NewKeys;
 use super::overlay::Overlay;
 use super::{OrFault, Stop, ddl, documents, sorted_build, uniqueness};
-use crate::catalog::{CollectionEntry, IndexEntry, IndexState};
+use crate::catalog::{CollectionEntry, IndexEntry, IndexState, Namespace};
 use crate::error::CommandError;
 use crate::keyspace;
 use crate::limits::{INDEX_BUILD_CHUNK_MAX, SORTED_BUILD_CHUNK_MAX};
@@ -34,25 +34,71 @@ pub(super) struct BuiltChunk {
     pub(super) complete: bool,
 }
 
+pub(super) fn start(
+    overlay: &mut Overlay<'_>,
+    namespace: &Namespace,
+    specs: &[RawDocumentBuf],
+) -> Result<CatalogReply, Stop> {
+    if let Some(collection) = overlay.collection(namespace) {
+        // A request that shared an index with another build could not fail as a whole.
+        let existing = specs
+            .iter()
+            .filter_map(|it| collection.existing_index_id(it));
+        let is_building = |id: &u32| collection.index_by_id(*id).is_some_and(|it| !it.is_ready());
+        let building: Vec<u32> = existing.filter(is_building).collect();
+        if !building.is_empty() {
+            let indexes = collection.indexes.len() as u32;
+            return Ok(CatalogReply::IndexesCreated {
+                created_collection: false,
+                indexes_before: indexes,
+                indexes_after: indexes,
+                building,
+                started: Vec::new(),
+            });
+        }
+    }
+    let reply = ddl::create_indexes(overlay, namespace, specs)?;
+    if let CatalogReply::IndexesCreated { started, .. } = &reply
+        && let Some(first) = started.first()
+    {
+        change_indexes(overlay, started, |index| index.build = Some(*first))?;
+    }
+    Ok(reply)
+}
+
+pub(super) fn abort(overlay: &mut Overlay<'_>, index_id: u32) -> Result<CatalogReply, Stop> {
+    let (collection, index) = find(overlay, index_id)?;
+    if index.is_ready() {
+        return Ok(CatalogReply::IndexBuild(IndexBuildProgress::Ready));
+    }
+    ddl::drop_index(overlay, &collection, index.id);
+    Ok(CatalogReply::IndexBuildAborted)
+}
+
 pub(super) fn chunk(overlay: &mut Overlay<'_>, index_id: u32, limit: u32) -> Result<Reply, Stop> {
     let (collection, index) = find(overlay, index_id)?;
     if index.id != index_id {
         let limit = limit.clamp(1, INDEX_BUILD_CHUNK_MAX);
         return uniqueness::chunk(overlay, &collection, &index, limit).map(progress);
     }
-    let IndexState::Building { scanned, complete } = index.state.clone() else {
+    if index.is_ready() {
         return Ok(progress(IndexBuildProgress::Ready));
-    };
-    if complete {
-        return Ok(progress(IndexBuildProgress::Complete));
     }
-    match step(overlay, &collection, &index, scanned, limit) {
+    // An index that met an error in a shared pass has stayed behind, so this step reports it.
+    let Some((slowest, scanned)) = collection.slowest_build_member(&index) else {
+        return Ok(progress(IndexBuildProgress::Complete));
+    };
+    let scanned = scanned.map(<[u8]>::to_vec);
+    match step(overlay, &collection, slowest, scanned, limit) {
         Ok((BuiltChunk { last, complete }, advanced)) => {
-            advance(overlay, &advanced, last, complete)?;
-            Ok(progress(if complete {
-                IndexBuildProgress::Complete
-            } else {
-                IndexBuildProgress::More
+            let state = IndexState::Building {
+                scanned: last,
+                complete,
+            };
+            let collection = change_indexes(overlay, &advanced, |it| it.state = state.clone())?;
+            Ok(progress(match collection.slowest_build_member(&index) {
+                Some(_) => IndexBuildProgress::More,
+                None => IndexBuildProgress::Complete,
             }))
         }
         Err(Stop::Refused(error)) => {
@@ -66,22 +112,18 @@ pub(super) fn chunk(overlay: &mut Overlay<'_>, index_id: u32, limit: u32) -> Res
 
 pub(super) fn finish(overlay: &mut Overlay<'_>, index_id: u32) -> Result<CatalogReply, Stop> {
     let (collection, index) = find(overlay, index_id)?;
-    match index.state {
-        IndexState::Ready => Ok(CatalogReply::IndexBuild(IndexBuildProgress::Ready)),
-        IndexState::Building {
-            complete: false, ..
-        } => Ok(CatalogReply::IndexBuild(IndexBuildProgress::More)),
-        IndexState::Building { complete: true, .. } => {
-            let ready = IndexEntry {
-                state: IndexState::Ready,
-                ..IndexEntry::clone(&index)
-            };
-            overlay.put_collection(collection.with_index(ready));
-            let built = std::slice::from_ref(&index.spec);
-            overlay.changes.create_indexes(&collection, built);
-            Ok(CatalogReply::IndexBuild(IndexBuildProgress::Ready))
-        }
+    if collection.slowest_build_member(&index).is_some() {
+        return Ok(CatalogReply::IndexBuild(IndexBuildProgress::More));
     }
+    if !index.is_ready() {
+        let members = collection.build_members(&index);
+        let (ids, specs): (Vec<_>, Vec<_>) = members.map(|it| (it.id, it.spec.clone())).unzip();
+        change_indexes(overlay, &ids, |index| {
+            (index.state, index.build) = (IndexState::Ready, None);
+        })?;
+        overlay.changes.create_indexes(&collection, &specs);
+    }
+    Ok(CatalogReply::IndexBuild(IndexBuildProgress::Ready))
 }
 
 fn progress(progress: IndexBuildProgress) -> Reply {
@@ -131,27 +173,23 @@ fn step(
     Ok((chunk, vec![index.id]))
 }
 
-/// Records the position of some builds of one collection.
-fn advance(
+/// Changes some indexes of one collection, and returns that.
+fn change_indexes(
     overlay: &mut Overlay<'_>,
     index_ids: &[u32],
-    scanned: Option<Vec<u8>>,
-    complete: bool,
-) -> Result<(), Stop> {
-    // Looked up anew: the scan may have set flags.
+    change: impl Fn(&mut IndexEntry),
+) -> Result<Arc<CollectionEntry>, Stop> {
+    // Looked up anew: a scan may have set flags.
     let (collection, _) = find(overlay, index_ids[0])?;
-    let state = IndexState::Building { scanned, complete };
-    let mut advanced = CollectionEntry::clone(&collection);
+    let mut changed = CollectionEntry::clone(&collection);
     for index in &collection.indexes {
         if index_ids.contains(&index.id) {
-            advanced = advanced.with_index(IndexEntry {
-                state: state.clone(),
-                ..IndexEntry::clone(index)
-            });
+            let mut index = IndexEntry::clone(index);
+            change(&mut index);
+            changed = changed.with_index(index);
         }
     }
-    overlay.put_collection(advanced);
-    Ok(())
+    Ok(overlay.put_collection(changed))
 }
 
 /// The documents that a build has not reached yet.

@@ -144,6 +144,7 @@ fn evaluate(
     sessions: &mut SessionCache,
     command: Command,
 ) -> Result<Reply, Stop> {
+    command.check_expectations(overlay.catalog())?;
     let reply = match command {
         Command::Write(write) => return write::run(overlay, sessions, write).map(Reply::Write),
         Command::CreateCollection { namespace, options } => {
@@ -161,6 +162,13 @@ fn evaluate(
             to,
             drop_target,
         } => ddl::rename_collection(overlay, &from, to, drop_target)?,
+        Command::PublishCollection {
+            from, to, replaces, ..
+        } => ddl::rename_collection(overlay, &from, to, replaces.is_some())?,
+        Command::StartIndexBuild { namespace, specs } => {
+            index_build::start(overlay, &namespace, &specs)?
+        }
+        Command::AbortIndexBuild { index_id } => index_build::abort(overlay, index_id)?,
         Command::CreateIndexes { namespace, specs } => {
             ddl::create_indexes(overlay, &namespace, &specs)?
         }

@@ -3,8 +3,8 @@
 //! entries as one sorted run.
 //!
 //! This pass never fails a build. An index that meets a duplicate or a document that it cannot hold
-//! stays where it was, and its own step reports the error (`index_build`). So an error always
-//! reaches the client that asked for that index, whichever builds shared the pass.
+//! stays where it was, and its own step reports the error (`index_build`). So an error fails
+//! only the build of that index, whichever builds shared the pass.
 
 use std::ops::Bound;
 

@@ -8,6 +8,7 @@
 //! that was created with a default collation in the third edition.
 
 mod attachment;
+mod builds;
 mod capped;
 mod change;
 mod changed_fields;
@@ -135,6 +136,8 @@ pub struct IndexEntry {
     pub expire_after_seconds: Option<i32>,
     /// Whether queries may use it.
     pub state: IndexState,
+    /// The id of the first index of its build, until that is ready.
+    pub(crate) build: Option<u32>,
     /// Whether any document ever had an array along a field: one document may then have several
     /// entries, and bounds need care. Never goes back to false.
     pub multikey: bool,

@@ -33,9 +33,13 @@ const VERSION_OF_LONG_KEYS: u8 = 6;
 /// Ends with the layout: 0 for clustered, 1 for record ids and then the id of the `_id` map, or 2
 /// for a time series.
 pub(super) const VERSION_OF_LAYOUTS: u8 = 7;
+/// A collection with an index that has a build id.
+const VERSION_OF_BUILDS: u8 = 8;
 
 /// In the place of an index's state: its shadow comes first.
 const SHADOW_TAG: u8 = 2;
+/// The same for its build id, which precedes the shadow.
+const BUILD_TAG: u8 = 3;
 
 /// What this machine stored cannot be what was written.
 pub(crate) fn damaged(action: &'static str, detail: impl ToString) -> StorageFault {
@@ -118,6 +122,9 @@ fn version_of(collection: &CollectionEntry) -> u8 {
 
 /// The oldest version whose programs keep `index` rightly.
 fn version_for(index: &IndexEntry) -> u8 {
+    if index.build.is_some() {
+        return VERSION_OF_BUILDS;
+    }
     if index
         .partial
         .as_ref()
@@ -157,6 +164,10 @@ fn encode_index(output: &mut Output, index: &IndexEntry) {
     output.bool(index.sparse);
     output.bool(index.hidden);
     output.bool(index.multikey);
+    if let Some(build) = index.build {
+        output.u8(BUILD_TAG);
+        output.u32(build);
+    }
     if let Some(shadow) = &index.shadow {
         output.u8(SHADOW_TAG);
         output.u32(shadow.id);
@@ -183,7 +194,7 @@ pub(crate) fn decode_collection(
 ) -> Result<CollectionEntry, DecodeError> {
     let mut input = Input::new(bytes);
     let version = input.u8("version")?;
-    if !(VERSION..=VERSION_OF_LAYOUTS).contains(&version) {
+    if !(VERSION..=VERSION_OF_BUILDS).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     let namespace: Namespace = input.namespace()?;
@@ -248,6 +259,7 @@ fn decode_index(input: &mut Input<'_>) -> Result<IndexEntry, DecodeError> {
         sparse: input.bool("sparse")?,
         hidden: input.bool("hidden")?,
         multikey: input.bool("multikey")?,
+        build: decode_build(input)?,
         shadow: decode_shadow(input)?,
         state: match input.u8("index state")? {
             0 => IndexState::Ready,
@@ -263,6 +275,14 @@ fn decode_index(input: &mut Input<'_>) -> Result<IndexEntry, DecodeError> {
             }
         },
     })
+}
+
+fn decode_build(input: &mut Input<'_>) -> Result<Option<u32>, DecodeError> {
+    if input.remaining().first() != Some(&BUILD_TAG) {
+        return Ok(None);
+    }
+    input.u8("build")?;
+    input.u32("build id").map(Some)
 }
 
 fn decode_shadow(input: &mut Input<'_>) -> Result<Option<Shadow>, DecodeError> {

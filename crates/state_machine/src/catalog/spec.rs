@@ -423,6 +423,7 @@ impl IndexRequest {
             hidden: self.hidden,
             expire_after_seconds: self.expire_after_seconds,
             state,
+            build: None,
             multikey: false,
             shadow: None,
             attached: Attachment::default(),

@@ -6,19 +6,18 @@
 //! version; numbers of kinds are never reused. Decoding checks lengths and frames, never panics,
 //! and allocates no more than the input has.
 //!
-//! The version also says under which [`Edition`] of the rules the command is applied, and who reads
-//! it: see `format`.
+//! The version also says under which [`document::Edition`] of the rules the command is applied,
+//! and who reads it: see `format`.
 
 use std::sync::Arc;
 
 use bson::RawBson;
-use document::Edition;
 
 use super::fields::{DecodeError, Input, Output};
-use super::format::NEWEST;
+use super::format::{NEWEST, VERSION_OF_IDENTITIES};
 use super::{
-    Command, Image, IndexChange, IndexSelection, NO_INDEX, Operation, SessionStamp, Statement,
-    Upsert, WriteCommand, WriteTerms, claims, transaction,
+    CollectionDefinition, Command, Image, IndexChange, IndexSelection, NO_INDEX, Operation,
+    SessionStamp, Statement, Upsert, WriteCommand, WriteTerms, claims, transaction,
 };
 
 /// From here on a write may carry [`WriteTerms`].
@@ -50,6 +49,10 @@ mod kind {
     pub(super) const MODIFY_COLLECTION: u8 = 30;
     /// From version 6 on.
     pub(super) const SET_CLOCK: u8 = 31;
+    /// From version 7 on.
+    pub(super) const PUBLISH_COLLECTION: u8 = 32;
+    pub(super) const START_INDEX_BUILD: u8 = 33;
+    pub(super) const ABORT_INDEX_BUILD: u8 = 34;
 }
 
 mod operation {
@@ -61,12 +64,17 @@ mod operation {
 impl Command {
     /// The command's bytes under the newest rules.
     pub fn encode(&self) -> Vec<u8> {
-        self.encode_in(Edition::default())
+        self.encode_as(self.version_for(NEWEST.feature_level))
     }
 
-    /// The command's bytes under the rules of `edition`; the first one is the format version.
-    pub(crate) fn encode_in(&self, edition: Edition) -> Vec<u8> {
-        let version = self.version_in(edition);
+    /// The command's bytes in the oldest format that has the rules of `edition` and can hold it.
+    #[cfg(test)]
+    pub(crate) fn encode_in(&self, edition: document::Edition) -> Vec<u8> {
+        self.encode_as(self.version_in(edition))
+    }
+
+    /// The command's bytes; the first one is `version`.
+    pub(super) fn encode_as(&self, version: u8) -> Vec<u8> {
         let mut output = Output::with_capacity(256);
         output.u8(version);
         match self {
@@ -112,7 +120,42 @@ impl Command {
                 output.namespace(to);
                 output.bool(*drop_target);
             }
-            Command::CreateIndexes { namespace, specs } => {
+            Command::PublishCollection {
+                from,
+                from_id,
+                to,
+                replaces,
+            } if version >= VERSION_OF_IDENTITIES => {
+                output.u8(kind::PUBLISH_COLLECTION);
+                output.namespace(from);
+                output.u32(*from_id);
+                output.namespace(to);
+                output.optional(replaces.as_ref(), |output, definition| {
+                    output.document(&definition.options);
+                    output.documents(&definition.indexes);
+                });
+            }
+            Command::PublishCollection {
+                from, to, replaces, ..
+            } => {
+                let rename = Command::RenameCollection {
+                    from: from.clone(),
+                    to: to.clone(),
+                    drop_target: replaces.is_some(),
+                };
+                return rename.encode_as(version);
+            }
+            Command::StartIndexBuild { namespace, specs } if version >= VERSION_OF_IDENTITIES => {
+                output.u8(kind::START_INDEX_BUILD);
+                output.namespace(namespace);
+                output.documents(specs);
+            }
+            Command::AbortIndexBuild { index_id } => {
+                output.u8(kind::ABORT_INDEX_BUILD);
+                output.u32(*index_id);
+            }
+            Command::CreateIndexes { namespace, specs }
+            | Command::StartIndexBuild { namespace, specs } => {
                 output.u8(kind::CREATE_INDEXES);
                 output.namespace(namespace);
                 output.documents(specs);
@@ -287,6 +330,26 @@ fn decode_kind(input: &mut Input<'_>, kind: u8, version: u8) -> Result<Command, 
             namespace: input.namespace()?,
             specs: input.documents("index specifications")?,
         },
+        kind::PUBLISH_COLLECTION if version >= VERSION_OF_IDENTITIES => {
+            Command::PublishCollection {
+                from: input.namespace()?,
+                from_id: input.u32("collection id")?,
+                to: input.namespace()?,
+                replaces: input.optional("replaced collection", |input| {
+                    Ok(CollectionDefinition {
+                        options: input.document("options")?.to_owned(),
+                        indexes: input.documents("index specifications")?,
+                    })
+                })?,
+            }
+        }
+        kind::START_INDEX_BUILD if version >= VERSION_OF_IDENTITIES => Command::StartIndexBuild {
+            namespace: input.namespace()?,
+            specs: input.documents("index specifications")?,
+        },
+        kind::ABORT_INDEX_BUILD if version >= VERSION_OF_IDENTITIES => Command::AbortIndexBuild {
+            index_id: input.u32("index id")?,
+        },
         kind::INDEX_BUILD_CHUNK => Command::IndexBuildChunk {
             index_id: input.u32("index id")?,
             limit: input.u32("limit")?,
@@ -357,6 +420,9 @@ fn encode_write(output: &mut Output, write: &WriteCommand, version: u8) {
         output.bool(write.terms.supplied);
         output.documents(&write.terms.collations);
     }
+    if version >= VERSION_OF_IDENTITIES {
+        output.optional(write.terms.collection_id, Output::u32);
+    }
     // `Command::restrict_to_named` relies on these coming last.
     if version >= VERSION_OF_CLAIMS {
         output.optional(write.terms.claims.as_ref(), claims::encode);
@@ -400,6 +466,12 @@ fn decode_write(input: &mut Input<'_>, version: u8) -> Result<WriteCommand, Deco
             constants: input.documents("constants")?,
             supplied: input.bool("supplied")?,
             collations: input.documents("collations")?,
+            collection_id: match version {
+                VERSION_OF_IDENTITIES.. => {
+                    input.optional("collection id", |input| input.u32("collection id"))?
+                }
+                _ => None,
+            },
             claims: match version {
                 VERSION_OF_CLAIMS.. => input.optional("claims", claims::decode)?,
                 _ => None,

@@ -21,6 +21,10 @@ pub(super) struct Format {
     pub(super) edition: Edition,
 }
 
+/// From this level on, apply checks a command's expectations, and index builds have ids.
+pub const FEATURE_LEVEL_IDENTITIES: u32 = 9;
+pub(super) const VERSION_OF_IDENTITIES: u8 = 7;
+
 /// All formats, oldest first.
 pub(super) const FORMATS: &[Format] = &[
     Format {
@@ -59,10 +63,11 @@ pub(super) const FORMATS: &[Format] = &[
         feature_level: 7,
         edition: Edition::Third,
     },
-    // The same rules; only commands that need it are written in it.
+    // Collections and index builds by id. The rules are the same, so only commands that name one
+    // are written in it.
     Format {
-        version: 7,
-        feature_level: 9,
+        version: VERSION_OF_IDENTITIES,
+        feature_level: FEATURE_LEVEL_IDENTITIES,
         edition: Edition::Third,
     },
 ];
@@ -124,10 +129,10 @@ impl Command {
     /// The command's bytes for a cluster of this feature level: under the newest rules that every
     /// member knows.
     pub fn encode_for(&self, feature_level: u32) -> Result<Vec<u8>, FormatTooNew> {
-        let edition = Command::edition_for(feature_level);
-        let needed = format(self.version_in(edition)).feature_level;
+        let version = self.version_for(feature_level);
+        let needed = format(version).feature_level;
         match needed <= feature_level {
-            true => Ok(self.encode_in(edition)),
+            true => Ok(self.encode_as(version)),
             false => Err(FormatTooNew {
                 needed,
                 present: feature_level,
@@ -140,6 +145,17 @@ impl Command {
         let is_known = |format: &&Format| format.feature_level <= feature_level;
         let newest_known = FORMATS.iter().rfind(is_known);
         newest_known.map_or(Edition::First, |format| format.edition)
+    }
+
+    /// The version in which this is written for a cluster of this feature level.
+    pub(super) fn version_for(&self, feature_level: u32) -> u8 {
+        let version = self.version_in(Command::edition_for(feature_level));
+        let has_identity =
+            self.has_expectations() || matches!(self, Command::StartIndexBuild { .. });
+        if has_identity && feature_level >= FEATURE_LEVEL_IDENTITIES {
+            return version.max(VERSION_OF_IDENTITIES);
+        }
+        version
     }
 
     /// The version in which this is written under the rules of `edition`: the oldest that has these

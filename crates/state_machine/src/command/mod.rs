@@ -4,6 +4,7 @@
 
 mod claims;
 mod codec;
+mod expectations;
 mod fields;
 mod format;
 mod statements;
@@ -17,9 +18,10 @@ use query_language::Context;
 use crate::catalog::{Namespace, format_of};
 
 pub use claims::{ClaimOrder, Claims, claim_sort_key};
+pub use expectations::CollectionDefinition;
 pub use fields::DecodeError;
 pub(crate) use fields::{Input, Output};
-pub use format::{COMMAND_FEATURE_LEVEL, FormatTooNew};
+pub use format::{COMMAND_FEATURE_LEVEL, FEATURE_LEVEL_IDENTITIES, FormatTooNew};
 pub use statements::{DocumentVersion, EventOrder, StatementEvent, UpdateEvent};
 pub use transaction::{CollectionChanges, DocumentChange, KnownCollection, TransactionCommit};
 
@@ -77,6 +79,8 @@ pub struct WriteTerms {
     pub supplied: bool,
     /// Set if a statement changes the first match in a sort order. (Version 6.)
     pub claims: Option<Claims>,
+    /// The whole command is rejected unless its collection has this id. (Version 7.)
+    pub collection_id: Option<u32>,
 }
 
 impl WriteTerms {
@@ -90,6 +94,7 @@ impl WriteTerms {
             supplied,
             // Older formats omit them.
             claims: _,
+            collection_id: _,
         } = self;
         !bypass_validation
             && !supplied
@@ -234,7 +239,34 @@ pub enum Command {
         /// Drop the collection that has the new name.
         drop_target: bool,
     },
-    /// Create indexes; on a collection with documents they start as building.
+    /// Give a temporary collection its final name. (Version 7; older ones hold it as a
+    /// `RenameCollection`.)
+    PublishCollection {
+        /// The temporary name.
+        from: Namespace,
+        /// The id that the temporary collection must have.
+        from_id: u32,
+        /// The final name, in the same database.
+        to: Namespace,
+        /// The definition that the collection of that name must have; it is dropped. With `None`,
+        /// the name must be free.
+        replaces: Option<CollectionDefinition>,
+    },
+    /// `CreateIndexes` as one build: its indexes become ready together, or are all dropped. It adds
+    /// nothing while another build has one of them. (Version 7; older ones hold it as a
+    /// `CreateIndexes`.)
+    StartIndexBuild {
+        /// The collection; created when missing.
+        namespace: Namespace,
+        /// As the client wrote them.
+        specs: Vec<RawDocumentBuf>,
+    },
+    /// Drop the indexes of a build, unless they are ready. (Version 7.)
+    AbortIndexBuild {
+        /// One of them.
+        index_id: u32,
+    },
+    /// Create indexes; on a collection with documents each starts as a build of its own.
     CreateIndexes {
         /// The collection; created when missing.
         namespace: Namespace,
@@ -250,7 +282,7 @@ pub enum Command {
         /// editions, [`crate::limits::INDEX_BUILD_CHUNK_MAX`].
         limit: u32,
     },
-    /// Make a completely built index ready.
+    /// Make the indexes of a build ready, if all of them are complete.
     IndexBuildFinish {
         /// Which index.
         index_id: u32,
@@ -344,10 +376,13 @@ impl Command {
             Command::ModifyCollection { namespace, .. } => format!("collMod of {namespace}"),
             Command::DropCollection { namespace } => format!("drop {namespace}"),
             Command::DropDatabase { database } => format!("dropDatabase {database}"),
-            Command::RenameCollection { from, to, .. } => {
+            Command::RenameCollection { from, to, .. }
+            | Command::PublishCollection { from, to, .. } => {
                 format!("renameCollection {from} to {to}")
             }
-            Command::CreateIndexes { namespace, .. } => format!("createIndexes on {namespace}"),
+            Command::CreateIndexes { namespace, .. }
+            | Command::StartIndexBuild { namespace, .. } => format!("createIndexes on {namespace}"),
+            Command::AbortIndexBuild { index_id } => format!("build abort of index {index_id}"),
             Command::DropIndexes { namespace, .. } => format!("dropIndexes on {namespace}"),
             Command::IndexBuildChunk { index_id, .. } => {
                 format!("a build step of index {index_id}")
@@ -376,8 +411,10 @@ impl Command {
             | Command::ModifyCollection { namespace, .. }
             | Command::DropCollection { namespace }
             | Command::CreateIndexes { namespace, .. }
+            | Command::StartIndexBuild { namespace, .. }
             | Command::DropIndexes { namespace, .. } => namespace.is_about_access(),
-            Command::RenameCollection { from, to, .. } => {
+            Command::RenameCollection { from, to, .. }
+            | Command::PublishCollection { from, to, .. } => {
                 from.is_about_access() || to.is_about_access()
             }
             _ => false,
@@ -391,7 +428,8 @@ impl Command {
             Command::CreateCollection { namespace, .. } | Command::DropCollection { namespace } => {
                 namespace.is_about_settings()
             }
-            Command::RenameCollection { from, to, .. } => {
+            Command::RenameCollection { from, to, .. }
+            | Command::PublishCollection { from, to, .. } => {
                 from.is_about_settings() || to.is_about_settings()
             }
             Command::DropDatabase { database } => database == "config",
@@ -406,6 +444,7 @@ impl Command {
     /// The oldest version that can hold this.
     fn oldest_version(&self) -> u8 {
         match self {
+            Command::AbortIndexBuild { .. } => format::VERSION_OF_IDENTITIES,
             Command::SetClock { .. } => 6,
             Command::CommitTransaction(TransactionCommit {
                 order: EventOrder::Statements(_),
@@ -422,7 +461,7 @@ impl Command {
             // Made by the first write to it, since the second rules.
             Command::Write(write) if write.namespace.is_about_access() => 4,
             Command::Write(write) if !write.terms.fit_first_version() => 2,
-            Command::CreateIndexes { specs, .. } => {
+            Command::CreateIndexes { specs, .. } | Command::StartIndexBuild { specs, .. } => {
                 let formats = specs.iter().map(|spec| format_of(spec));
                 formats.max().unwrap_or(1)
             }

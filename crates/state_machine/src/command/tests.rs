@@ -7,10 +7,10 @@ use proptest::prelude::*;
 
 use super::format::{FORMATS, NEWEST};
 use super::{
-    COMMAND_FEATURE_LEVEL, CollectionChanges, Command, DecodeError, DocumentChange,
-    DocumentVersion, EventOrder, FormatTooNew, Image, IndexChange, IndexSelection, KnownCollection,
-    Operation, SessionStamp, Statement, StatementEvent, TransactionCommit, UpdateEvent, Upsert,
-    WriteCommand, WriteTerms,
+    COMMAND_FEATURE_LEVEL, CollectionChanges, CollectionDefinition, Command, DecodeError,
+    DocumentChange, DocumentVersion, EventOrder, FormatTooNew, Image, IndexChange, IndexSelection,
+    KnownCollection, Operation, SessionStamp, Statement, StatementEvent, TransactionCommit,
+    UpdateEvent, Upsert, WriteCommand, WriteTerms,
 };
 use crate::catalog::Namespace;
 
@@ -129,6 +129,7 @@ fn write() -> impl Strategy<Value = Command> {
                     supplied: terms.3,
                     collations: terms.4,
                     claims: None,
+                    collection_id: None,
                 },
                 statements,
             })
@@ -251,7 +252,45 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
+/// What only format 7 holds in full.
+fn command_with_identity() -> impl Strategy<Value = Command> {
+    let specs = || prop::collection::vec(document(), 0..3);
+    let definition = (document(), specs())
+        .prop_map(|(options, indexes)| CollectionDefinition { options, indexes });
+    prop_oneof![
+        (write(), any::<u32>()).prop_map(|(mut command, id)| {
+            if let Command::Write(write) = &mut command {
+                write.terms.collection_id = Some(id);
+            }
+            command
+        }),
+        (
+            namespace(),
+            any::<u32>(),
+            namespace(),
+            prop::option::of(definition)
+        )
+            .prop_map(|(from, from_id, to, replaces)| Command::PublishCollection {
+                from,
+                from_id,
+                to,
+                replaces
+            }),
+        (namespace(), specs())
+            .prop_map(|(namespace, specs)| Command::StartIndexBuild { namespace, specs }),
+        any::<u32>().prop_map(|index_id| Command::AbortIndexBuild { index_id }),
+    ]
+}
+
 proptest! {
+    #[test]
+    fn identities_come_back(command in command_with_identity(), cut in any::<prop::sample::Index>()) {
+        let bytes = command.encode();
+        prop_assert_eq!(bytes[0], 7);
+        prop_assert_eq!(Command::decode(&bytes), Ok(command));
+        prop_assert!(Command::decode(&bytes[..cut.index(bytes.len())]).is_err());
+    }
+
     #[test]
     fn what_was_encoded_comes_back(command in command()) {
         // A command that an edition cannot express is written in the oldest one that can.
@@ -369,6 +408,7 @@ fn one_of_each_format() -> Vec<(u8, Command)> {
                 count: 1,
             },
         ),
+        (7, Command::AbortIndexBuild { index_id: 1 }),
     ]
 }
 

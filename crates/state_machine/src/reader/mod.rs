@@ -6,6 +6,7 @@
 
 mod estimate;
 mod extended;
+mod failed_builds;
 mod hash;
 mod places;
 mod prefetch;
@@ -31,9 +32,10 @@ use std::sync::atomic::Ordering;
 use bson::Timestamp;
 use storage_engine::{Engine, EngineStats, StorageFault};
 
-use crate::catalog::Namespace;
+use crate::catalog::{Catalog, Namespace};
 use crate::cluster_time::{ClockReading, index_of};
 use crate::command::Command;
+use crate::error::CommandError;
 
 /// How much a collection holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -87,6 +89,16 @@ impl Reader {
     pub fn is_time_series(&self, namespace: &Namespace) -> bool {
         let published = self.shared.published.read();
         published.catalog.time_series(namespace).is_some()
+    }
+
+    /// The catalog at the applied index. Cheaper than a snapshot.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.shared.published.read().catalog.clone()
+    }
+
+    /// The error that ended the build of this index, if this member applied it recently.
+    pub fn build_failure(&self, index_id: u32) -> Option<CommandError> {
+        self.shared.failed_builds.lock().error_of(index_id)
     }
 
     /// The state as of the applied index.

@@ -7,7 +7,8 @@ use std::sync::atomic::AtomicU64;
 use parking_lot::{Mutex, RwLock};
 use storage_engine::Engine;
 
-use crate::catalog::{Catalog, IndexState};
+use super::failed_builds::FailedBuilds;
+use crate::catalog::Catalog;
 use crate::cluster_time::Clock;
 use crate::command::Command;
 use crate::limits::{INDEX_BUILD_CHUNK_MAX, READABLE_WINDOW, RECLAIM_KEYS_MAX};
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     pub(crate) access_since: AtomicU64,
     /// The last log index that may have changed the settings.
     pub(crate) settings_since: AtomicU64,
+    pub(crate) failed_builds: Mutex<FailedBuilds>,
 }
 
 impl Shared {
@@ -53,6 +55,7 @@ impl Shared {
         Shared {
             access_since: AtomicU64::new(published.index),
             settings_since: AtomicU64::new(published.index),
+            failed_builds: Mutex::default(),
             engine,
             published: RwLock::new(published),
             registry: Mutex::new(registry),
@@ -96,10 +99,9 @@ impl Shared {
         let published = self.published.read();
         let building = published.catalog.building_indexes().next();
         if let Some((index_id, collection)) = building {
-            let complete = collection.indexes.iter().any(|index| {
-                index.id == index_id
-                    && matches!(index.state, IndexState::Building { complete: true, .. })
-            });
+            // The id of a shadow names no index.
+            let index = collection.index_by_id(index_id);
+            let complete = index.is_some_and(|it| collection.slowest_build_member(it).is_none());
             return Some(if complete {
                 Command::IndexBuildFinish { index_id }
             } else {

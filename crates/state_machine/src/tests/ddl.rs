@@ -187,6 +187,7 @@ fn creating_an_index_again_is_idempotent_and_conflicts_are_told_apart() {
             indexes_before: 1,
             indexes_after: 2,
             building: vec![],
+            started: vec![],
         })
     );
     let reply = host.apply(&create_index(doc! { "a": 1.0 }, "a_1", doc! { "v": 2 }));
@@ -197,6 +198,7 @@ fn creating_an_index_again_is_idempotent_and_conflicts_are_told_apart() {
             indexes_before: 2,
             indexes_after: 2,
             building: vec![],
+            started: vec![],
         })
     );
     let mut refused = |key, name, options| host.refused(&create_index(key, name, options));

@@ -106,6 +106,7 @@ impl WriteCommand {
                 collations: tail(&mut terms.collations, at),
                 supplied: terms.supplied,
                 claims: terms.claims.as_mut().map(|it| it.split_off(at)),
+                collection_id: terms.collection_id,
             },
             statements: tail(&mut self.statements, at),
         }

@@ -101,7 +101,8 @@ impl WriteSet {
             | Command::DropCollection { .. }
             | Command::DropDatabase { .. } => at(WriteSet::CATALOG),
             Command::ModifyCollection { namespace, .. } => collections(&[namespace]),
-            Command::RenameCollection { from, to, .. } => collections(&[from, to]),
+            Command::RenameCollection { from, to, .. }
+            | Command::PublishCollection { from, to, .. } => collections(&[from, to]),
             // The others change no document that is there, nor what may become of one.
             _ => WriteSet::default(),
         }

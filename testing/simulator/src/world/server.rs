@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use database::{
     Database, Error, ErrorKind, OperationContext, ReadConcern, ReadLevel, Uninterrupted, catalog,
-    early_read, read_point, transactions, write_path,
+    early_read, index_build, read_point, transactions, write_path,
 };
 use state_machine::{Command, CommandError, SessionStamp};
 
@@ -136,7 +136,7 @@ async fn run(
             }
         }
         Request::CreateIndex { namespace, spec } => {
-            catalog::create_indexes(context, namespace.clone(), vec![spec.clone()]).await?;
+            index_build::create_indexes(context, namespace.clone(), vec![spec.clone()]).await?;
             Ok(Answer::Created)
         }
         Request::Transaction(_) => unreachable!("the client sends its statements one by one"),

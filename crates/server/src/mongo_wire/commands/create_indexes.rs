@@ -2,7 +2,7 @@
 
 use bson::RawDocument;
 use bson::raw::RawBsonRef;
-use database::{Acknowledgement, catalog, values};
+use database::{Acknowledgement, index_build, values};
 use document::raw::DocumentWriter;
 use state_machine::{Namespace, check_index_specs};
 
@@ -48,7 +48,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let namespace = Namespace::new(request.database, request.collection()?);
         let specs = check_index_specs(&specs, ignores_unknown)?;
         let quorum = CommitQuorum::of(invocation)?;
-        let created = catalog::create_indexes(&invocation.context, namespace, specs).await?;
+        let created = index_build::create_indexes(&invocation.context, namespace, specs).await?;
         if let Some(quorum) = &quorum {
             quorum.wait(invocation).await?;
         }

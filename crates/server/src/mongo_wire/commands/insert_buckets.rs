@@ -32,6 +32,8 @@ pub(super) async fn run(
         let message = format!("{} is not a time series collection", options.namespace);
         return Err(Failure::new(Code::InvalidNamespace, message));
     };
+    // The buckets are unpacked for this collection, and an insert must not create another one.
+    options.terms.collection_id = snapshot.collection(&options.namespace).map(|it| it.id);
     drop(snapshot);
     options.ordered = true;
     let (mut buckets, mut written) = (buckets.iter().peekable(), 0_i32);

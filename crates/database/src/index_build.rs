@@ -1,0 +1,245 @@
+//! `createIndexes`: starts a build, drives it, and aborts it when the client is interrupted.
+//!
+//! Indexes are registered, then built in bounded commands between which writes continue. The
+//! leader's housekeeping takes build steps too, so that a build outlives a failover. A request for
+//! an index that another build has waits for that build, and then asks again.
+//!
+//! From feature level 9 on, apply finishes or drops the indexes of a build together. Below it each
+//! index is a build of its own, and the request drops the others when one of them fails.
+
+use bson::RawDocumentBuf;
+use state_machine::limits::{INDEX_BUILD_CHUNK_MAX, SORTED_BUILD_CHUNK_MAX};
+use state_machine::{
+    CatalogReply, Command, CommandError, IndexBuildProgress, IndexSelection, Namespace, Reply,
+};
+
+use crate::catalog::{self, catalog_reply};
+use crate::write_path::{ended_before, propose, unexpected};
+use crate::{Database, Error, ErrorKind, OperationContext};
+
+/// The result of [`create_indexes`].
+#[derive(Debug, Clone, Copy)]
+pub struct IndexesCreated {
+    /// Whether the collection was created for them.
+    pub created_collection: bool,
+    /// The number of indexes that the collection had.
+    pub before: u32,
+    /// The number that it has now.
+    pub after: u32,
+}
+
+/// Returns once every index is ready. After an error none of the new indexes exists, unless this
+/// member could no longer write. `specs` come from [`state_machine::check_index_specs`].
+pub async fn create_indexes(
+    context: &OperationContext<'_>,
+    namespace: Namespace,
+    specs: Vec<RawDocumentBuf>,
+) -> Result<IndexesCreated, Error> {
+    let command = {
+        let (namespace, specs) = (namespace.clone(), specs.clone());
+        // A transaction indexes only empty collections, which need no build.
+        match context.transaction {
+            Some(_) => Command::CreateIndexes { namespace, specs },
+            None => Command::StartIndexBuild { namespace, specs },
+        }
+    };
+    loop {
+        let reply = catalog::change(context, &command).await?;
+        let CatalogReply::IndexesCreated {
+            created_collection,
+            indexes_before,
+            indexes_after,
+            building,
+            started,
+        } = reply
+        else {
+            return Err(unexpected(&Reply::Catalog(reply)));
+        };
+        if !started.is_empty() {
+            context.write.promise_answer();
+            let built = run(context, &started, &building).await;
+            context.write.note_proposed();
+            match built {
+                Err(error) if is_gone(&error) => {
+                    explain_loss(context.database, &namespace, &specs, &building)?;
+                }
+                built => built?,
+            }
+        } else if !building.is_empty() {
+            wait_for_others(context, &building).await?;
+            continue;
+        }
+        return Ok(IndexesCreated {
+            created_collection,
+            before: indexes_before,
+            after: indexes_after,
+        });
+    }
+}
+
+/// Drives the build of an index or a shadow to its end, without regard to the client.
+pub(crate) async fn finish(database: &Database, index_id: u32) -> Result<(), Error> {
+    if scan(database, index_id, None).await? == IndexBuildProgress::Complete {
+        catalog_reply(propose(database, &Command::IndexBuildFinish { index_id }).await?)?;
+    }
+    Ok(())
+}
+
+/// Drives the request's own build, and aborts it after an error. `building` also lists shadows.
+async fn run(
+    context: &OperationContext<'_>,
+    started: &[u32],
+    building: &[u32],
+) -> Result<(), Error> {
+    let database = context.database;
+    let finish_all = async || {
+        for index_id in building {
+            finish(database, *index_id).await?;
+        }
+        Ok(())
+    };
+    let built = async {
+        for index_id in started {
+            scan(database, *index_id, Some(context)).await?;
+        }
+        finish_all().await
+    };
+    let error: Error = match built.await {
+        Ok(()) => return Ok(()),
+        Err(error) => error,
+    };
+    // The next leader continues the build.
+    if error.is_state_change() {
+        return Err(error);
+    }
+    match abort(database, started).await? {
+        Abort::Done => Err(error),
+        Abort::TooLate => finish_all().await,
+    }
+}
+
+/// Helps other requests' builds until they end. Their errors are not this request's.
+async fn wait_for_others(context: &OperationContext<'_>, building: &[u32]) -> Result<(), Error> {
+    for index_id in building {
+        let built = async {
+            scan(context.database, *index_id, Some(context)).await?;
+            finish(context.database, *index_id).await
+        };
+        match built.await {
+            Err(error) if !matches!(error.kind(), ErrorKind::Command(_)) => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Proposes steps until all documents are indexed, or the `client` is interrupted.
+async fn scan(
+    database: &Database,
+    index_id: u32,
+    client: Option<&OperationContext<'_>>,
+) -> Result<IndexBuildProgress, Error> {
+    let applied_index = || database.node.reader().applied_index();
+    let mut limit = INDEX_BUILD_CHUNK_MAX;
+    loop {
+        if let Some(ended) = client.and_then(ended_before) {
+            // Without the mark that nothing was written: the collection may have been created.
+            return Err(ended.into_kind().into());
+        }
+        let before = applied_index();
+        let step = Command::IndexBuildChunk { index_id, limit };
+        match catalog_reply(propose(database, &step).await?)? {
+            CatalogReply::IndexBuild(IndexBuildProgress::More) => {
+                limit = next_step_limit(limit, applied_index().saturating_sub(before + 1));
+            }
+            CatalogReply::IndexBuild(progress) => return Ok(progress),
+            other => return Err(unexpected(&Reply::Catalog(other))),
+        }
+    }
+}
+
+enum Abort {
+    Done,
+    /// All indexes are ready, and other clients may rely on them.
+    TooLate,
+}
+
+/// Drops what is left of the indexes that a request has started.
+async fn abort(database: &Database, started: &[u32]) -> Result<Abort, Error> {
+    loop {
+        let catalog = database.node.reader().catalog();
+        let left = catalog.collections().find_map(|collection| {
+            let indexes = started.iter().filter_map(|id| collection.index_by_id(*id));
+            let indexes: Vec<_> = indexes.collect();
+            (!indexes.is_empty()).then_some((collection, indexes))
+        });
+        let Some((collection, indexes)) = left else {
+            return Ok(Abort::Done);
+        };
+        if indexes.len() == started.len() && indexes.iter().all(|index| index.is_ready()) {
+            return Ok(Abort::TooLate);
+        }
+        let command = match indexes[0].build() {
+            Some(index_id) => Command::AbortIndexBuild { index_id },
+            None => Command::DropIndexes {
+                namespace: collection.namespace.clone(),
+                indexes: IndexSelection::Names(indexes.iter().map(|it| it.name.clone()).collect()),
+            },
+        };
+        // It is rejected only if the catalog has changed since, which the next round sees.
+        propose(database, &command).await?;
+    }
+}
+
+fn is_gone(error: &Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::Command(CommandError::IndexNotFound { .. })
+    )
+}
+
+/// The result of a request whose indexes were dropped by an entry that it did not propose.
+fn explain_loss(
+    database: &Database,
+    namespace: &Namespace,
+    specs: &[RawDocumentBuf],
+    index_ids: &[u32],
+) -> Result<(), Error> {
+    let reader = database.node.reader();
+    if let Some(error) = index_ids.iter().find_map(|id| reader.build_failure(*id)) {
+        return Err(error.into());
+    }
+    // `$out` replaces a collection by one that has the same indexes.
+    match reader.catalog().collection(namespace) {
+        Some(now) if specs.iter().all(|spec| now.has_ready_index(spec)) => Ok(()),
+        _ => Err(ErrorKind::IndexBuildAborted(namespace.clone()).into()),
+    }
+}
+
+/// The documents of the next build step, after one beside which `other_entries` were applied. Large
+/// steps are cheaper per document, but writes wait for them. A single other entry may be
+/// housekeeping's.
+fn next_step_limit(limit: u32, other_entries: u64) -> u32 {
+    match other_entries {
+        0 => (limit * 2).min(SORTED_BUILD_CHUNK_MAX),
+        1 => (limit / 2).max(INDEX_BUILD_CHUNK_MAX),
+        _ => INDEX_BUILD_CHUNK_MAX,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn build_steps_grow_only_while_nothing_else_is_written() {
+        let alone = (0..10).fold(INDEX_BUILD_CHUNK_MAX, |limit, _| next_step_limit(limit, 0));
+        assert_eq!(alone, SORTED_BUILD_CHUNK_MAX);
+        assert_eq!(next_step_limit(alone, 1), alone / 2);
+        assert_eq!(next_step_limit(alone, 2), INDEX_BUILD_CHUNK_MAX);
+        assert_eq!(
+            next_step_limit(INDEX_BUILD_CHUNK_MAX, 1),
+            INDEX_BUILD_CHUNK_MAX
+        );
+    }
+}

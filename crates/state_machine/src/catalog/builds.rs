@@ -1,0 +1,67 @@
+//! Index builds: the indexes that become ready together or not at all.
+//!
+//! The indexes of one `StartIndexBuild` share a build id until they are ready. An index
+//! that an older command started is a build of its own.
+
+use std::sync::Arc;
+
+use bson::RawDocument;
+use document::Edition;
+
+use super::{Catalog, CollectionEntry, IndexEntry, IndexState, parse_index_spec};
+
+impl IndexEntry {
+    /// The id of its build; `None` once it is ready, or if it was started below feature level 9.
+    pub fn build(&self) -> Option<u32> {
+        self.build
+    }
+}
+
+impl CollectionEntry {
+    /// The indexes of the build that `index` belongs to, including `index`.
+    pub(crate) fn build_members<'c>(
+        &'c self,
+        index: &'c IndexEntry,
+    ) -> impl Iterator<Item = &'c Arc<IndexEntry>> {
+        self.indexes.iter().filter(move |other| {
+            other.id == index.id || (index.build.is_some() && other.build == index.build)
+        })
+    }
+
+    /// The member of that build that is furthest behind, and the last document key that it has
+    /// indexed. `None` if every member has indexed all documents.
+    pub(crate) fn slowest_build_member<'c>(
+        &'c self,
+        index: &'c IndexEntry,
+    ) -> Option<(&'c Arc<IndexEntry>, Option<&'c [u8]>)> {
+        let scanning = self.build_members(index).filter_map(|it| match &it.state {
+            IndexState::Building {
+                scanned,
+                complete: false,
+            } => Some((it, scanned.as_deref())),
+            _ => None,
+        });
+        scanning.min_by_key(|(_, scanned)| *scanned)
+    }
+
+    /// The id of the index that `spec` describes, if the collection has it.
+    pub(crate) fn existing_index_id(&self, spec: &RawDocument) -> Option<u32> {
+        let request = parse_index_spec(spec, Edition::Third).ok()?;
+        request.of_collection(self).ok()?.existing(self).ok()?
+    }
+
+    /// Whether the index that `spec` describes exists and is ready.
+    pub fn has_ready_index(&self, spec: &RawDocument) -> bool {
+        // `_id_` is reported as 0 whatever its id, and is always ready.
+        let is_ready = |id| self.index_by_id(id).is_none_or(|index| index.is_ready());
+        self.existing_index_id(spec).is_some_and(is_ready)
+    }
+}
+
+impl Catalog {
+    /// Whether a collection's record needs feature level 9.
+    pub fn has_build_ids(&self) -> bool {
+        let mut indexes = self.collections().flat_map(|it| &it.indexes);
+        indexes.any(|index| index.build.is_some())
+    }
+}

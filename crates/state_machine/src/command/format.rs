@@ -21,6 +21,10 @@ pub(super) struct Format {
     pub(super) edition: Edition,
 }
 
+/// From this level on, apply checks a command's expectations, and index builds have ids.
+pub const FEATURE_LEVEL_IDENTITIES: u32 = 9;
+pub(super) const VERSION_OF_IDENTITIES: u8 = 7;
+
 /// All formats, oldest first.
 pub(super) const FORMATS: &[Format] = &[
     Format {
@@ -57,6 +61,13 @@ pub(super) const FORMATS: &[Format] = &[
     Format {
         version: 6,
         feature_level: 7,
+        edition: Edition::Third,
+    },
+    // Collections and index builds by id. The rules are the same, so only commands that name one
+    // are written in it.
+    Format {
+        version: VERSION_OF_IDENTITIES,
+        feature_level: FEATURE_LEVEL_IDENTITIES,
         edition: Edition::Third,
     },
 ];
@@ -118,10 +129,10 @@ impl Command {
     /// The command's bytes for a cluster of this feature level: under the newest rules that every
     /// member knows.
     pub fn encode_for(&self, feature_level: u32) -> Result<Vec<u8>, FormatTooNew> {
-        let edition = Command::edition_for(feature_level);
-        let needed = format(self.version_in(edition)).feature_level;
+        let version = self.version_for(feature_level);
+        let needed = format(version).feature_level;
         match needed <= feature_level {
-            true => Ok(self.encode_in(edition)),
+            true => Ok(self.encode_as(version)),
             false => Err(FormatTooNew {
                 needed,
                 present: feature_level,
@@ -136,6 +147,17 @@ impl Command {
         newest_known.map_or(Edition::First, |format| format.edition)
     }
 
+    /// The version in which this is written for a cluster of this feature level.
+    pub(super) fn version_for(&self, feature_level: u32) -> u8 {
+        let version = self.version_in(Command::edition_for(feature_level));
+        let has_identity =
+            self.has_expectations() || matches!(self, Command::StartIndexBuild { .. });
+        if has_identity && feature_level >= FEATURE_LEVEL_IDENTITIES {
+            return version.max(VERSION_OF_IDENTITIES);
+        }
+        version
+    }
+
     /// The version in which this is written under the rules of `edition`: the oldest that has these
     /// rules and can hold it.
     pub(super) fn version_in(&self, edition: Edition) -> u8 {
@@ -145,7 +167,7 @@ impl Command {
     }
 
     /// The oldest version whose readers know the command's collection options. An unknown option
-    /// takes the newest, under whose rules apply rejects it.
+    /// takes the first version under whose rules apply rejects it.
     fn version_of_options(&self) -> u8 {
         let options = match self {
             Command::CreateCollection { options, .. } => vec![options],
@@ -164,7 +186,8 @@ impl Command {
             return first_version_of(Edition::Third);
         }
         let versions = options.into_iter().flat_map(|it| option_versions(it));
-        let versions = versions.map(|it| it.map_or(NEWEST.version, |known| known.command));
+        let rejecting = first_version_of(Edition::Third);
+        let versions = versions.map(|it| it.map_or(rejecting, |known| known.command));
         versions.max().unwrap_or(1)
     }
 

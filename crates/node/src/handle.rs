@@ -1,7 +1,7 @@
 //! The handle that the program around a node holds: proposals, reads, status, the end.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -30,7 +30,6 @@ use crate::monitoring::metrics::Metrics;
 use crate::monitoring::status::{Gauges, Indices, NodeStatus, Observer, StatusBoard};
 use crate::workers::applied_waiters::AppliedWaiters;
 use crate::workers::core_worker::{Exit, Inboxes};
-use crate::workers::housekeeping::ClientDrivesBuild;
 use crate::workers::mailbox::Urgency;
 
 /// How long a clean stop waits for another member to take over the lead.
@@ -46,7 +45,6 @@ pub(crate) struct NodeParts {
     pub exit: Arc<Exit>,
     pub peers: Arc<dyn Peers>,
     pub requests: Arc<RwLock<Option<RequestHandler>>>,
-    pub builds_driven_by_clients: Arc<AtomicUsize>,
     /// What the membership should say of this node.
     pub context: MemberContext,
     pub start_mode: StartMode,
@@ -465,11 +463,6 @@ impl Node {
             timeout,
         )
         .map_err(|error| error.to_string())
-    }
-
-    /// Keeps the leader's housekeeping off index builds while a client drives one itself.
-    pub fn drive_index_build(&self) -> ClientDrivesBuild {
-        ClientDrivesBuild::new(self.parts.builds_driven_by_clients.clone())
     }
 
     /// Hands leadership to the most caught-up voter, if this member leads and there is one.

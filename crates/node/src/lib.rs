@@ -90,5 +90,4 @@ pub use startup::last_resort::{
 pub use startup::new_history::terms_begin_at_s;
 pub use startup::parts::Joiner;
 pub use startup::start::Platform;
-pub use workers::housekeeping::ClientDrivesBuild;
 pub use workers::stepped::{JoinAnswer, SteppedNode, SteppedPlatform};

@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use consensus::{Config, Effects, LogIndex, Recovered, Replica};
@@ -161,7 +161,6 @@ pub(crate) fn build<D: Disk, C: Clock>(
         gauges,
         exit: Arc::default(),
         upkeep,
-        builds_driven_by_clients: Arc::default(),
         is_embedded: machine.is_embedded,
         requires_initiation,
     };
@@ -224,7 +223,6 @@ struct Wiring<'a, D, C> {
     exit: Arc<Exit>,
     /// Set while the background worker has something to tidy up.
     upkeep: Arc<AtomicBool>,
-    builds_driven_by_clients: Arc<AtomicUsize>,
     is_embedded: bool,
     requires_initiation: bool,
 }
@@ -342,12 +340,8 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             waiters: self.waiters.clone(),
             board: self.board.clone(),
             gauges: self.gauges.clone(),
-            housekeeping: Housekeeping::new(
-                self.clock.clone(),
-                self.reader.clone(),
-                self.builds_driven_by_clients.clone(),
-            )
-            .with_session_expiry(!self.is_embedded),
+            housekeeping: Housekeeping::new(self.clock.clone(), self.reader.clone())
+                .with_session_expiry(!self.is_embedded),
             clock: self.clock.clone(),
             tick: self.config.tick,
             exit: self.exit.clone(),
@@ -384,7 +378,6 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             exit: self.exit,
             peers: self.peers,
             requests,
-            builds_driven_by_clients: self.builds_driven_by_clients,
             context: MemberContext::of(self.config, self.identity.directory),
             start_mode: self.config.start_mode,
             requires_initiation: self.requires_initiation,

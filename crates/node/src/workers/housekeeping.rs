@@ -5,7 +5,7 @@
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use consensus::EntryKind;
@@ -38,8 +38,6 @@ pub(crate) struct Housekeeping<C: Clock> {
     next_session_expiry: Duration,
     session_horizon: SessionHorizon,
     under_way: Arc<AtomicBool>,
-    /// Clients that drive an index build of their own; builds are left to them meanwhile.
-    driven_by_clients: Arc<AtomicUsize>,
     /// The last session that the search for old ones has passed; `None` between two searches.
     session_expiry_after: Arc<Mutex<Option<Vec<u8>>>>,
     /// How many sessions the next command looks at.
@@ -60,7 +58,7 @@ fn next_limit(limit: u32, took: Duration) -> u32 {
 }
 
 impl<C: Clock> Housekeeping<C> {
-    pub fn new(clock: C, reader: Arc<RwLock<Reader>>, driven_by_clients: Arc<AtomicUsize>) -> Self {
+    pub fn new(clock: C, reader: Arc<RwLock<Reader>>) -> Self {
         let next_session_expiry = clock.monotonic() + SESSION_EXPIRY_PERIOD;
         Housekeeping {
             session_horizon: SessionHorizon::new(clock.monotonic()),
@@ -69,7 +67,6 @@ impl<C: Clock> Housekeeping<C> {
             expires_sessions: true,
             next_session_expiry,
             under_way: Arc::default(),
-            driven_by_clients,
             session_expiry_after: Arc::default(),
             sessions_limit: Arc::new(AtomicU32::new(SESSIONS_PER_COMMAND)),
             last_write: (None, Duration::ZERO),
@@ -151,10 +148,7 @@ impl<C: Clock> Housekeeping<C> {
     }
 
     fn next_command(&mut self) -> Option<Command> {
-        let clients = self.driven_by_clients.load(Ordering::Acquire);
-        if clients == 0
-            && let Some(command) = self.reader.read().background_command()
-        {
+        if let Some(command) = self.reader.read().background_command() {
             return Some(command);
         }
         if !self.expires_sessions {
@@ -178,25 +172,6 @@ impl<C: Clock> Housekeeping<C> {
             after: Vec::new(),
             limit: self.sessions_limit.load(Ordering::Relaxed),
         })
-    }
-}
-
-/// While it lives, the leader leaves index builds to the client that drives one: a build that fails
-/// is then reported to the one who asked for it.
-pub struct ClientDrivesBuild {
-    count: Arc<AtomicUsize>,
-}
-
-impl ClientDrivesBuild {
-    pub(crate) fn new(count: Arc<AtomicUsize>) -> Self {
-        count.fetch_add(1, Ordering::AcqRel);
-        ClientDrivesBuild { count }
-    }
-}
-
-impl Drop for ClientDrivesBuild {
-    fn drop(&mut self) {
-        self.count.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
@@ -266,7 +241,7 @@ mod tests {
         hands.put(1_000);
         let machine = StateMachine::open(Arc::new(MemoryEngine::default())).expect("no fault");
         let reader = Arc::new(RwLock::new(machine.reader()));
-        let mut house = Housekeeping::new(hands.clone(), reader, Arc::default());
+        let mut house = Housekeeping::new(hands.clone(), reader);
         let unknown = house.mark(None).expect("no time is known");
         assert_eq!(Command::planned_ms(&unknown.encode()), Some(1_000));
         assert!(Command::is_time_mark(&unknown.encode()));
@@ -287,7 +262,7 @@ mod tests {
         let hands = Hands::default();
         let machine = StateMachine::open(Arc::new(MemoryEngine::default())).expect("no fault");
         let reader = Arc::new(RwLock::new(machine.reader()));
-        let house = Housekeeping::new(hands.clone(), reader, Arc::default());
+        let house = Housekeeping::new(hands.clone(), reader);
         let mut house = house.with_session_expiry(false);
         assert_eq!(watch(&mut house, &hands, 120), None);
     }
@@ -299,7 +274,7 @@ mod tests {
         let hands = Hands::default();
         let machine = StateMachine::open(Arc::new(MemoryEngine::default())).expect("no fault");
         let reader = Arc::new(RwLock::new(machine.reader()));
-        let mut house = Housekeeping::new(hands.clone(), reader, Arc::default());
+        let mut house = Housekeeping::new(hands.clone(), reader);
         assert_eq!(
             watch(&mut house, &hands, 29),
             None,

@@ -13,6 +13,8 @@ const NUMBERS: &[Look] = &[
 ];
 /// Numbers only where the comma is the decimal separator.
 const COMMA_NUMBERS: &[Look] = &[Look::DecimalComma, Look::ThousandsAndComma, Look::Thousands];
+/// Evidence that commas separate thousands.
+const COMMA_GROUPS: &[Look] = &[Look::CommaGroupsAndPoint, Look::CommaGroups];
 
 /// The first value of each kind in one column, as messages quote it.
 #[derive(Clone, Debug, Default)]
@@ -39,9 +41,10 @@ pub(super) struct Decision {
 impl Separator {
     /// Examines a table that was read without `--decimal-comma`.
     pub fn of<'a>(columns: impl Iterator<Item = &'a ColumnSummary> + Clone, delimiter: u8) -> Self {
-        let numeric = columns.filter(|it| !it.has(Look::Text) && !it.has(Look::Code));
+        let others = [Look::Text, Look::Code, Look::CommaGroups];
+        let numeric = columns.filter(|it| it.example(&others).is_none());
         let any = |look| numeric.clone().any(|column| column.has(look));
-        let has_point = any(Look::DecimalPoint);
+        let has_point = any(Look::DecimalPoint) || any(Look::CommaGroupsAndPoint);
         if any(Look::ThousandsAndComma) && !has_point {
             Separator::Comma
         } else if any(Look::ThousandsAndComma) || (any(Look::DecimalComma) && !has_point) {
@@ -85,6 +88,8 @@ impl ColumnSummary {
             || (notation.decimal_comma && (self.has(Look::Thousands) || self.has(Look::Ambiguous)));
         let (is_text, notice) = if self.has(Look::Code) || (may_be_code && self.has(Look::Text)) {
             (true, None)
+        } else if let Some((is_text, notice)) = self.comma_groups(notation) {
+            (is_text, Some(notice))
         } else if let Some((is_text, notice)) = self.ambiguity(separator) {
             (is_text, Some(notice))
         } else {
@@ -92,6 +97,27 @@ impl ColumnSummary {
         };
         let notice = notice.map(|notice| format!("column {name:?} {notice}"));
         Decision { is_text, notice }
+    }
+
+    /// Whether the column stays text because of a value like `1,250.50`, and the notice.
+    fn comma_groups(&self, notation: Notation) -> Option<(bool, String)> {
+        let example = self.example(COMMA_GROUPS)?;
+        let misread = self.example(COMMA_NUMBERS);
+        let misread = misread.or(self.example(&[Look::Ambiguous]));
+        match misread.filter(|_| notation.decimal_comma) {
+            Some(other) => Some((
+                true,
+                format!("is imported as text: {other} is ambiguous beside {example}"),
+            )),
+            None if self.has(Look::Text) => None,
+            None => Some((
+                false,
+                format!(
+                    "has values with commas between thousands ({example}), which are imported as \
+                     text; remove those commas to import numbers"
+                ),
+            )),
+        }
     }
 
     /// Whether the column stays text because of a value like `1.200`, and the notice.

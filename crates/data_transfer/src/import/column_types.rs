@@ -118,7 +118,9 @@ impl ColumnType {
     pub fn read(&self, text: &str, notation: Notation) -> Option<Bson> {
         let trimmed = text.trim();
         let pointed = match notation.decimal_comma {
-            true => comma_notation(trimmed).map_or_else(|| trimmed.replace(',', "."), |it| it.1),
+            // Inference takes a plus sign for a phone number, but here the type is given.
+            true => comma_notation(trimmed.strip_prefix('+').unwrap_or(trimmed))
+                .map_or_else(|| trimmed.replace(',', "."), |it| it.1),
             false => trimmed.to_owned(),
         };
         match self {

@@ -24,6 +24,10 @@ pub(super) enum Look {
     Code,
     /// `2,5`: a number where the comma is the decimal sign.
     DecimalComma,
+    /// `1,200,000`, which a list can also look like. Never read as a number.
+    CommaGroups,
+    /// `1,250.50`, where the comma cannot be the decimal separator. Never read as a number.
+    CommaGroupsAndPoint,
     Text,
 }
 
@@ -53,8 +57,20 @@ pub(super) fn infer(text: &str, notation: Notation) -> (Look, Bson) {
     match number(trimmed) {
         Some((Look::Code, _)) => kept(Look::Code),
         Some(read) => read,
-        None => kept(Look::Text),
+        None => kept(comma_groups(trimmed).unwrap_or(Look::Text)),
     }
+}
+
+/// Recognizes a number with commas between thousands, or between lakhs as in `1,25,000.50`.
+fn comma_groups(text: &str) -> Option<Look> {
+    let (whole, look) = match text.split_once('.') {
+        Some((whole, _)) => (whole, Look::CommaGroupsAndPoint),
+        None => (text, Look::CommaGroups),
+    };
+    let (leading, last) = whole.rsplit_once(',')?;
+    let mut inner = leading.split(',').skip(1);
+    let is_grouped = last.len() == 3 && inner.all(|group| matches!(group.len(), 2 | 3));
+    (is_grouped && number(&text.replace(',', "")).is_some()).then_some(look)
 }
 
 /// A number with a decimal comma or points between thousands, rewritten with a decimal point only.
@@ -67,6 +83,8 @@ pub(super) fn comma_notation(text: &str) -> Option<(Look, String)> {
     };
     let look = match (whole.split_once('.'), fraction) {
         (None, None) => return None,
+        // In `1,250.50` the comma separates thousands.
+        (_, Some(fraction)) if fraction.contains('.') => return None,
         (None, Some(_)) => Look::DecimalComma,
         (Some((first, rest)), _) => {
             let is_grouped = matches!(first.len(), 1..=3)

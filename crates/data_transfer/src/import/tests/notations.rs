@@ -65,6 +65,57 @@ fn an_ambiguous_point_is_reported() {
 }
 
 #[test]
+fn commas_between_thousands_are_never_decimal_separators() {
+    let comma = ["--decimal-comma"];
+    for cell in ["1,250.50", "-1,250.5", "1,250,000", "1,25,000.50"] {
+        for flags in [&comma[..], &[]] {
+            let (values, notices) = column(&format!("a;n\nx;{cell}\ny;7\n"), flags);
+            assert_eq!(values, [cell.into(), Bson::Int32(7)]);
+            assert!(notices.contains("commas between thousands"), "{notices}");
+            // Beside such a value, `2,500` is not 2.5.
+            let (values, notices) = column(&format!("a;n\nx;2,500\ny;{cell}\n"), flags);
+            assert_eq!(values, ["2,500".into(), Bson::from(cell)]);
+            assert!(notices.contains("as text"), "{notices}");
+            assert!(!notices.contains("--decimal-comma"), "{notices}");
+        }
+    }
+    let (values, _) = column("a;b;n\n1.234,5;1,250.50;2,500\n", &[]);
+    assert_eq!(values, [Bson::from("2,500")]);
+}
+
+#[test]
+fn every_mix_of_separators_is_read_correctly_or_not_at_all() {
+    let flags = ["--decimal-comma", "--columnsHaveTypes"];
+    let separators = ["", ".", ","];
+    let mixes = separators.map(|one| separators.map(|two| (one, two)));
+    for (first, second) in mixes.into_iter().flatten() {
+        let cell = format!("1{first}250{second}500");
+        let expected = match (first, second) {
+            ("", "") | (".", ".") => Some("1250500"),
+            (_, "") => Some("1.250500"),
+            ("", _) | (".", ",") => Some("1250.500"),
+            _ => None,
+        };
+        for kind in ["auto", "double", "decimal", "int32", "int64"] {
+            let text = format!("a;n.{kind}()\nx;{cell}\n");
+            let read = import("x.csv", text.as_bytes(), &flags).ok();
+            let number = read.and_then(|(documents, _)| match documents[0].get("n")? {
+                Bson::String(text) => {
+                    assert_eq!(*text, cell);
+                    None
+                }
+                number => number.to_string().parse::<f64>().ok(),
+            });
+            let expected = expected.filter(|it| !kind.starts_with("int") || !it.contains('.'));
+            let expected = expected.map(|it| it.parse().expect("a number"));
+            assert_eq!(number, expected, "{cell} as {kind}");
+        }
+    }
+    let signed = column("a;n.double()\nx;+1.200\ny;+1.234,5\n", &flags).0;
+    assert_eq!(signed, [Bson::Double(1200.0), Bson::Double(1234.5)]);
+}
+
+#[test]
 fn title_lines_are_rejected_with_the_flag_that_skips_them() {
     let titles = ["Sales\nQ3\n", "Sales, Europe\n\nQ3\r\n", "A\nB\nC\nD\nE\n"];
     for title in titles {

@@ -111,6 +111,43 @@ impl<'a> OperationContext<'a> {
 
 /// What the expressions of a query may know: the time, and random numbers seeded by `unique`.
 pub fn query_context(now_ms: i64, unique: ObjectId) -> Context {
-    let mix = |seed: u64, byte: &u8| seed << 5 ^ seed >> 59 ^ u64::from(*byte);
-    Context::at(now_ms, unique.bytes().iter().fold(0, mix)).with_strict_syntax(true)
+    let [t0, t1, t2, t3, process_and_counter @ ..] = unique.bytes();
+    // The seconds must not overlap the counter, or the ids of one process would share seeds.
+    let seconds = u64::from(u32::from_be_bytes([t0, t1, t2, t3]));
+    let seed = u64::from_be_bytes(process_and_counter) ^ (seconds << 32);
+    Context::at(now_ms, seed).with_strict_syntax(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use bson::{RawArrayBuf, rawdoc};
+    use query_language::aggregation::Pipeline;
+
+    use super::*;
+
+    #[test]
+    fn consecutive_queries_draw_different_numbers() {
+        let documents: RawArrayBuf = (0..64).map(|n| rawdoc! { "n": n }).collect();
+        for stage in [
+            rawdoc! { "$sample": { "size": 12 } },
+            rawdoc! { "$match": { "$sampleRate": 0.5 } },
+            rawdoc! { "$group": { "_id": null, "n": { "$first": { "$rand": {} } } } },
+        ] {
+            let stages = RawArrayBuf::from_iter([stage]);
+            let run = |number: u32| {
+                // As one process generates them, at 500 a second.
+                let [_, counter @ ..] = number.to_be_bytes();
+                let unique = ObjectId::from_parts(number / 500, [1, 2, 3, 4, 5], counter);
+                let pipeline = Pipeline::parse(&stages, &query_context(0, unique)).unwrap();
+                let input = document::raw::members(&documents);
+                let input = input.map(|it| Ok(it.as_document().unwrap().to_owned()));
+                let rows = pipeline.run(Box::new(input.collect::<Vec<_>>().into_iter()));
+                rows.flat_map(|row| row.unwrap().into_bytes()).collect()
+            };
+            let results: BTreeSet<Vec<u8>> = (0..1_500).map(run).collect();
+            assert_eq!(results.len(), 1_500, "{stages:?}");
+        }
+    }
 }

@@ -24,7 +24,7 @@ use query::{Owner, QueryError, Row, large_rows};
 use query_language::resources::MemoryPool;
 
 use self::budget::{Charge, Footprint};
-use crate::change_streams::{LargeEventPermit, Look, Tail};
+use crate::change_streams::{LargeEventPermit, Look, Tail, check_not_removed};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_OVERHEAD_BYTES};
 use crate::spool::Spooled;
 use crate::{Database, Error, ErrorKind, OperationContext, Principal, Runtime};
@@ -293,9 +293,12 @@ impl OpenCursor {
 }
 
 impl OpenCursor {
-    /// Checks that the cursor `id` can be read again: its collection and index still exist, and
-    /// the operation is in the transaction that opened it.
+    /// Checks that the cursor `id` can be read again: its collection and index still exist, a
+    /// tail can still get rows, and the operation is in the transaction that opened it.
     pub fn check_resumable(&self, context: &OperationContext<'_>, id: i64) -> Result<(), Error> {
+        if self.is_tail() {
+            check_not_removed(context.database)?;
+        }
         // A transaction has its own catalog, from which nothing is dropped.
         if self.transaction.is_none()
             && let Some(source) = self.control.source()

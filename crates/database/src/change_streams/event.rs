@@ -9,7 +9,7 @@ use state_machine::{Cap, Change, ChangeKind, ChangedEntry, Namespace};
 use super::chunk::FedEntry;
 use super::options::{Image, StreamOptions};
 use super::token::Token;
-use crate::{Error, ErrorKind};
+use crate::Error;
 
 /// Finds the document of an `_id` as it is now.
 pub(super) type Lookup<'a> =
@@ -33,7 +33,7 @@ pub(super) fn name(kind: &ChangeKind, is_expanded: bool) -> Option<&'static str>
     }
 }
 
-/// The event of a change.
+/// The event of a change. An image that it lacks is null, even if the stream requires it.
 pub(super) fn of_change(
     options: &StreamOptions,
     token: &Token,
@@ -116,10 +116,7 @@ fn write_after(
             None => event.null("fullDocument"),
         },
         (_, Some(document)) => event.document("fullDocument", document),
-        (Image::WhenAvailable, None) => event.null("fullDocument"),
-        (Image::Required, None) => {
-            return Err(ErrorKind::MissingImage("post-image", change.namespace.clone()).into());
-        }
+        (_, None) => event.null("fullDocument"),
     }
     Ok(())
 }
@@ -134,7 +131,7 @@ fn write_rest(
         ChangeKind::Insert { document } => write_key(event, id_of(document)),
         ChangeKind::Replace { document, before } => {
             write_key(event, id_of(document));
-            write_before(event, options, change, before.as_deref())?;
+            write_before(event, options, before.as_deref());
         }
         ChangeKind::Update {
             id,
@@ -144,11 +141,11 @@ fn write_rest(
             write_key(event, id.as_raw_bson_ref());
             write_difference(event, &difference.paths(), is_expanded);
             let before = images.as_ref().map(|images| &*images.0);
-            write_before(event, options, change, before)?;
+            write_before(event, options, before);
         }
         ChangeKind::Delete { id, before } => {
             write_key(event, id.as_raw_bson_ref());
-            write_before(event, options, change, before.as_deref())?;
+            write_before(event, options, before.as_deref());
         }
         ChangeKind::Rename { to, dropped } => {
             write_namespace(event, "to", to);
@@ -239,21 +236,12 @@ fn write_key(event: &mut DocumentWriter, id: RawBsonRef<'_>) {
 }
 
 /// `fullDocumentBeforeChange`.
-fn write_before(
-    event: &mut DocumentWriter,
-    options: &StreamOptions,
-    change: &Change,
-    before: Option<&RawDocument>,
-) -> Result<(), Error> {
+fn write_before(event: &mut DocumentWriter, options: &StreamOptions, before: Option<&RawDocument>) {
     match (options.before_change, before) {
         (Image::Default, _) => {}
         (_, Some(document)) => event.document("fullDocumentBeforeChange", document),
-        (Image::Required, None) => {
-            return Err(ErrorKind::MissingImage("pre-image", change.namespace.clone()).into());
-        }
         (_, None) => event.null("fullDocumentBeforeChange"),
     }
-    Ok(())
 }
 
 fn write_difference(event: &mut DocumentWriter, difference: &Difference, is_expanded: bool) {

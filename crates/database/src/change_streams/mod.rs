@@ -16,6 +16,7 @@ mod feed;
 mod large_events;
 mod options;
 mod reader;
+mod required_images;
 mod seek;
 mod split;
 mod stream;
@@ -37,6 +38,7 @@ pub use reader::{HistoryReader, Scan};
 pub use seek::{Location, locate, locate_backfilled};
 pub use stream::ChangeStream;
 pub use subscriptions::Interest;
+pub(crate) use tail::check_not_removed;
 pub use tail::{Look, Tail, await_rows};
 pub use token::log_index_of;
 

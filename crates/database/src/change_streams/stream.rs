@@ -16,6 +16,7 @@ use super::fairness::Limiter;
 use super::large_events::LargeEventGate;
 use super::options::{Scope, Start, StreamOptions};
 use super::reader::HistoryReader;
+use super::required_images::RequiredImages;
 use super::subscriptions::Interest;
 use super::tail::{Look, Tail};
 use super::token::{Position, Token};
@@ -44,6 +45,7 @@ pub struct ChangeStream {
     cluster_id: [u8; 16],
     options: StreamOptions,
     pipeline: Option<Pipeline>,
+    required_images: RequiredImages,
     /// Events that are too large are told in fragments.
     splits: bool,
     /// All up to here is in `ready`, given, or of no interest.
@@ -124,6 +126,7 @@ impl ChangeStream {
             reader,
             gate: LargeEventGate::new(context),
             cluster_id,
+            required_images: RequiredImages::new(&options, pipeline.as_ref()),
             options,
             pipeline,
             splits,
@@ -231,7 +234,9 @@ impl ChangeStream {
             if !is_complete.get() || !self.gate.admits(event.as_bytes().len()) {
                 return Ok(false);
             }
-            self.pass(database, event, &token)?;
+            if self.required_images.admit(database, change, &event)? {
+                self.pass(database, event, &token)?;
+            }
         }
         let end = Position::after_event(entry.index, event + 1);
         if is_due && end > self.read_up_to && self.ends_with(change) {

@@ -9,7 +9,8 @@ use tokio::sync::watch;
 
 use super::{LargeEventGate, Limiter, admit};
 use crate::cursors::Control;
-use crate::{Database, Error};
+use crate::topology::Kind;
+use crate::{Database, Error, read_point};
 
 /// How far a look for the next row has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +73,18 @@ pub trait Tail: Send {
     }
 }
 
-/// Returns once there is a row, or the time is up. Fails when the cursor or the command is killed.
+/// Fails on a member that was removed from the replica set. It receives no more writes, so a tail
+/// would return empty batches for ever; the error makes the client resume on another member.
+pub(crate) fn check_not_removed(database: &Database) -> Result<(), Error> {
+    let view = database.topology.view();
+    if view.kind == Kind::Removed {
+        return Err(read_point::not_readable(&view));
+    }
+    Ok(())
+}
+
+/// Returns once there is a row, or the time is up. Fails when the cursor or the command is killed,
+/// or this member is removed.
 pub async fn await_rows(
     database: &Database,
     tail: &mut dyn Tail,
@@ -82,6 +94,7 @@ pub async fn await_rows(
     let give_up = database.runtime.now() + patience;
     let mut rest = Duration::ZERO;
     loop {
+        check_not_removed(database)?;
         let admitted = admit(tail.limiter()).await?;
         let look = database
             .runtime
@@ -106,12 +119,69 @@ pub async fn await_rows(
                 }
                 drop(applied.wait_for(|applied| *applied > known).await);
             };
+            let removed = async {
+                let mut views = database.topology.subscribe();
+                drop(views.wait_for(|view| view.kind == Kind::Removed).await);
+            };
             tokio::select! {
                 biased;
                 () = news => rest = database.changes.rest(),
                 () = control.killed() => {}
+                () = removed => {}
                 () = database.runtime.sleep_until(give_up) => {}
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::Poll;
+
+    use consensus::MembershipChange;
+    use query_language::Context;
+
+    use super::*;
+    use crate::change_streams::{ChangeStream, Scope, StreamOptions};
+    use crate::cursors::{OpenCursor, Opener, Source};
+    use crate::tests_cluster::with_cluster;
+    use crate::{Caller, ErrorKind, OperationContext, Uninterrupted};
+
+    #[test]
+    fn a_tail_ends_when_its_member_is_removed() {
+        with_cluster(|members| {
+            let database = members.all[2].database.clone();
+            members.tick_until(|_| database.topology.view().is_readable().then_some(()));
+            let mut context = OperationContext::new(&database, &Uninterrupted);
+            context.read_concern.allows_follower = true;
+            let (options, evaluation) = (StreamOptions::new(Scope::Cluster), Context::none());
+            let open = pin!(ChangeStream::open(&context, options, &[], &evaluation));
+            let Poll::Ready(Ok(mut stream)) = members.drive(open) else {
+                panic!("a secondary serves streams");
+            };
+            let control = Control::new(database.runtime.clone());
+            let is_removal = |error: Error| matches!(error.kind(), ErrorKind::Recovering(_));
+            {
+                let patience = Duration::from_secs(600);
+                let mut waiting = pin!(await_rows(&database, &mut stream, &control, patience));
+                assert!(members.drive(waiting.as_mut()).is_pending());
+                let removal = MembershipChange::Remove(database.node.status().id);
+                members.all[0]
+                    .node
+                    .change_membership(removal, Box::new(drop));
+                members.tick_until(|_| database.node.status().removed.then_some(()));
+                let outcome = members.drive(waiting).map(|it| it.map_err(is_removal));
+                assert_eq!(outcome, Poll::Ready(Err(true)));
+            }
+            // A tailable cursor without `awaitData` never waits.
+            let source = || Ok::<_, Error>(Source::Tail(Box::new(stream)));
+            let opener = Opener {
+                client: Uninterrupted.client_id(),
+                connection: 1,
+            };
+            let cursor = OpenCursor::open(String::new(), source, None, control, opener, 0).unwrap();
+            assert!(cursor.check_resumable(&context, 1).is_err_and(is_removal));
+        });
     }
 }

@@ -3,6 +3,7 @@
 
 mod cluster_time;
 mod readers;
+mod required_images;
 
 use std::time::Duration;
 

@@ -56,9 +56,7 @@ impl Stage {
             Stage::Match { .. } | Stage::Sort(_) | Stage::Skip(_) | Stage::Limit(_) => context,
             Stage::Other(stage) => match stage.near_source() {
                 Some(source) => context.with_near_source(source),
-                None => {
-                    context.with_near_behind(|path| stage.origin(path).is_some_and(|it| it == path))
-                }
+                None => context.with_near_behind(|path| stage.keeps_existing(path)),
             },
         })
     }
@@ -131,6 +129,11 @@ pub(super) trait RunStage: Debug + Send + Sync {
     /// for here. `None` where that is not sure.
     fn origin(&self, _path: &str) -> Option<String> {
         None
+    }
+
+    /// Whether it leaves the value at `path` as it is, in documents that have one.
+    fn keeps_existing(&self, path: &str) -> bool {
+        self.origin(path).is_some_and(|origin| origin == path)
     }
 
     /// Whether it gives one document for each.

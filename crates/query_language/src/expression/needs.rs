@@ -66,20 +66,34 @@ impl Expression {
                 operands,
                 ..
             } => {
-                // The last object that has the field gives it.
-                let has_not = |operand: &&Expression| match &operand.node {
-                    Node::Object(members) => members.iter().all(|(member, _)| member != name),
-                    _ => false,
-                };
-                let last = operands.iter().rev().find(|operand| !has_not(operand))?;
-                match &last.node {
-                    Node::Path(names) | Node::RootPath(names) if names.is_empty() => {
-                        last.origin(path)
-                    }
+                // Only one operand may have the field: where it is missing from a later one, an
+                // earlier one shows through.
+                let mut sources = operands.iter().filter(|operand| operand.may_have(name));
+                match (sources.next()?, sources.next()) {
+                    (only, None) => only.origin(path),
                     _ => None,
                 }
             }
             _ => None,
         }
+    }
+
+    /// Whether the value, which is a document, has the same at `path` as a document that has
+    /// something there.
+    pub(crate) fn keeps_existing(&self, path: &str) -> bool {
+        match self.as_operator() {
+            Some(("$mergeObjects", operands)) => {
+                let name = split_first(path).0;
+                let last = operands.iter().rfind(|operand| operand.may_have(name));
+                last.is_some_and(|last| last.keeps_existing(path))
+            }
+            _ => self.origin(path).is_some_and(|origin| origin == path),
+        }
+    }
+
+    /// Whether the value may be a document with the field `name`.
+    fn may_have(&self, name: &str) -> bool {
+        let members = self.as_object();
+        members.is_none_or(|members| members.iter().any(|(member, _)| member == name))
     }
 }

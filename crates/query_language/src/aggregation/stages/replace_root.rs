@@ -89,6 +89,10 @@ impl RunStage for ReplaceRoot {
         self.root.origin(path)
     }
 
+    fn keeps_existing(&self, path: &str) -> bool {
+        self.root.keeps_existing(path)
+    }
+
     fn gives_one_for_each(&self) -> bool {
         true
     }

@@ -4,6 +4,7 @@
 
 mod group_model;
 mod join_model;
+mod rewrite_model;
 mod sampling;
 
 use std::sync::{Arc, Mutex};

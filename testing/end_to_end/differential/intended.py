@@ -1,4 +1,5 @@
-"""The only list of intended differences from MongoDB. Each rule is matched against the shrunk case."""
+"""The only list of intended differences from MongoDB, and the known bugs that the generators reach. Each rule is
+matched against the shrunk case."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -63,7 +64,9 @@ def _is_one_second_later(difference: Difference) -> bool:
     has_early_date = any(isinstance(it, DatetimeMS) and int(it) < 0 and int(it) % 1000 for it in inputs)
     match difference.expected, difference.actual:
         case [{"r": DatetimeMS() as expected}], [{"r": DatetimeMS() as actual}]:
-            return has_early_date and int(actual) - int(expected) == 1000
+            # A date before 1970 can also be the result of arithmetic.
+            may_be_early = has_early_date or _uses(difference, "$add", "$subtract", "$toDate")
+            return may_be_early and int(actual) - int(expected) == 1000
     # In a larger expression, the shrinker could not remove the addition without removing the difference.
     return has_early_date and not difference.case.request["expression"].keys() & {"$dateAdd", "$dateSubtract"}
 
@@ -103,6 +106,17 @@ def _moves_id(difference: Difference) -> bool:
 
 def _with_id_first(value: Any) -> Any:
     return {"_id": None, **value} if isinstance(value, dict) and "_id" in value else value
+
+
+def _sorts_by_array_position(difference: Difference) -> bool:
+    stages = difference.case.request.get("pipeline", [])
+    sorts = (it["$sort"] for it in stages[1:-1] if "$sort" in it)
+    return any(part.isdigit() for sort in sorts for path in sort for part in path.split(".")[1:])
+
+
+def _lacks_only_null(difference: Difference) -> bool:
+    expected, actual = difference.expected, difference.actual
+    return isinstance(expected, list) and render([it for it in expected if it is not None]) == render(actual)
 
 
 def _uses(difference: Difference, *operators: str) -> bool:
@@ -170,8 +184,28 @@ RULES = [
         "A path collision with $slice is reported as such. MongoDB reports why $slice is not a valid expression either.",
         lambda it: it.codes[1] in (31249, 31250) and _mongod_says(it, "Invalid $slice syntax"),
     ),
+    Rule(
+        "A $sort by an array position sees the element. Between two other stages, MongoDB has already projected it away.",
+        lambda it: it.family.name == "pipelines" and _sorts_by_array_position(it),
+    ),
+    Rule(
+        "An empty array has no distinct values. With a hint, MongoDB returns null for its index key.",
+        lambda it: {"key", "hint"} <= it.case.request.keys() and [] in walk(it.case.documents) and _lacks_only_null(it),
+    ),
+    Rule(
+        "$round widens a 32-bit integer whose result does not fit. MongoDB overflows.",
+        lambda it: _uses(it, "$round") and -(2**31) in walk([it.case.request, it.case.documents]) and it.codes == (None, None),
+    ),
+]
+
+# From "Known bugs" in docs/limitations.md. They count against agreement, but do not fail a run with fresh seeds.
+KNOWN_BUGS = [
+    Rule(
+        "A decimal $integral can have a different number of trailing zeros.",
+        lambda it: _uses(it, "$integral") and _equal_after(it, _without_trailing_zeros),
+    ),
 ]
 
 
-def reason_for(difference: Difference) -> str | None:
-    return next((rule.reason for rule in RULES if rule.matches(difference)), None)
+def reason_for(difference: Difference, rules: list[Rule]) -> str | None:
+    return next((rule.reason for rule in rules if rule.matches(difference)), None)

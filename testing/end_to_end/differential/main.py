@@ -65,8 +65,9 @@ class Run:
         elif self._printed[family.name, found.kind] < self._shrink_max:
             difference, is_shown = shrink(self._comparison, found), True
         self._last = found, difference
-        if reason := intended.reason_for(difference):
-            return self.report.count_intended(family.name, reason)
+        for verdict, rules in ((report.INTENDED, intended.RULES), (report.KNOWN_BUG, intended.KNOWN_BUGS)):
+            if reason := intended.reason_for(difference, rules):
+                return self.report.count_listed(family.name, verdict, reason)
         self.report.count(family.name, difference.kind.value)
         if is_shown:
             self._printed[family.name, difference.kind] += 1

@@ -10,27 +10,28 @@ from values import render
 EQUAL = "equal"
 PLAN_DEPENDENT = "plan-dependent"
 INTENDED = "intended"
-_COLUMNS = [EQUAL, PLAN_DEPENDENT, INTENDED, *(kind.value for kind in Kind)]
+KNOWN_BUG = "known bug"
+_COLUMNS = [EQUAL, PLAN_DEPENDENT, INTENDED, KNOWN_BUG, *(kind.value for kind in Kind)]
 
 
 class Report:
     def __init__(self) -> None:
         self._verdicts: defaultdict[str, Counter[str]] = defaultdict(Counter)
-        self._reasons: Counter[str] = Counter()
+        self._reasons: Counter[tuple[str, str]] = Counter()
 
     def count(self, family: str, verdict: str) -> None:
         self._verdicts[family][verdict] += 1
 
-    def count_intended(self, family: str, reason: str) -> None:
-        self.count(family, INTENDED)
-        self._reasons[reason] += 1
+    def count_listed(self, family: str, verdict: str, reason: str) -> None:
+        self.count(family, verdict)
+        self._reasons[verdict, reason] += 1
 
     def total(self) -> Counter[str]:
         return sum(self._verdicts.values(), Counter())
 
     def print_summary(self) -> None:
-        for reason, count in self._reasons.most_common():
-            print(f"intended, {count} times: {reason}")
+        for (verdict, reason), count in self._reasons.most_common():
+            print(f"{verdict}, {count} times: {reason}")
         print(f"\n{'family':14}{'cases':>8}{'agreement':>11}", *_COLUMNS, sep="    ")
         for family, verdicts in [*self._verdicts.items(), ("total", self.total())]:
             cells = (f"{verdicts[column]:{len(column)}}" for column in _COLUMNS)
@@ -40,7 +41,7 @@ class Report:
 
 
 def agreement(verdicts: Counter[str]) -> float:
-    """The percentage of cases with a result that mongod also gives. Intended differences count against it."""
+    """The percentage of cases with a result that mongod also gives. Listed differences count against it."""
     return 100 * (verdicts[EQUAL] + verdicts[PLAN_DEPENDENT]) / max(verdicts.total(), 1)
 
 

@@ -2,7 +2,7 @@
 //! for each value. Where the entry leaves in doubt what the value is (a key does not tell numbers
 //! of different types apart) its document is read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bson::{RawArrayBuf, RawBson, RawBsonRef, RawDocument};
@@ -81,6 +81,7 @@ pub(crate) fn distinct_values(
             interrupt: planned.find.interrupt.clone(),
             collection_id: planned.collection.as_ref().map_or(0, |found| found.id),
             counts: ScanCounts::default(),
+            read_for_long_keys: BTreeSet::new(),
         };
         let outcome = skipping.run(&scan.0, path, &mut values);
         let ScanCounts {
@@ -173,6 +174,9 @@ struct SkippingScan<'a> {
     interrupt: Interrupt,
     collection_id: u32,
     counts: ScanCounts,
+    /// Documents that were read for a long entry of a multikey index. Such an entry does not show
+    /// that its value is known, and a document may have thousands.
+    read_for_long_keys: BTreeSet<Vec<u8>>,
 }
 
 impl SkippingScan<'_> {
@@ -244,6 +248,12 @@ impl SkippingScan<'_> {
             let Some(parts) = keyspace::index_entry_parts(scan.index.unique, &key, &value) else {
                 continue;
             };
+            if field.is_none()
+                && scan.index.multikey
+                && !self.read_for_long_keys.insert(parts.id.to_vec())
+            {
+                continue;
+            }
             let document = keyspace::document_key_from_id_part(self.collection_id, parts.id);
             if let Some(document) = self.state.get_key(&document)? {
                 self.counts.documents += 1;

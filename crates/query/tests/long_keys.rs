@@ -2,10 +2,18 @@
 //! `find_model` covers filters, sorts, counts and `distinct`.
 #![allow(clippy::unwrap_used)]
 
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use bson::{Document, doc};
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
-use query::{FindRequest, Hint};
-use state_machine::{StoredDocument, Transaction, keyspace};
+use query::{DistinctRequest, FindRequest, Hint, Interrupt, ReadableState};
+use query_language::Context;
+use state_machine::{
+    Catalog, CollectionCounts, EntryScan, Namespace, Slice, StorageFault, StoredDocument,
+    Transaction, keyspace,
+};
 
 use crate::support::{Database, namespace, raw, rows};
 
@@ -98,5 +106,85 @@ fn a_strict_transaction_has_read_the_long_keys_in_its_range() {
         };
         assert!((101..200).map(document).all(has_met));
         assert!(!has_met(doc! { "_id": "z", "a": "z" }));
+    }
+}
+
+/// Counts the reads of large documents.
+#[derive(Clone)]
+struct CountingState(Arc<dyn ReadableState>, Arc<AtomicUsize>);
+
+impl ReadableState for CountingState {
+    fn as_of(&self) -> u64 {
+        self.0.as_of()
+    }
+
+    fn catalog(&self) -> &Arc<Catalog> {
+        self.0.catalog()
+    }
+
+    fn get_key(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault> {
+        let value = self.0.get_key(key)?;
+        let is_large = value.as_ref().is_some_and(|it| it.len() > 1 << 20);
+        self.1.fetch_add(is_large.into(), Ordering::Relaxed);
+        Ok(value)
+    }
+
+    fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {
+        self.0.range(from, to)
+    }
+
+    fn counts(&self, namespace: &Namespace) -> Option<CollectionCounts> {
+        self.0.counts(namespace)
+    }
+
+    fn pin(&self) -> Arc<dyn ReadableState> {
+        Arc::new(self.clone())
+    }
+}
+
+#[test]
+fn a_document_is_not_read_again_for_each_of_its_long_keys() {
+    // With a common prefix all keys form one run; otherwise each has its own.
+    let one_run = |n: i32| format!("{}{n:04}", "x".repeat(2_500));
+    let many_runs = |n: i32| format!("{n:04}{}", "x".repeat(2_500));
+    for text in [one_run, many_runs] {
+        let mut database = Database::new();
+        database
+            .create_index(raw(&doc! { "key": { "m": 1 }, "name": "m" }))
+            .unwrap();
+        let document = |id: i32| {
+            let texts: Vec<String> = (0..1_000).map(|n| text(2 * n + id)).collect();
+            raw(&doc! { "_id": id, "m": texts })
+        };
+        let documents = vec![document(1), document(0)];
+        let insert =
+            WritePlanner::insert(WriteOptions::new(namespace()), InsertRequest { documents });
+        assert_eq!(database.write(insert).unwrap().n(), 2);
+        let state = CountingState(database.reader().snapshot().pin(), Arc::default());
+        let reads = || state.1.swap(0, Ordering::Relaxed);
+
+        for (direction, expected) in [(1, [0, 1]), (-1, [1, 0])] {
+            let request = FindRequest {
+                hint: Some(Hint::Name("m".to_owned())),
+                sort: Some(raw(&doc! { "m": direction })),
+                projection: Some(raw(&doc! { "_id": 1 })),
+                ..FindRequest::new(namespace(), raw(&doc! {}))
+            };
+            let found = rows(query::find(&state, request)).unwrap();
+            assert_eq!(found, expected.map(|id| doc! { "_id": id }));
+            // Twice for its keys and once for the result, at most.
+            let reads = reads();
+            assert!((2..=6).contains(&reads), "{reads}");
+        }
+        let request = DistinctRequest {
+            namespace: namespace(),
+            key: "m".to_owned(),
+            filter: raw(&doc! {}),
+            hint: None,
+            context: Context::none(),
+            interrupt: Interrupt::never(),
+        };
+        let values = query::distinct(&state, request).unwrap();
+        assert_eq!((values.into_iter().count(), reads()), (2_000, 2));
     }
 }

@@ -1,6 +1,6 @@
 //! The entries of an index scan, one at a time, and the documents they lead to.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use query_language::resources::QueryResources;
 use state_machine::keyspace::{self, IndexEntryParts};
@@ -13,9 +13,11 @@ use super::long_keys::{self, RunSorter, Span};
 use super::range::RangeScan;
 use super::step::ScanStep;
 use crate::planner::bounds::KeyRange;
-use crate::planner::index_kind;
 use crate::planner::plan::IndexScan;
 use crate::request::{QueryError, ScanDirection};
+
+/// An entry of [`Entries::awaited`] without its id: two vectors in a half-full node, and a digest.
+const AWAITED_ENTRY_BYTES: usize = 4 * size_of::<Vec<u8>>() + 32;
 
 /// A key and a value of the engine.
 pub(crate) type Entry = (Slice, Slice);
@@ -43,9 +45,10 @@ pub(crate) struct Entries {
     unique: bool,
     /// Keys of documents that came up already; `None` when none can come up twice.
     seen: Option<BTreeSet<Vec<u8>>>,
-    /// Documents whose long key was checked already, where all their entries would fare alike.
-    /// Each check generates all keys of the document.
-    checked_long: Option<BTreeSet<Vec<u8>>>,
+    /// For the documents with long entries in `span`: the digest of the one entry that may still
+    /// give the document, if any. Finding a full key generates all keys of its document, so doing
+    /// that for every entry would take quadratic time.
+    awaited: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     fetcher: Fetcher,
 }
 
@@ -64,7 +67,7 @@ impl Entries {
         let needs_full_keys = !has_whole_keys && !is_rechecked;
         Entries {
             seen: scan.may_repeat().then(BTreeSet::new),
-            checked_long: index_kind::repeats_documents(&scan.index).then(BTreeSet::new),
+            awaited: BTreeMap::new(),
             ranges: scan.ranges.into(),
             current: None,
             span: Span::default(),
@@ -129,7 +132,7 @@ impl Entries {
                 Some(KeyRange::Span(from, to)) => {
                     self.span = (from, to);
                     // A key outside the last span may lie in this one.
-                    self.checked_long.iter_mut().for_each(BTreeSet::clear);
+                    self.awaited.clear();
                     long_keys::widened(&self.span)
                 }
             };
@@ -143,8 +146,11 @@ impl Entries {
             current.suspend();
         }
         self.fetcher.suspend();
-        let sets = self.seen.iter().chain(&self.checked_long);
-        self.ranges.capacity() * size_of::<KeyRange>() + sets.map(id_set_bytes).sum::<usize>()
+        let awaited = self.awaited.last_key_value().map_or(0, |(id, _)| {
+            self.awaited.len() * (AWAITED_ENTRY_BYTES + id.len())
+        });
+        let seen = self.seen.as_ref().map_or(0, id_set_bytes);
+        self.ranges.capacity() * size_of::<KeyRange>() + seen + awaited
     }
 
     fn checked(
@@ -204,34 +210,90 @@ impl Entries {
         parts: IndexEntryParts<'_>,
         state: &dyn ReadableState,
     ) -> Result<bool, QueryError> {
-        if let Some(checked) = &mut self.checked_long
-            && !checked.insert(parts.id.to_vec())
-        {
-            return Ok(false);
-        }
-        let fields = if self.is_id {
-            long_keys::full_id(value)?
+        let prefix = &key[..keyspace::PREFIX_BYTES];
+        let fields = if self.seen.is_some() {
+            self.leading_fields(prefix, parts, state)?
         } else {
-            long_keys::full_fields(state, self.collection_id, self.index_id, parts)?
+            let keys = if self.is_id {
+                Vec::from_iter(long_keys::full_id(value)?)
+            } else {
+                let mut keys = self.long_keys_of(parts.id, state)?;
+                keys.retain(|full| long_keys::is_stored_as(full, parts.fields));
+                keys
+            };
+            self.first_in_bounds(prefix, keys)?
         };
         let Some(fields) = fields else {
             return Ok(false);
         };
-        if let Some(check) = &self.check
-            && !check.passes(&fields)?
-        {
-            return Ok(false);
-        }
-        let full = [&key[..keyspace::PREFIX_BYTES], &fields].concat();
-        let (from, to) = &self.span;
-        if full < *from || to.as_ref().is_some_and(|to| full >= *to) {
-            return Ok(false);
-        }
         match &mut self.runs {
             Some(runs) => runs.push(key, &fields, parts.id)?,
             None => return Ok(true),
         }
         Ok(false)
+    }
+
+    /// The full fields of a long entry, if it is its document's first long key within the bounds. A
+    /// document is returned once, so its other entries do not matter. Generates the keys of each
+    /// document at most twice for one span.
+    fn leading_fields(
+        &mut self,
+        prefix: &[u8],
+        parts: IndexEntryParts<'_>,
+        state: &dyn ReadableState,
+    ) -> Result<Option<Vec<u8>>, QueryError> {
+        let digest = long_keys::digest(parts.fields);
+        let is_returned = self.seen.as_ref().is_some_and(|it| it.contains(parts.id));
+        let awaited = self.awaited.get(parts.id);
+        if is_returned || awaited.is_some_and(|it| it.as_deref() != Some(digest)) {
+            return Ok(None);
+        }
+        let first = self.first_in_bounds(prefix, self.long_keys_of(parts.id, state)?)?;
+        let (fields, awaited) = match first {
+            Some(first) if long_keys::is_stored_as(&first, parts.fields) => (Some(first), None),
+            Some(first) => {
+                let stored = keyspace::shortened(&first);
+                (None, Some(long_keys::digest(&stored).to_vec()))
+            }
+            None => (None, None),
+        };
+        self.awaited.insert(parts.id.to_vec(), awaited);
+        Ok(fields)
+    }
+
+    fn long_keys_of(
+        &self,
+        id: &[u8],
+        state: &dyn ReadableState,
+    ) -> Result<Vec<Vec<u8>>, QueryError> {
+        long_keys::of_document(state, self.collection_id, self.index_id, id)
+    }
+
+    /// The first of the ascending `keys`, in the scan's direction, that is in the span and passes
+    /// the check.
+    fn first_in_bounds(
+        &self,
+        prefix: &[u8],
+        mut keys: Vec<Vec<u8>>,
+    ) -> Result<Option<Vec<u8>>, QueryError> {
+        if self.direction == ScanDirection::Backward {
+            keys.reverse();
+        }
+        let (from, to) = &self.span;
+        for fields in keys {
+            let full = [prefix, &fields].concat();
+            if full < *from || to.as_ref().is_some_and(|to| full >= *to) {
+                continue;
+            }
+            if self
+                .check
+                .as_ref()
+                .map_or(Ok(true), |it| it.passes(&fields))?
+            {
+                return Ok(Some(fields));
+            }
+        }
+        Ok(None)
     }
 
     /// The document an entry points to, unless it was given before. An entry without a document

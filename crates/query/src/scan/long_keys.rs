@@ -10,7 +10,7 @@ use bson::{Binary, RawDocument, rawdoc};
 use document::{DocumentError, key_encoding};
 use query_language::resources::QueryResources;
 use query_language::spill::{DocumentSorter, SortedDocuments};
-use state_machine::keyspace::{self, IndexEntryParts, PREFIX_BYTES};
+use state_machine::keyspace::{self, PREFIX_BYTES};
 use state_machine::limits::KEY_BYTES_MAX;
 use state_machine::{ReadableState, Slice};
 
@@ -45,29 +45,37 @@ pub(super) fn full_id(document: &[u8]) -> Result<Option<Vec<u8>>, DocumentError>
     Ok(id.map(key_encoding::id_key))
 }
 
-/// The full encoding of the fields of a long entry. `None` if its document has no such key, which
-/// verifying the index reports.
-pub(super) fn full_fields(
+/// The full encodings of the long keys that a document has in an index, in ascending order. This
+/// takes time in proportion to the document. An entry without a document has none, which verifying
+/// the index reports.
+pub(super) fn of_document(
     state: &dyn ReadableState,
     collection_id: u32,
     index_id: u32,
-    entry: IndexEntryParts<'_>,
-) -> Result<Option<Vec<u8>>, QueryError> {
+    id: &[u8],
+) -> Result<Vec<Vec<u8>>, QueryError> {
     // A plan's view of a wildcard index cannot generate keys.
     let collection = state.catalog().collection_by_id(collection_id);
     let index = collection.and_then(|collection| collection.index_by_id(index_id));
-    let stored = state.get_key(&keyspace::document_key_from_id_part(
-        collection_id,
-        entry.id,
-    ))?;
+    let stored = state.get_key(&keyspace::document_key_from_id_part(collection_id, id))?;
     let (Some(index), Some(stored)) = (index, stored) else {
-        return Ok(None);
+        return Ok(Vec::new());
     };
     let document = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
-    let mut keys = index.keys(document)?.0.into_iter();
-    Ok(keys.find(|key| {
-        key.starts_with(&entry.fields[..KEY_BYTES_MAX]) && keyspace::shortened(key) == entry.fields
-    }))
+    let mut keys = index.keys(document)?.0;
+    keys.retain(|key| keyspace::is_long(key));
+    keys.sort_unstable();
+    Ok(keys)
+}
+
+/// The hash that ends the stored form of a long key.
+pub(super) fn digest(stored: &[u8]) -> &[u8] {
+    &stored[KEY_BYTES_MAX..]
+}
+
+/// Whether `stored` is the stored form of the long key `full`.
+pub(super) fn is_stored_as(full: &[u8], stored: &[u8]) -> bool {
+    full.starts_with(&stored[..KEY_BYTES_MAX]) && keyspace::shortened(full) == stored
 }
 
 /// Sorts one run at a time, on disk if it is large and the request may use the disk.

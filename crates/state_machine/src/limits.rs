@@ -60,12 +60,8 @@ pub const SESSION_INLINE_BYTES_MAX: usize = 32 * 1024;
 pub const SESSION_CACHE_BYTES: usize = 4 * 1024 * 1024;
 /// Stack of a thread that evaluates filters, updates, expressions or pipelines: they go as deep as
 /// documents and commands are nested, and a stack that overflows ends the process. Only what is
-/// used takes memory. Without optimization a call takes several times as much.
-pub const STACK_BYTES: usize = if cfg!(debug_assertions) {
-    64 << 20
-} else {
-    16 << 20
-};
+/// used takes memory. Nested pipelines may use one half, and the innermost one the other.
+pub const STACK_BYTES: usize = 2 * query_language::aggregation::PIPELINE_STACK_BYTES_MAX;
 
 const _: () = assert!(KEY_BYTES_MAX < u16::MAX as usize / 2);
 const _: () = assert!(DOCUMENT_BYTES_MAX < TRANSACTION_BYTES_MAX);

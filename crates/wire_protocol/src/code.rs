@@ -114,6 +114,7 @@ codes! {
     IncompleteTransactionHistory = 217,
     QueryFeatureNotAllowed = 224,
     TransactionTooOld = 225,
+    MaxSubPipelineDepthExceeded = 232,
     TooManyDocumentSequences = 233,
     CursorKilled = 237,
     SnapshotTooOld = 239,

@@ -20,6 +20,7 @@ mod per_document;
 mod pipeline;
 mod pushdown;
 mod pushed;
+mod stack;
 mod stage;
 mod stages;
 #[cfg(test)]
@@ -34,6 +35,7 @@ pub use leading::LeadingFind;
 pub use leading_sample::LeadingSample;
 pub use per_document::{PerDocumentSplit, per_document_stages};
 pub use pipeline::{Pipeline, STAGES_MAX};
+pub use stack::PIPELINE_STACK_BYTES_MAX;
 pub use stage::CountShape;
 pub use stages::placement::needs_database;
 pub(crate) use stages::stage_names;

@@ -9,6 +9,7 @@ use document::{DocumentError, Edition, raw};
 use super::borrowed::BorrowedDocuments;
 use super::pushdown::PlacedStage;
 use super::pushed::{self, PushedPipeline, Run};
+use super::stack::Pull;
 use super::stage::{Stage, geo_near_not_first, rows_wanted, stoppable};
 use super::{carried_scores, stages};
 use crate::context::{Context, DocumentStream, NearSource, TextScores};
@@ -162,17 +163,17 @@ impl Pipeline {
     /// Runs the stages over `input`, pulling as the result is pulled. After an error there is
     /// nothing more.
     pub fn run(&self, input: DocumentStream) -> DocumentStream {
-        until_error(self.run_from(0, input))
+        self.output(self.run_from(0, input))
     }
 
     /// The same over documents that are lent: the first stage decides whether they are copied.
     pub fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         let Some((first, next)) = self.step(0) else {
-            return until_error(input.into_stream());
+            return self.output(input.into_stream());
         };
         let bound = rows_wanted(&self.stages[next..]);
         let stream = stages::run_borrowed(&first, input, bound, &self.context);
-        until_error(self.run_from(next, stoppable(stream, &self.context)))
+        self.output(self.run_from(next, stoppable(stream, &self.context)))
     }
 
     /// A new execution whose input is pushed.
@@ -200,7 +201,8 @@ impl Pipeline {
                 }
             };
             let all = self.clone();
-            let rest: Run = Box::new(move |rows| all.run_from(rest, stoppable(rows, &all.context)));
+            let rest: Run =
+                Box::new(move |rows| all.output(all.run_from(rest, stoppable(rows, &all.context))));
             return pushed.ending_in(sink, rest);
         }
         pushed
@@ -237,17 +239,20 @@ impl Pipeline {
         let is_stateless = |stage: &Stage| matches!(stage, Stage::Other(it) if it.is_stateless());
         self.stages.iter().all(|stage| is_stateless(stage))
     }
-}
 
-/// Nothing follows an error.
-fn until_error(mut stream: DocumentStream) -> DocumentStream {
-    let mut failed = false;
-    Box::new(std::iter::from_fn(move || {
-        if failed {
-            return None;
-        }
-        let next = stream.next();
-        failed = matches!(next, Some(Err(_)));
-        next
-    }))
+    /// Wraps the stream of the last stage: checks the stack, and ends after an error.
+    fn output(&self, mut stream: DocumentStream) -> DocumentStream {
+        let (stages, mut failed) = (self.stages.len(), false);
+        Box::new(std::iter::from_fn(move || {
+            if failed {
+                return None;
+            }
+            let next = match Pull::begin(stages) {
+                Ok(_pull) => stream.next(),
+                Err(error) => Some(Err(error)),
+            };
+            failed = matches!(next, Some(Err(_)));
+            next
+        }))
+    }
 }

@@ -123,6 +123,7 @@ impl Instance {
     pub fn call_ready<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let _running = self.calls.read();
         self.check_running()?;
+        let work = || self.layer.operation_memory().during(work);
         match on_large_stack(|| interruption::during(self.application.clone(), work)) {
             Err(Error::Closed) => {
                 block_on(self.layer.runtime.timeout(EXIT_TIMEOUT, self.ended())).ok();

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use node::{MemoryBudget, Node, Notices};
 use query_language::Context;
-use query_language::resources::MemoryPool;
+use query_language::resources::{MemoryPool, OperationMemory};
 
 use crate::backups::Backups;
 use crate::change_streams::{self, ChangeFeed};
 use crate::cluster_time::ClockCheck;
 use crate::cursors::{Cursors, LargeReads};
 use crate::fsync_lock::FsyncLock;
+use crate::overdraft::OverdraftQueue;
 use crate::queue::Queue;
 use crate::runtime::{BoxFuture, Runtime};
 use crate::spill::Spill;
@@ -74,6 +75,7 @@ pub struct Database {
     pub spool: Spill,
     /// The total time by which backpressure has delayed writes.
     pub throttled_micros: AtomicU64,
+    overdraft: Arc<OverdraftQueue>,
     pub(crate) config: Config,
     pub(crate) claims: ClaimQueues,
     pub(crate) clock_check: ClockCheck,
@@ -102,6 +104,7 @@ impl Database {
             claims: ClaimQueues::default(),
             clock_check: ClockCheck::default(),
             timestamps: Timestamps::default(),
+            overdraft: Arc::new(OverdraftQueue::new(query_memory.clone(), runtime.clone())),
             query_memory,
             config,
             node,
@@ -151,6 +154,12 @@ impl Database {
         } else {
             context
         }
+    }
+
+    /// The account in which a client's operation must run, for the pool to bound its accumulators
+    /// and compiled patterns.
+    pub fn operation_memory(&self) -> OperationMemory {
+        OperationMemory::new(self.overdraft.clone())
     }
 
     async fn sweep(self: Arc<Self>) {

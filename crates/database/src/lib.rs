@@ -26,6 +26,7 @@ pub mod fsync_lock;
 pub mod index_changes;
 mod instance;
 pub mod limits;
+mod overdraft;
 pub mod pipeline_output;
 mod queue;
 pub mod read_point;

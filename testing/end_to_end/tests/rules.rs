@@ -208,7 +208,8 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "jiff",
             "libm",
             "num-bigint",
-            "regex",
+            "regex-automata",
+            "regex-syntax",
         ],
     ),
     (

@@ -6,11 +6,12 @@
 //! search is tried with growing limits, each charged in advance. The attempts that are cut short add
 //! a third to the last one at most.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use document::{DocumentError, work};
 use fancy_regex::{CompileError, Error, Regex, RegexBuilder, RuntimeError};
 
+use super::cache::Cache;
 use super::cost::Cost;
 use super::rewrite::Rewritten;
 use super::{Groups, PROGRAM_BYTES_MAX};
@@ -32,9 +33,16 @@ const ATTEMPT_STEPS_MAX: usize = 1 << 23;
 /// Text that a back-reference compares in one step, with and without regard to case.
 const COMPARED_BYTES_PER_STEP: usize = 16 << 10;
 const FOLDED_BYTES_PER_STEP: usize = 1 << 10;
+/// The library does not report its memory, so it is estimated from the steps for compiling.
+const BYTES_PER_COMPILE_STEP: usize = 10;
+/// A cached pattern also keeps the scratch space of its searches, so the cache holds only a few.
+const CACHED_BYTES_MIN: usize = 128 << 10;
+
+/// By [`Backtracking::source`].
+static CACHE: Cache<String, Arc<Backtracking>> = Cache::new(4 << 20);
 
 /// A compiled pattern.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct Backtracking {
     source: String,
     groups: usize,
@@ -45,20 +53,38 @@ pub(super) struct Backtracking {
 }
 
 impl Backtracking {
-    /// `flags` are any of `i m s`. Fails with the reason why the pattern is invalid.
-    pub fn new(rewritten: Rewritten, flags: &str, cost: Cost) -> Result<Backtracking, String> {
+    /// Compiles a pattern, unless it is in the cache. `flags` are any of `i m s`. Fails with the
+    /// reason why the pattern is invalid.
+    pub fn of(rewritten: Rewritten, flags: &str, cost: Cost) -> Result<Arc<Backtracking>, String> {
+        let source = match flags {
+            "" => rewritten.text,
+            _ => format!("(?{flags}){}", rewritten.text),
+        };
+        // The charges of a search must be those of this pattern, not of one that was rewritten
+        // alike.
+        let is_same = |it: &Arc<Backtracking>| {
+            it.cost == cost && it.back_references == rewritten.back_references
+        };
+        if let Some(cached) = CACHE.get(&source).filter(is_same) {
+            return Ok(cached);
+        }
         let mut pattern = Backtracking {
-            source: match flags {
-                "" => rewritten.text,
-                _ => format!("(?{flags}){}", rewritten.text),
-            },
+            source: source.clone(),
             groups: 0,
             programs: Default::default(),
             cost,
             back_references: rewritten.back_references,
         };
         pattern.groups = pattern.program(0).map_err(explained)?.captures_len();
+        let pattern = Arc::new(pattern);
+        let bytes = LIMITS.len() * Backtracking::program_bytes(cost);
+        CACHE.insert(source, Arc::clone(&pattern), bytes.max(CACHED_BYTES_MIN));
         Ok(pattern)
+    }
+
+    /// The estimated memory of one program.
+    pub fn program_bytes(cost: Cost) -> usize {
+        cost.compile_steps() * BYTES_PER_COMPILE_STEP
     }
 
     /// Steps for compiling all programs. They do not depend on which ones a search has needed.

@@ -28,7 +28,7 @@ const FOLDING_STEPS: u32 = 1 << 18;
 const REPEATED_STEPS_MAX: u32 = 1 << 21;
 
 /// The charges of one pattern.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Cost {
     /// The expanded size, less [`FREE`].
     weight: u32,
@@ -69,6 +69,17 @@ impl Cost {
 
     pub(super) fn compile_steps(self) -> usize {
         self.compile_steps as usize
+    }
+
+    /// Like [`Cost::compile_steps`], but counts each property inside brackets too. Apply does not
+    /// charge this.
+    pub(super) fn parse_steps(self, rewritten: &str) -> usize {
+        let each = if self.ignores_case {
+            FOLDING_STEPS
+        } else {
+            PROPERTY_STEPS
+        };
+        (self.compile_steps()).max(properties(rewritten).saturating_mul(each as usize))
     }
 
     pub(super) fn search_steps(self, text_bytes: usize) -> usize {
@@ -209,6 +220,11 @@ fn compile_steps(rewritten: &str, ignores_case: bool) -> u32 {
     once.fold(0, u32::saturating_add)
         .max(repeated)
         .saturating_add(PATTERN_STEPS)
+}
+
+/// How many Unicode properties a pattern names. Literal backslashes are written by number.
+pub(super) fn properties(rewritten: &str) -> usize {
+    rewritten.matches(r"\p").count() + rewritten.matches(r"\P").count()
 }
 
 fn has_property(class: &str) -> bool {

@@ -6,9 +6,14 @@
 //! Matching is on UTF-8 text: a dot is a character, `\d \w \s` and `\b` are about ASCII only
 //! unless the pattern starts with `(*UCP)`, as MongoDB has it.
 
+mod admission;
+mod alphabet;
 mod backtracking;
+mod cache;
 mod cost;
+mod linear;
 mod prefix;
+mod program;
 mod rewrite;
 #[cfg(test)]
 mod tests;
@@ -24,22 +29,21 @@ use document::{Edition, work};
 
 use crate::interruption;
 use crate::intervals::{self, IndexBounds, Interval};
+use admission::Admission;
 use backtracking::Backtracking;
 use cost::Cost;
+use linear::{Linear, Subject};
 use prefix::Prefix;
+use program::{Program, Source};
 
 /// Text that is searched in one step, in [`interruption`]'s sense.
 const BYTES_PER_STEP: usize = 64;
 /// Bytes that a compiled pattern may take. A search takes up to a step for each character and each
 /// state of the program.
 const PROGRAM_BYTES_MAX: usize = 10 << 20;
-/// Groups that capture without a further limit.
-const GROUPS_FREE: usize = 64;
-/// The same bytes times the groups that capture: a search may keep the place of every group for
-/// every state, 32 bytes each, and a state takes some 28 bytes of the program. This comes to 64
-/// MiB, or some 700 plain groups. Updates that are applied are not held to it, only those that are
-/// planned.
-const PROGRAM_AND_GROUPS_MAX: usize = (64 << 20) / 32 * 28;
+/// Steps for parsing a client's pattern, which cannot be interrupted: eight times the limit of
+/// apply.
+const PARSE_STEPS_MAX: usize = 1 << 27;
 
 /// Bytes of a pattern that needs backtracking.
 const BACKTRACKING_PATTERN_BYTES_MAX: usize = 32 << 10;
@@ -60,8 +64,11 @@ pub(crate) type Groups = Vec<Option<Range<usize>>>;
 
 #[derive(Debug, Clone)]
 enum Engine {
-    Linear(regex::bytes::Regex, Cost),
-    Backtracking(Arc<Backtracking>),
+    Linear(Arc<Linear>, Cost),
+    Backtracking {
+        compiled: Arc<Backtracking>,
+        _admission: Arc<Admission>,
+    },
 }
 
 thread_local! {
@@ -93,24 +100,26 @@ fn has_match_reset(pattern: &str) -> bool {
 }
 
 impl Engine {
-    fn linear(rewritten: &str, options: &str) -> Result<Engine, DocumentError> {
-        let build = |program_bytes_max: usize| {
-            regex::bytes::RegexBuilder::new(rewritten)
-                .case_insensitive(options.contains('i'))
-                .multi_line(options.contains('m'))
-                .dot_matches_new_line(options.contains('s'))
-                .size_limit(program_bytes_max)
-                .build()
-                .map_err(|error| invalid(explained(error)))
-        };
-        let cost = Cost::of(rewritten, options.contains('i'));
+    fn linear(rewritten: String, options: &str, edition: Edition) -> Result<Engine, DocumentError> {
+        let cost = Cost::of(&rewritten, options.contains('i'));
         work::charge_steps(cost.compile_steps())?;
-        let compiled = build(PROGRAM_BYTES_MAX)?;
-        let groups = compiled.captures_len();
-        if groups > GROUPS_FREE && interruption::is_for_client() {
-            build(PROGRAM_AND_GROUPS_MAX / groups)?;
+        let mut admission = Admission::begin(cost.compile_steps())?;
+        if admission.is_limited() && cost.parse_steps(&rewritten) > PARSE_STEPS_MAX {
+            return Err(invalid(program::TOO_LARGE.to_owned()));
         }
-        Ok(Engine::Linear(compiled, cost))
+        let is_for_client = interruption::is_for_client();
+        let source = Source {
+            rewritten,
+            flags: flags_of(options),
+            limits_groups: is_for_client,
+            may_reduce: is_for_client && !work::is_metered() && edition >= Edition::Third,
+        };
+        let program = Program::of(source, &mut admission)?;
+        let admission = admission.finish(program.bytes())?;
+        Ok(Engine::Linear(
+            Arc::new(Linear::new(program, admission)),
+            cost,
+        ))
     }
 
     fn backtracking(
@@ -129,23 +138,21 @@ impl Engine {
             return Err(too_large());
         }
         work::charge_steps(Backtracking::compile_steps(cost))?;
-        let flags: String = "ims"
-            .chars()
-            .filter(|flag| options.contains(*flag))
-            .collect();
-        let compiled = Backtracking::new(rewritten, &flags, cost).map_err(invalid)?;
-        Ok(Engine::Backtracking(Arc::new(compiled)))
+        let admission = Admission::begin(cost.compile_steps())?;
+        let admission = admission.finish(Backtracking::program_bytes(cost))?;
+        Ok(Engine::Backtracking {
+            compiled: Backtracking::of(rewritten, &flags_of(options), cost).map_err(invalid)?,
+            _admission: Arc::new(admission),
+        })
     }
 }
 
-fn explained(error: regex::Error) -> String {
-    match error {
-        regex::Error::CompiledTooBig(_) => {
-            "regular expression is too large; use fewer or smaller repetitions and groups"
-                .to_owned()
-        }
-        other => other.to_string(),
-    }
+/// The options that the engines need to know, in a fixed order.
+fn flags_of(options: &str) -> String {
+    "ims"
+        .chars()
+        .filter(|flag| options.contains(*flag))
+        .collect()
 }
 
 impl Pattern {
@@ -202,7 +209,7 @@ impl Pattern {
             Ok(_) if may_backtrack && captures && has_match_reset(pattern) => {
                 Engine::backtracking(pattern, options, modes)?
             }
-            Ok(rewritten) => Engine::linear(&rewritten, options)?,
+            Ok(rewritten) => Engine::linear(rewritten, options, edition)?,
             Err(_) if may_backtrack => Engine::backtracking(pattern, options, modes)?,
             Err(why) => return Err(invalid(why)),
         };
@@ -238,10 +245,11 @@ impl Pattern {
     fn is_found_in(&self, text: &str) -> bool {
         let compiled = match &self.engine {
             Engine::Linear(compiled, cost) => {
-                return work::charge_steps(cost.search_steps(text.len())).is_ok()
-                    && compiled.is_match(text.as_bytes());
+                let steps = cost.search_steps(text.len());
+                interruption::note(steps);
+                return work::charge_steps(steps).is_ok() && compiled.is_match(text);
             }
-            Engine::Backtracking(compiled) => compiled,
+            Engine::Backtracking { compiled, .. } => compiled,
         };
         compiled.find(text, 0).map_or_else(
             |error| {
@@ -258,8 +266,8 @@ impl Pattern {
     /// How many groups capture, the whole match included.
     pub fn groups(&self) -> usize {
         match &self.engine {
-            Engine::Linear(compiled, _) => compiled.captures_len(),
-            Engine::Backtracking(compiled) => compiled.groups(),
+            Engine::Linear(compiled, _) => compiled.groups(),
+            Engine::Backtracking { compiled, .. } => compiled.groups(),
         }
     }
 
@@ -268,48 +276,19 @@ impl Pattern {
         &'a self,
         text: &'a str,
     ) -> Box<dyn Iterator<Item = Result<Groups, DocumentError>> + 'a> {
-        if let Engine::Linear(compiled, _) = &self.engine
-            && self.edition < Edition::Third
-        {
-            let matches = compiled.captures_iter(text.as_bytes());
-            return Box::new(matches.map(|found| Ok(groups_of(compiled, &found))));
-        }
-        // As in MongoDB, the search goes on one character after an empty match, and never starts
-        // again at the end of the text.
-        let mut next = Some(0);
-        Box::new(std::iter::from_fn(move || {
-            let found = self.find(text, next.take()?).transpose()?;
-            if let Ok(groups) = &found
-                && let Some(whole) = &groups[0]
-            {
-                let end = text.ceil_char_boundary(whole.end + usize::from(whole.is_empty()));
-                next = (end < text.len()).then_some(end);
+        match &self.engine {
+            Engine::Linear(compiled, _) if self.edition < Edition::Third => {
+                Box::new(compiled.captures_iter(text).map(Ok))
             }
-            Some(found)
-        }))
-    }
-
-    /// The first match that starts at byte `start` or later.
-    fn find(&self, text: &str, mut start: usize) -> Result<Option<Groups>, DocumentError> {
-        let (compiled, cost) = match &self.engine {
-            Engine::Linear(compiled, cost) => (compiled, cost),
-            Engine::Backtracking(compiled) => return compiled.find(text, start),
-        };
-        if start == 0 {
-            work::charge_steps(cost.search_steps(text.len()))?;
-        } else if cost.may_rescan() {
-            work::charge(text.len() - start)?;
-            work::charge_steps(cost.search_steps(text.len() - start))?;
-        }
-        while let Some(found) = compiled.captures_at(text.as_bytes(), start) {
-            // The engine works on bytes, so an empty match may lie inside a character.
-            let at = found.get_match().start();
-            if text.is_char_boundary(at) {
-                return Ok(Some(groups_of(compiled, &found)));
+            Engine::Linear(compiled, cost) => {
+                let subject = compiled.subject(text);
+                let find = move |start| find_linear(compiled, *cost, text, &subject, start);
+                Box::new(successive(text, find))
             }
-            start = text.ceil_char_boundary(at);
+            Engine::Backtracking { compiled, .. } => {
+                Box::new(successive(text, move |start| compiled.find(text, start)))
+            }
         }
-        Ok(None)
     }
 
     /// The strings with the pattern's literal prefix, or all; and the pattern as a value.
@@ -323,13 +302,47 @@ impl Pattern {
     }
 }
 
-/// The groups of a match of the linear engine. The only named ones hold a last line break that `$`
-/// had to consume, which is no part of the match.
-fn groups_of(compiled: &regex::bytes::Regex, found: &regex::bytes::Captures<'_>) -> Groups {
-    let groups = || compiled.capture_names().zip(found.iter());
-    let line_break = groups().find_map(|(name, group)| name.and(group));
-    let end = line_break.map_or(usize::MAX, |it| it.start());
-    let own = groups().filter(|(name, _)| name.is_none());
-    own.map(|(_, group)| group.map(|it| it.start().min(end)..it.end().min(end)))
-        .collect()
+/// All matches, given a search for the first one at a byte or later. As in MongoDB, the search goes
+/// on one character after an empty match, and never starts again at the end of the text.
+fn successive(
+    text: &str,
+    find: impl Fn(usize) -> Result<Option<Groups>, DocumentError>,
+) -> impl Iterator<Item = Result<Groups, DocumentError>> {
+    let mut next = Some(0);
+    std::iter::from_fn(move || {
+        let found = find(next.take()?).transpose()?;
+        if let Ok(groups) = &found
+            && let Some(whole) = &groups[0]
+        {
+            let end = text.ceil_char_boundary(whole.end + usize::from(whole.is_empty()));
+            next = (end < text.len()).then_some(end);
+        }
+        Some(found)
+    })
+}
+
+/// The first match that starts at byte `start` or later.
+fn find_linear(
+    compiled: &Linear,
+    cost: Cost,
+    text: &str,
+    subject: &Subject<'_>,
+    mut start: usize,
+) -> Result<Option<Groups>, DocumentError> {
+    if start == 0 {
+        work::charge_steps(cost.search_steps(text.len()))?;
+    } else if cost.may_rescan() {
+        work::charge(text.len() - start)?;
+        work::charge_steps(cost.search_steps(text.len() - start))?;
+    }
+    while let Some(groups) = compiled.captures_at(subject, start) {
+        // The engine works on bytes, so an empty match may lie inside a character.
+        match &groups[0] {
+            Some(whole) if !text.is_char_boundary(whole.start) => {
+                start = text.ceil_char_boundary(whole.start);
+            }
+            _ => return Ok(Some(groups)),
+        }
+    }
+    Ok(None)
 }

@@ -423,7 +423,7 @@ impl<'p> Rewriter<'p> {
             'z' => self.assertion(r"\z"),
             'Z' => self.end_of_text(),
             // A match could then end before its start, and a repeated search would not advance.
-            'K' if self.in_look_around() => {
+            'K' if self.backtracks() && self.in_look_around() => {
                 return Err(r"\K is not allowed in lookarounds".to_owned());
             }
             'K' if self.backtracks() => self.assertion(r"\K"),
@@ -644,7 +644,9 @@ fn from_code(digits: &str, radix: u32) -> Result<char, String> {
 
 /// The length of `n}`, `n,}` or `n,m}` that `rest` starts with.
 fn repetition(rest: &str) -> Option<usize> {
-    let end = rest.find('}')?;
+    // Looking for the brace itself would take quadratic time on many opening ones.
+    let end = rest.find(|it: char| !it.is_ascii_digit() && it != ',');
+    let end = end.filter(|end| rest[*end..].starts_with('}'))?;
     let (least, most) = match rest[..end].split_once(',') {
         Some((least, most)) => (least, Some(most)),
         None => (&rest[..end], None),

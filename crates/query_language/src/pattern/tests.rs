@@ -1,3 +1,5 @@
+mod compilation;
+
 use super::*;
 
 fn found(pattern: &str, options: &str, text: &str) -> bool {

@@ -4,12 +4,16 @@
 //! may have in any case, so that it gets on. Who is refused puts away on disk what it holds, or
 //! ends with an error: nobody waits, for those who hold memory may themselves wait for a client. So
 //! those who can go to disk leave a quarter of the pool to those who cannot.
+//!
+//! The exception is [`MemoryShare::require`], for single values that may exceed the whole pool.
 
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use document::{DocumentError, ErrorKind};
+
+use super::operation;
 
 /// What a stage may hold though the pool is used up.
 pub const SHARE_BYTES_FREE: usize = 1 << 20;
@@ -19,6 +23,11 @@ const STEP_BYTES: usize = 256 << 10;
 thread_local! {
     /// Net bytes that this thread has charged to pools, wrapping.
     static CHARGED: Cell<usize> = const { Cell::new(0) };
+}
+
+/// The net bytes that this thread has charged to pools, wrapping.
+pub(super) fn charged_on_thread() -> usize {
+    CHARGED.get()
 }
 
 /// The memory of all stages of a node.
@@ -33,6 +42,8 @@ pub struct MemoryPool {
 pub(crate) enum Need {
     /// It goes on on disk.
     MaySpill,
+    /// It continues without, only more slowly.
+    Optional,
     /// It ends with an error.
     Memory,
 }
@@ -49,7 +60,7 @@ impl MemoryPool {
     /// Up to where somebody with this need may fill the pool.
     fn limit(&self, need: Need) -> usize {
         match need {
-            Need::MaySpill => self.bytes_max - self.bytes_max / 4,
+            Need::MaySpill | Need::Optional => self.bytes_max - self.bytes_max / 4,
             Need::Memory => self.bytes_max,
         }
     }
@@ -66,6 +77,15 @@ impl MemoryPool {
     pub fn held_bytes(&self) -> usize {
         self.held.load(Ordering::Relaxed)
     }
+
+    /// Whether more is held than the pool has.
+    pub fn is_overdrawn(&self) -> bool {
+        self.held_bytes() > self.bytes_max
+    }
+
+    pub(super) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
 }
 
 /// What one stage, or whoever else counts with them, holds; given back when dropped.
@@ -75,6 +95,8 @@ pub struct MemoryShare {
     bytes_max: usize,
     need: Need,
     counted: usize,
+    /// The part of `counted` that needs no [`MemoryShare::cover`] any more.
+    covered: usize,
 }
 
 impl MemoryShare {
@@ -85,6 +107,7 @@ impl MemoryShare {
             bytes_max,
             need: Need::Memory,
             counted: 0,
+            covered: 0,
         }
     }
 
@@ -142,10 +165,12 @@ impl MemoryShare {
             return bytes <= self.bytes_max;
         }
         let more = wanted - self.counted;
+        let is_guaranteed =
+            wanted <= SHARE_BYTES_FREE && (self.need != Need::Optional || operation::is_small());
         let granted = pool
             .held
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |held| {
-                let is_free = wanted <= SHARE_BYTES_FREE || held + more <= pool.limit(self.need);
+                let is_free = is_guaranteed || held + more <= pool.limit(self.need);
                 is_free.then_some(held + more)
             });
         if granted.is_ok() {
@@ -163,6 +188,38 @@ impl MemoryShare {
             pool.held.fetch_add(bytes, Ordering::Relaxed);
             self.set_counted(bytes);
         }
+    }
+
+    /// Counts `bytes` that cannot spill. If they have grown beyond the pool, blocks until the
+    /// operation may exceed it; see [`operation`].
+    pub(crate) fn require(&mut self, bytes: usize) -> Result<(), DocumentError> {
+        self.count(round_up(bytes));
+        self.cover()
+    }
+
+    /// Like [`MemoryShare::require`], but returns false instead of blocking.
+    pub(crate) fn try_require(&mut self, bytes: usize) -> bool {
+        self.count(round_up(bytes));
+        let is_granted = !self.has_grown_beyond_pool() || operation::may_overdraw(self.counted);
+        if is_granted {
+            self.covered = self.counted;
+        }
+        is_granted
+    }
+
+    /// The second half of [`MemoryShare::require`], for bytes that are already counted. It also
+    /// follows a successful [`MemoryShare::hold`], which grants every stage a little from a full
+    /// pool: a `$facet` can have any number of stages.
+    pub(crate) fn cover(&mut self) -> Result<(), DocumentError> {
+        if self.has_grown_beyond_pool() {
+            operation::overdraw(self.counted)?;
+        }
+        self.covered = self.counted;
+        Ok(())
+    }
+
+    fn has_grown_beyond_pool(&self) -> bool {
+        self.counted > self.covered && self.pool.as_ref().is_some_and(|it| it.is_overdrawn())
     }
 
     /// Whether `more` bytes would exceed the part of the pool that this share may use.

@@ -3,6 +3,9 @@
 //! space on disk, or none, and then such a stage ends with an error.
 
 mod memory;
+mod operation;
+#[cfg(test)]
+pub(crate) mod testing;
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -11,6 +14,8 @@ use document::DocumentError;
 
 pub use memory::{MemoryPool, MemoryShare, SHARE_BYTES_FREE};
 pub(crate) use memory::{Need, holding};
+pub use operation::{OperationMemory, Overdraft, Permit, outside_operation};
+pub(crate) use operation::{current_pool, take_free_pattern};
 
 /// What a stage may hold at once.
 pub const MEMORY_BYTES_MAX: usize = 100 * 1024 * 1024;
@@ -58,7 +63,7 @@ impl QueryResources {
     /// the stages that cannot do without.
     pub fn optional_share(&self, bytes_max: usize) -> MemoryShare {
         let share = self.share_of(bytes_max.min(self.bytes_max()));
-        share.with_need(Need::MaySpill)
+        share.with_need(Need::Optional)
     }
 
     /// A share with a limit of its own.

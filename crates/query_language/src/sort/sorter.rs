@@ -119,7 +119,7 @@ impl<T> Sorter<T> {
             }
         }
         match self.share.hold(self.bytes) {
-            true => Ok(()),
+            true => self.share.cover(),
             false => Err(self.share.refusal("Sort", self.bytes)),
         }
     }

@@ -156,7 +156,7 @@ impl DocumentBuffer {
             };
             self.evict(self.place_of(first))?;
         }
-        Ok(())
+        self.share.cover()
     }
 
     fn evict(&mut self, place: usize) -> Result<(), DocumentError> {

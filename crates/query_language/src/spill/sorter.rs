@@ -94,7 +94,7 @@ impl DocumentSorter {
         self.memory.push(key, document, bytes)?;
         match self.resources.disk() {
             Some(_) if !self.share.hold(self.memory.bytes()) => self.put_away(),
-            _ => Ok(()),
+            _ => self.share.cover(),
         }
     }
 

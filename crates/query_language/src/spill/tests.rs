@@ -1,6 +1,7 @@
 //! What is put away gives what memory gives, and all space comes back.
 
 mod large_inputs;
+mod overdrafts;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

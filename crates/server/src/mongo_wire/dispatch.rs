@@ -13,6 +13,7 @@ use document::raw::DocumentWriter;
 use document::validate;
 use platform::panics;
 use query_language::interruption;
+use query_language::resources::OperationMemory;
 use wire_protocol::frame::{Message, Query};
 
 use super::budget::Reservation;
@@ -410,7 +411,8 @@ fn closing(server: &Server, context: &Context) -> Reply {
 /// Runs the command within its time limit.
 async fn invoke(command: &'static Command, invocation: &Invocation<'_>) -> Result<Answer, Failure> {
     let work = pin!(confirmed_answer::run(command, invocation));
-    let running = for_client(&invocation.session.operation, work);
+    let memory = invocation.server.database.operation_memory();
+    let running = for_client(&invocation.session.operation, memory, work);
     let mut running = pin!(running);
     match invocation.context.deadline {
         // `hello` waits on purpose; its own limit is `maxAwaitTimeMS`.
@@ -432,10 +434,12 @@ async fn invoke(command: &'static Command, invocation: &Invocation<'_>) -> Resul
 /// evaluation.
 async fn for_client(
     operation: &Arc<Operation>,
+    mut memory: OperationMemory,
     mut running: Pin<&mut impl Future<Output = Result<Answer, Failure>>>,
 ) -> Result<Answer, Failure> {
     std::future::poll_fn(|context| {
-        interruption::during(operation.clone(), || running.as_mut().poll(context))
+        let poll = || memory.during(|| running.as_mut().poll(context));
+        interruption::during(operation.clone(), poll)
     })
     .await
 }

@@ -8,6 +8,7 @@ use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::{Collation, DocumentError, Edition, raw};
 use query_language::Context;
 use query_language::filter::{Disjunct, Filter};
+use query_language::resources::outside_operation;
 
 use super::spec::{cannot_create, describe};
 use crate::CommandError;
@@ -49,7 +50,7 @@ impl PartialFilter {
         };
         check_conditions(document, 0, edition)?;
         Ok(PartialFilter {
-            filter: Filter::parse(document)?,
+            filter: outside_operation(|| Filter::parse(document))?,
             document: document.to_owned(),
             is_geospatial: is_geospatial(document),
         })
@@ -71,7 +72,7 @@ impl PartialFilter {
     ) -> Result<PartialFilter, CommandError> {
         let context = Context::none().with_collation(collation.cloned());
         Ok(PartialFilter {
-            filter: Filter::parse_in(&self.document, &context)?,
+            filter: outside_operation(|| Filter::parse_in(&self.document, &context))?,
             ..self
         })
     }

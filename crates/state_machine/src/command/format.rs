@@ -8,6 +8,7 @@ use bson::RawDocument;
 use document::Edition;
 use query_language::Context;
 use query_language::filter::Filter;
+use query_language::resources::outside_operation;
 
 use super::{Command, KnownCollection};
 use crate::catalog::option_versions;
@@ -110,7 +111,7 @@ fn has_validator_of_third_edition(options: &RawDocument) -> bool {
     options.get_document("validator").is_ok_and(|validator| {
         let parses_in =
             |edition| Filter::parse_in(validator, &Context::checking().in_edition(edition)).is_ok();
-        !parses_in(Edition::Second) && parses_in(Edition::Third)
+        outside_operation(|| !parses_in(Edition::Second) && parses_in(Edition::Third))
     })
 }
 

@@ -8,6 +8,7 @@ use bson::RawBson;
 use document::Edition;
 use document::collation::holds_strings;
 use query_language::filter::Filter;
+use query_language::resources::outside_operation;
 use storage_engine::StorageFault;
 
 use super::{Transaction, WriteSet, write_set};
@@ -54,7 +55,7 @@ impl WriteCommand {
         };
         let upsert = upsert.filter(|upsert| upsert.is_some());
         if multi && candidates.is_empty() && upsert.is_none() && self.terms.collations.is_empty() {
-            let filter = Filter::parse_in(filter, &context).ok()?;
+            let filter = outside_operation(|| Filter::parse_in(filter, &context)).ok()?;
             let ids = filter.exact_ids()?;
             // These need a search: a collation may equate a string with others, and before the third
             // edition a long `_id` is an error as a candidate.

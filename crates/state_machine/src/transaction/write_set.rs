@@ -6,6 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bson::{RawBsonRef, RawDocumentBuf};
 use query_language::filter::Filter;
+use query_language::resources::outside_operation;
 use query_language::update::{Update, UpdateContext};
 
 use crate::catalog::{Catalog, IdKey, Namespace};
@@ -239,11 +240,12 @@ pub(super) fn documents(write: &WriteCommand) -> Vec<u64> {
                 filter, candidates, ..
             } => {
                 candidates.iter().for_each(|id| add(id.as_raw_bson_ref()));
-                if let Ok(filter) = Filter::parse_in(filter, &write.filter_context()) {
+                let parse = || Filter::parse_in(filter, &write.filter_context());
+                if let Ok(filter) = outside_operation(parse) {
                     if candidates.is_empty() {
                         filter.exact_ids().into_iter().flatten().for_each(&mut add);
                     }
-                    let upserted = upserted(write, position, &filter);
+                    let upserted = outside_operation(|| upserted(write, position, &filter));
                     if let Some(Ok(Some(id))) = upserted.as_ref().map(|it| it.get("_id")) {
                         add(id);
                     }

@@ -21,7 +21,7 @@ use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, blocking};
 use crate::context::{Context, DocumentStream};
 use crate::expression::{Expression, Scope, Value};
-use crate::resources::{MEMORY_BYTES_MAX, QueryResources};
+use crate::resources::{MEMORY_BYTES_MAX, MemoryShare, QueryResources};
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
 
 #[derive(Debug)]
@@ -139,9 +139,10 @@ impl Buckets {
         for (_, specification) in &inner.fields {
             accumulators.push(specification.start(RawBsonRef::Null)?);
         }
+        let mut share = inner.resources.share();
         let least = inner.value(&first.document)?;
         let mut last = first;
-        inner.feed(&last.document, &mut accumulators)?;
+        inner.feed(&last.document, &mut accumulators, &mut share)?;
         for taken in 1.. {
             let belongs = |next: &Result<KeyedDocument, DocumentError>| {
                 is_last || taken < self.size || next.is_err()
@@ -150,7 +151,7 @@ impl Buckets {
                 Some(next) => last = next?,
                 None => break,
             }
-            inner.feed(&last.document, &mut accumulators)?;
+            inner.feed(&last.document, &mut accumulators, &mut share)?;
         }
         let greatest = inner.value(&last.document)?;
         let rounded = inner.granularity.map(|granularity| {
@@ -164,7 +165,7 @@ impl Buckets {
             (Err(_), _) => true,
         };
         while let Some(next) = self.rows.next_if(belongs) {
-            inner.feed(&next?.document, &mut accumulators)?;
+            inner.feed(&next?.document, &mut accumulators, &mut share)?;
         }
         let next = match self.rows.peek() {
             Some(Ok(next)) => Some(inner.value(&next.document)?),
@@ -220,6 +221,7 @@ impl Inner {
         &self,
         document: &RawDocument,
         accumulators: &mut [Box<dyn Accumulator>],
+        share: &mut MemoryShare,
     ) -> Result<(), DocumentError> {
         let mut bytes = 0;
         for ((_, specification), accumulator) in self.fields.iter().zip(accumulators) {
@@ -232,6 +234,6 @@ impl Inner {
                 format!("$bucketAuto: a single bucket exceeds {MEMORY_BYTES_MAX} bytes"),
             ));
         }
-        Ok(())
+        share.require(bytes)
     }
 }

@@ -8,7 +8,7 @@ use bson::{RawArrayBuf, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
-use super::placement;
+use super::{nesting, placement};
 use crate::aggregation::needs::Needs;
 use crate::aggregation::pipeline::Pipeline;
 use crate::aggregation::pushed::PushedPipeline;
@@ -124,11 +124,11 @@ struct Output {
 
 impl Output {
     fn append(&mut self, facet: usize, row: &RawDocument) -> Result<(), DocumentError> {
+        nesting::check_output(row)?;
         let array = &mut self.arrays[facet];
         let before = array.as_bytes().len();
         array.push(RawBsonRef::Document(row));
         self.bytes += array.as_bytes().len() - before;
-        self.share.count(self.bytes);
         if self.bytes > MEMORY_BYTES_MAX {
             return Err(DocumentError::location(
                 4_031_700,
@@ -138,6 +138,6 @@ impl Output {
                 ),
             ));
         }
-        Ok(())
+        self.share.require(self.bytes)
     }
 }

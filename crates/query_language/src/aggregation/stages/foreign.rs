@@ -12,6 +12,7 @@ use document::{DocumentError, display};
 use super::join::{self, Matcher};
 use super::join_cache::{self, Cached, JoinCache};
 use super::join_index::{Correlation, JoinIndex};
+use super::nesting;
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
 use crate::aggregation::nested_field::join_values;
@@ -245,7 +246,7 @@ impl Lookup {
             Some(matches) if self.pipeline.is_empty() => Ok(matches),
             Some(candidates) => {
                 let pipeline = Pipeline::parse(&self.pipeline, context)?;
-                Ok(pipeline.reordered()?.run(candidates))
+                Ok(nesting::bound_output(pipeline.reordered()?.run(candidates)))
             }
         }
     }
@@ -329,7 +330,6 @@ impl Lookup {
         for row in matches {
             found.push(row?);
             let bytes = found.as_bytes().len();
-            share.count(bytes);
             if bytes > MEMORY_BYTES_MAX {
                 return Err(DocumentError::location(
                     4568,
@@ -339,6 +339,7 @@ impl Lookup {
                     ),
                 ));
             }
+            share.require(bytes)?;
         }
         Ok(found)
     }

@@ -213,14 +213,13 @@ impl Search {
 
     fn charge(&mut self, bytes: usize) -> Result<(), DocumentError> {
         self.bytes += bytes;
-        self.share.count(self.bytes);
         if self.bytes > MEMORY_BYTES_MAX {
             return Err(DocumentError::new(
                 ErrorKind::Location(40099),
                 "$graphLookup reached maximum memory consumption",
             ));
         }
-        Ok(())
+        self.share.require(self.bytes)
     }
 }
 

@@ -2,9 +2,19 @@
 //! should. A stage adds as many levels as it is nested itself, and a pipeline has up to a thousand;
 //! whatever walks over a document goes as deep as that.
 
+use bson::RawDocument;
+use document::{DocumentError, raw};
+
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::context::DocumentStream;
+use crate::expression::budget::refuse_depth;
 use crate::expression::check_depth;
+
+/// The nesting that a document may have when it leaves a sub-pipeline. Dotted paths add levels that
+/// the parser does not count, and without this limit those of all sub-pipelines would add up.
+const OUTPUT_LEVELS_MAX: usize = 2_000;
+/// A level takes a type, the end of a name, a length and a terminator.
+const LEVEL_BYTES_MIN: usize = 7;
 
 #[derive(Debug)]
 struct Nesting;
@@ -12,6 +22,20 @@ struct Nesting;
 /// Refuses documents that are nested too deep.
 pub(crate) fn limit() -> Stage {
     Stage::Other(Box::new(Nesting))
+}
+
+/// Rejects an output document of a sub-pipeline that is nested too deep.
+pub(super) fn check_output(document: &RawDocument) -> Result<(), DocumentError> {
+    let may_be_deep = document.as_bytes().len() > OUTPUT_LEVELS_MAX * LEVEL_BYTES_MIN;
+    if may_be_deep && raw::depth(document.into()) > OUTPUT_LEVELS_MAX {
+        return Err(refuse_depth());
+    }
+    Ok(())
+}
+
+/// Applies [`check_output`] to each document.
+pub(super) fn bound_output(rows: DocumentStream) -> DocumentStream {
+    map(rows, |row| check_output(&row).map(|()| row))
 }
 
 impl RunStage for Nesting {

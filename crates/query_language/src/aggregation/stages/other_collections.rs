@@ -6,6 +6,7 @@ use bson::raw::{RawArray, RawBson, RawBsonRef};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, ErrorKind};
 
+use super::nesting;
 use crate::context::{Collections, Context, DocumentStream, EqualityIndex, JoinQuery};
 
 /// A stage's access to the one collection that it declared during parsing.
@@ -44,7 +45,8 @@ impl ForeignCollection {
         pipeline: &RawArray,
         context: &Context,
     ) -> Result<DocumentStream, DocumentError> {
-        self.collections.aggregate(self.name(), pipeline, context)
+        let rows = self.collections.aggregate(self.name(), pipeline, context)?;
+        Ok(nesting::bound_output(rows))
     }
 
     pub(super) fn equality_index(

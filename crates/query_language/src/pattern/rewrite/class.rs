@@ -63,9 +63,13 @@ impl Rewriter<'_> {
 
     /// `[:name:]` after its first bracket.
     fn posix_class(&mut self) -> Option<String> {
-        let (name, rest) = self.rest.strip_prefix(':')?.split_once(":]")?;
-        let letters = name.strip_prefix('^').unwrap_or(name);
-        if letters.is_empty() || !letters.bytes().all(|byte| byte.is_ascii_lowercase()) {
+        let text = self.rest.strip_prefix(':')?;
+        let unsigned = text.strip_prefix('^').unwrap_or(text);
+        let after = unsigned.trim_start_matches(|it: char| it.is_ascii_lowercase());
+        let rest = after.strip_prefix(":]")?;
+        let name = &text[..text.len() - after.len()];
+        let letters = &unsigned[..unsigned.len() - after.len()];
+        if letters.is_empty() {
             return None;
         }
         let members = match letters {

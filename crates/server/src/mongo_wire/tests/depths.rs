@@ -272,14 +272,54 @@ async fn run() {
     server.stop().await;
 }
 
-#[test]
-fn what_is_nested_is_answered_or_refused_at_any_depth() {
+/// Sub-pipelines whose stages, or whose levels of values, add up.
+async fn run_sub_pipelines() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    sow(&mut client).await;
+    let unions = |levels: usize, stage: Document, stages: usize| {
+        (0..levels).fold(Vec::new(), |inner: Vec<Document>, _| {
+            let union = doc! { "$unionWith": { "coll": "one", "pipeline": inner } };
+            [vec![union], vec![stage.clone(); stages]].concat()
+        })
+    };
+    let group = doc! { "$group": { "_id": "$_id" } };
+    let deeper = doc! { "$set": { "a.".repeat(199) + "a": "$a" } };
+    let sort = doc! { "$sort": { "a": 1 } };
+    let facet = doc! { "$facet": { "a": vec![deeper.clone(); 45] } };
+    for (stages, codes) in [
+        (unions(2, group.clone(), 900), &[0][..]),
+        // Whether this fits depends on the size of the compiler's stack frames.
+        (unions(19, group, 900), &[0, 232]),
+        ([unions(5, deeper, 30), vec![sort]].concat(), &[15]),
+        (vec![facet; 15], &[15]),
+    ] {
+        let mut command = aggregate(stages);
+        command.insert("$db", "test");
+        let reply = client.command(&command).await;
+        let code = reply.get_i32("code").unwrap_or(0);
+        assert!(codes.contains(&code), "{reply}");
+    }
+    server.stop().await;
+}
+
+fn on_server_stack(test: impl Future<Output = ()> + Send + 'static) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_stack_size(state_machine::limits::STACK_BYTES)
         .enable_all()
         .build()
         .expect("a runtime");
-    let running = runtime.spawn(run());
+    let running = runtime.spawn(test);
     runtime.block_on(running).expect("all were answered");
+}
+
+#[test]
+fn what_is_nested_is_answered_or_refused_at_any_depth() {
+    on_server_stack(run());
+}
+
+#[test]
+fn nested_sub_pipelines_cannot_overflow_the_stack() {
+    on_server_stack(run_sub_pipelines());
 }

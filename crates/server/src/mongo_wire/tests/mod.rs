@@ -22,6 +22,7 @@ mod isolation;
 mod logins;
 mod monitoring;
 mod operations;
+mod query_memory;
 mod sessions;
 mod slow_clients;
 mod slow_operations;

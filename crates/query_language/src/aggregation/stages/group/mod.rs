@@ -6,7 +6,7 @@
 //! What does not fit in memory waits on disk, where there is space: groups that are begun go on
 //! growing for a while, the documents of others are put away by their key. Both are then given
 //! together, in the order of the keys. A single group has to fit in memory in the end, so one that holds
-//! most of the memory is never spilled, and fails as soon as it exceeds the limit.
+//! most of the memory is never spilled: it waits if the pool is full, and fails above the limit.
 
 mod fields;
 mod memo;
@@ -263,11 +263,14 @@ impl Sink for Collector {
         if bytes > bytes_max {
             check_memory("$group", entry_bytes(entry), bytes_max)?;
         }
-        if self.is_full {
-            self.share.count(bytes);
-        } else if !self.share.hold(bytes) {
+        if !self.is_full && !self.share.hold(bytes) {
             self.is_full = true;
             self.dominant_key = (entry_bytes(entry) > bytes / 2).then(|| inner.order.key(id));
+        }
+        if self.dominant_key.is_some() && inner.context.resources().disk().is_some() {
+            self.share.require(bytes)?;
+        } else {
+            self.share.cover()?;
         }
         if self.away.is_none() && (self.is_full || bytes > bytes_max) {
             let resources = inner.context.resources();
@@ -408,6 +411,8 @@ struct Groups {
     bytes_max: usize,
     /// Given back at the end.
     _share: MemoryShare,
+    /// What spilled documents have added to the current group.
+    restored: MemoryShare,
 }
 
 impl Groups {
@@ -420,6 +425,7 @@ impl Groups {
         let away = away.map(|away| stoppable(away, &inner.context));
         let bytes_max = inner.context.resources().bytes_max();
         let mut groups = Groups {
+            restored: inner.context.resources().share(),
             inner,
             held: held.into_ordered().peekable(),
             away,
@@ -454,13 +460,16 @@ impl Groups {
             }
             (None, None) => return Ok(None),
         };
-        let mut bytes = entry_bytes(&entry);
+        let held_bytes = entry_bytes(&entry);
+        let mut bytes = held_bytes;
         while let Some(away) = self.next_away.take_if(|away| away.key == key) {
             let found = self.inner.names.find(&away.document);
             bytes = self.inner.feed(&mut entry, &away.document, &found, bytes)?;
             check_memory("$group", bytes, self.bytes_max)?;
+            self.restored.require(bytes.saturating_sub(held_bytes))?;
             self.advance()?;
         }
+        self.restored.count(0);
         self.inner.output(entry).map(Some)
     }
 }

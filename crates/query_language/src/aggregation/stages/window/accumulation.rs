@@ -58,12 +58,14 @@ impl Accumulation {
                 let mut accumulator = field.start(RawBsonRef::Null)?;
                 for index in window {
                     field.feed(partition.document(index)?, accumulator.as_mut())?;
+                    partition.charge_function(accumulator.bytes())?;
                 }
                 Ok(result.insert(accumulator.finish()).clone())
             }
             Accumulation::Running(accumulator, end) => {
                 for index in std::mem::replace(end, window.end)..window.end {
                     field.feed(partition.document(index)?, accumulator.as_mut())?;
+                    partition.charge_function(accumulator.bytes())?;
                 }
                 Ok(accumulator.so_far().expect("checked at the start"))
             }

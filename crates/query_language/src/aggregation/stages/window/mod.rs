@@ -29,7 +29,7 @@ use crate::aggregation::stage::{RunStage, blocking};
 use crate::assignments::Assignments;
 use crate::context::DocumentStream;
 use crate::expression::{Expression, Value};
-use crate::resources::{MemoryShare, QueryResources};
+use crate::resources::QueryResources;
 use crate::sort::SortSpec;
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
 use functions::{Column, Function};
@@ -70,7 +70,6 @@ impl RunStage for SetWindowFields {
                 ),
                 index: 0,
                 columns: Vec::new(),
-                share: inner.resources.share(),
                 has_ended: false,
                 inner,
             })
@@ -108,8 +107,6 @@ struct Rows {
     index: usize,
     /// One for each function.
     columns: Vec<Column>,
-    /// Accounts for `columns`.
-    share: MemoryShare,
     has_ended: bool,
 }
 
@@ -135,13 +132,16 @@ impl Rows {
         self.index += 1;
         let mut values = Vec::with_capacity(functions.len());
         let (mut oldest, mut bytes) = (self.index, 0);
+        let mut later_bytes: usize = self.columns.iter().map(Column::bytes).sum();
         for (function, column) in functions.iter().zip(&mut self.columns) {
+            later_bytes -= column.bytes();
+            self.partition.begin_function(bytes + later_bytes);
             values.push(function.value(column, index, &mut self.partition, sort.as_ref())?);
             oldest = oldest.min(function.oldest_needed(column, self.index));
             bytes += column.bytes();
             check_memory("$setWindowFields", bytes, resources.bytes_max())?;
+            self.partition.charge_function(column.bytes())?;
         }
-        self.share.count(bytes);
         let row = self
             .inner
             .output(self.partition.document(index)?, &values)?;

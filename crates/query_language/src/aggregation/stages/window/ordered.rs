@@ -78,6 +78,7 @@ impl OrderedValues {
             if let Some((key, value)) = self.entry(field, partition, index)? {
                 self.insert((key, index), value);
                 field.check_memory(self.bytes)?;
+                partition.charge_function(self.bytes)?;
             }
         }
         self.end = window.end;
@@ -225,6 +226,7 @@ impl Percentiles {
                     arrivals.push_back((index, number));
                 }
                 field.check_memory(self.bytes())?;
+                partition.charge_function(self.bytes())?;
             }
         }
         self.end = window.end;

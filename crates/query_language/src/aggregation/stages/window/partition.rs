@@ -9,7 +9,7 @@ use document::path::Path;
 use document::{DocumentError, ErrorKind, raw};
 
 use crate::expression::{Expression, Value};
-use crate::resources::QueryResources;
+use crate::resources::{MemoryShare, QueryResources};
 use crate::sort::SortSpec;
 use crate::spill::{DocumentBuffer, KeyedDocument, KeyedStream};
 
@@ -23,6 +23,10 @@ pub(super) struct Partition {
     documents: DocumentBuffer,
     /// The sort field, if there is exactly one.
     sort_field: Option<(Path, Direction)>,
+    /// Accounts for the state of all functions.
+    functions: MemoryShare,
+    /// The state of the functions other than the one that is being computed.
+    other_functions_bytes: usize,
 }
 
 impl Partition {
@@ -45,7 +49,19 @@ impl Partition {
             id: None,
             documents: DocumentBuffer::new("$setWindowFields", resources),
             sort_field,
+            functions: resources.share(),
+            other_functions_bytes: 0,
         }
+    }
+
+    /// Precedes the computation of one function, while the others hold `other_bytes`.
+    pub fn begin_function(&mut self, other_bytes: usize) {
+        self.other_functions_bytes = other_bytes;
+    }
+
+    /// Charges the state of the function that is being computed. May wait for memory.
+    pub fn charge_function(&mut self, bytes: usize) -> Result<(), DocumentError> {
+        self.functions.require(self.other_functions_bytes + bytes)
     }
 
     /// Moves on from a partition that was read to its end; false if it was the last.

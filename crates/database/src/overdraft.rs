@@ -1,0 +1,179 @@
+//! The queue of operations that need more memory than the query pool has left.
+//!
+//! The first in the queue holds the permit ([`query_language::resources::Overdraft`]). The others
+//! wait on their threads, because a query cannot be suspended in the middle of a stage. The holder
+//! never waits for memory, but its `$merge` may wait for a lock of a waiter's transaction, so a
+//! waiter gives up if the permit does not change hands for [`PATIENCE`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use document::{DocumentError, ErrorKind};
+use parking_lot::Mutex;
+use query_language::interruption;
+use query_language::resources::{MemoryPool, Overdraft, Permit};
+
+use crate::Runtime;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+/// How often a waiter checks for interruption and for room in the pool.
+const POLL_PERIOD: Duration = Duration::from_millis(20);
+
+/// Shared by all operations of a node.
+pub(crate) struct OverdraftQueue {
+    pool: Arc<MemoryPool>,
+    runtime: Runtime,
+    patience: Duration,
+    queue: Arc<Mutex<Queue>>,
+}
+
+#[derive(Default)]
+struct Queue {
+    last_ticket: u64,
+    /// The holder, then the waiters; at most one waiter per thread.
+    threads: BTreeMap<u64, Thread>,
+}
+
+/// A place in the queue; given up when dropped.
+struct Place {
+    queue: Arc<Mutex<Queue>>,
+    ticket: u64,
+}
+
+impl OverdraftQueue {
+    pub(crate) fn new(pool: Arc<MemoryPool>, runtime: Runtime) -> Self {
+        OverdraftQueue {
+            pool,
+            runtime,
+            patience: PATIENCE,
+            queue: Arc::default(),
+        }
+    }
+
+    fn enqueue(&self) -> Place {
+        let mut queue = self.queue.lock();
+        queue.last_ticket += 1;
+        let ticket = queue.last_ticket;
+        queue.threads.insert(ticket, thread::current());
+        Place {
+            queue: Arc::clone(&self.queue),
+            ticket,
+        }
+    }
+
+    fn holder(&self) -> Option<u64> {
+        self.queue.lock().threads.keys().next().copied()
+    }
+}
+
+impl Overdraft for OverdraftQueue {
+    fn pool(&self) -> &Arc<MemoryPool> {
+        &self.pool
+    }
+
+    fn acquire(&self) -> Result<Option<Permit>, DocumentError> {
+        let place = self.enqueue();
+        let (mut holder, mut since) = (None, self.runtime.now());
+        loop {
+            let current = self.holder();
+            if current == Some(place.ticket) {
+                return Ok(Some(Box::new(place)));
+            }
+            if !self.pool.is_overdrawn() {
+                return Ok(None);
+            }
+            if current != holder {
+                (holder, since) = (current, self.runtime.now());
+            }
+            if self.runtime.since(since) >= self.patience {
+                return Err(DocumentError::new(
+                    ErrorKind::ExceededMemoryLimit,
+                    "timed out waiting for query memory, which another operation is using; try again, or raise the memory \
+                     budget",
+                ));
+            }
+            self.runtime
+                .blocking(true, || thread::park_timeout(POLL_PERIOD));
+            // The largest step count forces a check.
+            interruption::count(usize::MAX)?;
+        }
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut queue = self.queue.lock();
+        queue.threads.remove(&self.ticket);
+        if let Some((next, thread)) = queue.threads.first_key_value()
+            && *next > self.ticket
+        {
+            thread.unpark();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use query_language::interruption::Requester;
+    use query_language::resources::MemoryShare;
+
+    use super::*;
+    use crate::TokioExecutor;
+
+    struct Killed;
+
+    impl Requester for Killed {
+        fn has_given_up(&self) -> bool {
+            true
+        }
+    }
+
+    /// A queue whose pool is overdrawn by the share.
+    fn overdrawn() -> (OverdraftQueue, MemoryShare) {
+        let pool = MemoryPool::new(100);
+        let mut share = MemoryShare::new(Some(Arc::clone(&pool)), usize::MAX);
+        share.count(101);
+        let executor = TokioExecutor::in_background(tokio::runtime::Handle::current());
+        (OverdraftQueue::new(pool, Runtime::new(executor)), share)
+    }
+
+    fn outcome(queue: &OverdraftQueue) -> Result<bool, i32> {
+        let acquired = queue.acquire().map_err(|error| error.kind.code());
+        acquired.map(|permit| permit.is_some())
+    }
+
+    /// The outcome of a waiter, after `event` has happened during its wait.
+    fn outcome_after(queue: &OverdraftQueue, event: impl FnOnce()) -> Result<bool, i32> {
+        thread::scope(|scope| {
+            let waiter = scope.spawn(|| outcome(queue));
+            while queue.queue.lock().threads.len() < 2 {
+                thread::yield_now();
+            }
+            event();
+            waiter.join().expect("no panic")
+        })
+    }
+
+    #[tokio::test]
+    async fn a_waiter_continues_with_the_permit_or_with_room_in_the_pool() {
+        let (queue, share) = overdrawn();
+        let permit = queue.acquire().expect("the queue is empty");
+        assert_eq!(outcome_after(&queue, || drop(permit)), Ok(true));
+        let _permit = queue.acquire().expect("the queue is empty");
+        assert_eq!(outcome_after(&queue, || drop(share)), Ok(false));
+    }
+
+    #[tokio::test]
+    async fn a_waiter_gives_up_when_interrupted_or_out_of_patience() {
+        let (mut queue, _share) = overdrawn();
+        let permit = queue.acquire().expect("the queue is empty");
+        let killed = interruption::during(Arc::new(Killed), || outcome(&queue));
+        assert_eq!(killed, Err(11601));
+        queue.patience = Duration::ZERO;
+        assert_eq!(outcome(&queue), Err(146));
+        drop(permit);
+        assert_eq!(outcome(&queue), Ok(true), "they have left the queue");
+    }
+}

@@ -1,0 +1,207 @@
+//! Compiles patterns for the linear engine, through a cache.
+//!
+//! The library is configured exactly as `regex::bytes` configures it, because that decides which
+//! log entries fail. A read may get a program over a reduced [`Alphabet`] instead; it accepts the
+//! same patterns and finds the same matches.
+
+use std::sync::Arc;
+
+use document::DocumentError;
+use regex_automata::util::syntax;
+use regex_automata::{MatchKind, PatternID, meta};
+use regex_syntax::hir::{Class, ClassUnicode, Hir, HirKind};
+use regex_syntax::utf8::{Utf8Sequence, Utf8Sequences};
+
+use super::admission::Admission;
+use super::alphabet::Alphabet;
+use super::cache::Cache;
+use super::{PROGRAM_BYTES_MAX, invalid};
+
+/// Groups that capture without a further limit.
+const GROUPS_FREE: usize = 64;
+/// [`PROGRAM_BYTES_MAX`] times the groups that capture: a search may keep the place of every group
+/// for every state, 32 bytes each, and a state takes some 28 bytes of the program. This comes to 64
+/// MiB, or some 700 plain groups. Updates that are applied are not held to it, only those that are
+/// planned.
+const PROGRAM_AND_GROUPS_MAX: usize = (64 << 20) / 32 * 28;
+/// The lazy DFA of one search.
+const DFA_BYTES_MAX: usize = 2 << 20;
+/// A smaller program compiles in about a millisecond, which does not pay for encoding every text.
+const REDUCED_BYTES_MIN: usize = 128 << 10;
+/// The memory of a program, or of a cache entry, that the library does not report.
+const OVERHEAD_BYTES: usize = 2 << 10;
+/// The memory of the syntax trees, for each byte of a pattern and for each Unicode property.
+const PARSED_BYTES_PER_BYTE: usize = 100;
+const PARSED_BYTES_PER_PROPERTY: usize = 8 << 10;
+
+/// Why a program is too large.
+pub(super) const TOO_LARGE: &str =
+    "regular expression is too large; use fewer or smaller repetitions and groups";
+
+/// Programs, and the reasons why patterns are invalid.
+static CACHE: Cache<Source, Result<Arc<Program>, String>> = Cache::new(16 << 20);
+
+/// Everything that a program depends on.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Source {
+    /// The output of [`super::rewrite`].
+    pub rewritten: String,
+    /// Any of `i m s`.
+    pub flags: String,
+    /// Whether [`PROGRAM_AND_GROUPS_MAX`] applies.
+    pub limits_groups: bool,
+    pub may_reduce: bool,
+}
+
+/// The immutable part of a compiled pattern.
+#[derive(Debug)]
+pub(super) struct Program {
+    pub regex: meta::Regex,
+    /// If set, `regex` runs on text in this encoding.
+    pub alphabet: Option<Alphabet>,
+}
+
+impl Program {
+    /// Compiles `source`, unless it is in the cache.
+    pub fn of(source: Source, admission: &mut Admission) -> Result<Arc<Program>, DocumentError> {
+        if let Some(cached) = CACHE.get(&source) {
+            return cached.map_err(invalid);
+        }
+        let compiled = match Program::compile(&source, admission) {
+            Ok(program) => Ok(Arc::new(program)),
+            Err(Failure::Invalid(why)) => Err(why),
+            Err(Failure::NotAdmitted(error)) => return Err(error),
+        };
+        let bytes = compiled.as_ref().map_or_else(String::len, |it| it.bytes());
+        let bytes = bytes + source.rewritten.len() + OVERHEAD_BYTES;
+        CACHE.insert(source, compiled.clone(), bytes);
+        compiled.map_err(invalid)
+    }
+
+    /// How many groups capture, the whole match included. Unlike `captures_len`, this counts a
+    /// group that is repeated zero times if another follows it.
+    pub fn groups(&self) -> usize {
+        self.regex.group_info().group_len(PatternID::ZERO)
+    }
+
+    /// The memory that it holds.
+    pub fn bytes(&self) -> usize {
+        let alphabet = self.alphabet.as_ref().map_or(0, Alphabet::bytes);
+        self.regex.memory_usage() + alphabet + OVERHEAD_BYTES
+    }
+
+    fn compile(source: &Source, admission: &mut Admission) -> Result<Program, Failure> {
+        let text = &source.rewritten;
+        let parsed_bytes = text.len() * PARSED_BYTES_PER_BYTE
+            + super::cost::properties(text) * PARSED_BYTES_PER_PROPERTY;
+        admission.reserve(parsed_bytes)?;
+        let parsed = parse(text, &source.flags)?;
+        let bytes_bound = program_bytes_bound(&parsed);
+        let mut build_exact = |bytes_max: usize| {
+            // There is a forward and a reverse automaton.
+            admission.reserve(parsed_bytes + 2 * bytes_bound.min(bytes_max))?;
+            build(&parsed, bytes_max)
+        };
+        let reduced = (source.may_reduce && bytes_bound >= REDUCED_BYTES_MIN)
+            .then(|| Program::reduced(&parsed))
+            .flatten();
+        let program = match reduced {
+            Some(reduced) => {
+                // Planning must reject the patterns that apply would reject.
+                if bytes_bound > PROGRAM_BYTES_MAX {
+                    build_exact(PROGRAM_BYTES_MAX)?;
+                }
+                reduced
+            }
+            None => Program {
+                regex: build_exact(PROGRAM_BYTES_MAX)?,
+                alphabet: None,
+            },
+        };
+        let groups = program.groups();
+        if groups > GROUPS_FREE && source.limits_groups {
+            build_exact(PROGRAM_AND_GROUPS_MAX / groups)?;
+        }
+        Ok(program)
+    }
+
+    /// The program over the pattern's own alphabet, if it has one.
+    pub(super) fn reduced(parsed: &Hir) -> Option<Program> {
+        let (alphabet, reduced) = Alphabet::reduce(parsed)?;
+        Some(Program {
+            regex: build(&reduced, PROGRAM_BYTES_MAX).ok()?,
+            alphabet: Some(alphabet),
+        })
+    }
+}
+
+/// Why there is no program.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// The pattern is at fault, so this is cached.
+    Invalid(String),
+    /// The operation lacks memory or time.
+    NotAdmitted(DocumentError),
+}
+
+impl From<DocumentError> for Failure {
+    fn from(error: DocumentError) -> Failure {
+        Failure::NotAdmitted(error)
+    }
+}
+
+pub(super) fn parse(rewritten: &str, flags: &str) -> Result<Hir, Failure> {
+    let config = syntax::Config::new()
+        .utf8(false)
+        .case_insensitive(flags.contains('i'))
+        .multi_line(flags.contains('m'))
+        .dot_matches_new_line(flags.contains('s'));
+    syntax::parse_with(rewritten, &config).map_err(|error| Failure::Invalid(error.to_string()))
+}
+
+pub(super) fn build(parsed: &Hir, bytes_max: usize) -> Result<meta::Regex, Failure> {
+    let config = meta::Config::new()
+        .match_kind(MatchKind::LeftmostFirst)
+        .utf8_empty(false)
+        .nfa_size_limit(Some(bytes_max))
+        .hybrid_cache_capacity(DFA_BYTES_MAX);
+    let built = meta::Builder::new()
+        .configure(config)
+        .build_from_hir(parsed);
+    built.map_err(|error| match error.size_limit() {
+        Some(_) => Failure::Invalid(TOO_LARGE.to_owned()),
+        None => Failure::Invalid(error.to_string()),
+    })
+}
+
+/// An upper bound on the size that the library compares with its limit. A state takes 32 bytes and
+/// a transition 8.
+pub(super) fn program_bytes_bound(pattern: &Hir) -> usize {
+    const NODE_BYTES: usize = 128;
+    const EDGE_BYTES: usize = 40;
+    let own = match pattern.kind() {
+        HirKind::Literal(literal) => 2 * EDGE_BYTES * literal.0.len(),
+        HirKind::Class(Class::Bytes(class)) => EDGE_BYTES * class.ranges().len(),
+        HirKind::Class(Class::Unicode(class)) => EDGE_BYTES * trie_edges(class),
+        HirKind::Repetition(repetition) => {
+            let copies = repetition.max.unwrap_or(repetition.min).max(1);
+            (program_bytes_bound(&repetition.sub).saturating_add(2 * EDGE_BYTES))
+                .saturating_mul(copies as usize)
+        }
+        other => (other.subs().iter().map(program_bytes_bound)).fold(0, usize::saturating_add),
+    };
+    own.saturating_add(NODE_BYTES)
+}
+
+/// The edges of the trie of the class's UTF-8 byte ranges.
+fn trie_edges(class: &ClassUnicode) -> usize {
+    let ranges = class.ranges().iter();
+    let (mut edges, mut previous) = (0, None::<Utf8Sequence>);
+    for sequence in ranges.flat_map(|range| Utf8Sequences::new(range.start(), range.end())) {
+        let before = previous.as_ref().map_or(&[][..], Utf8Sequence::as_slice);
+        let pairs = sequence.as_slice().iter().zip(before);
+        edges += sequence.len() - pairs.take_while(|(left, right)| left == right).count();
+        previous = Some(sequence);
+    }
+    edges
+}

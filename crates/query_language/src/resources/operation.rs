@@ -1,0 +1,181 @@
+//! Memory that cannot spill, such as the array of one group, when the pool is full.
+//!
+//! A single query may need more than the whole pool, so one operation at a time may exceed it. That
+//! operation holds the [`Permit`]; the others wait for it, or for room in the pool. The holder
+//! never waits for memory, so waiters cannot deadlock with it. An operation is one command, or one
+//! call of the embedded library: an idle cursor holds no permit, and is subject to the cursor
+//! budget instead.
+//!
+//! Outside [`OperationMemory::during`], as in apply, memory is counted but nothing waits or fails.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use document::{DocumentError, ErrorKind};
+
+use super::memory::{MemoryPool, SHARE_BYTES_FREE, charged_on_thread};
+
+/// An operation needs no permit while all its shares are small and add up to this at most.
+const OPERATION_BYTES_FREE: usize = 16 << 20;
+/// The bytes that one operation may hold beyond the size of the pool: five stages at their limit.
+const OVERDRAFT_BYTES_MAX: usize = 512 << 20;
+/// Small compiled patterns of one operation that are not charged, so that an ordinary cursor or
+/// change stream with a regular expression stays as cheap as one without.
+const PATTERNS_FREE: usize = 16;
+
+/// The right to exceed the pool; released when dropped.
+pub type Permit = Box<dyn Send>;
+
+/// Grants the permit of one pool.
+pub trait Overdraft: Send + Sync {
+    /// The pool.
+    fn pool(&self) -> &Arc<MemoryPool>;
+
+    /// Blocks until the caller has the permit, or the pool is no longer overdrawn (`None`). Fails
+    /// if the operation is interrupted or has waited too long.
+    fn acquire(&self) -> Result<Option<Permit>, DocumentError>;
+}
+
+/// The memory account of one operation.
+pub struct OperationMemory(Option<Account>);
+
+struct Account {
+    overdraft: Arc<dyn Overdraft>,
+    permit: Option<Permit>,
+    /// Net bytes charged in earlier calls of [`OperationMemory::during`], less the thread's counter
+    /// at the start of the current one. Wraps, like that counter.
+    offset: usize,
+    free_patterns: usize,
+}
+
+thread_local! {
+    static CURRENT: RefCell<Option<Account>> = const { RefCell::new(None) };
+}
+
+impl OperationMemory {
+    /// An operation that holds nothing yet.
+    pub fn new(overdraft: Arc<dyn Overdraft>) -> OperationMemory {
+        OperationMemory(Some(Account {
+            overdraft,
+            permit: None,
+            offset: 0,
+            free_patterns: PATTERNS_FREE,
+        }))
+    }
+
+    /// Runs a part of the operation on this thread.
+    pub fn during<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        if let Some(account) = &mut self.0 {
+            account.offset = account.offset.wrapping_sub(charged_on_thread());
+        }
+        CURRENT.with_borrow_mut(|current| std::mem::swap(current, &mut self.0));
+        let _leave = Leave(self);
+        work()
+    }
+}
+
+/// Ends [`OperationMemory::during`], also after a panic.
+struct Leave<'a>(&'a mut OperationMemory);
+
+impl Drop for Leave<'_> {
+    fn drop(&mut self) {
+        let slot = &mut self.0.0;
+        CURRENT.with_borrow_mut(|current| std::mem::swap(current, slot));
+        if let Some(account) = slot {
+            // A long `$merge` must not keep others waiting once its large stage has ended.
+            if account.bytes() <= OPERATION_BYTES_FREE {
+                account.permit = None;
+            }
+            account.offset = account.offset.wrapping_add(charged_on_thread());
+        }
+    }
+}
+
+/// Runs `work` as if no operation were in progress: parsing in it neither waits for memory nor
+/// fails for lack of memory or time. For callers that take a parse error as a property of the text,
+/// and for the consensus core, which may run on a client's thread.
+pub fn outside_operation<T>(work: impl FnOnce() -> T) -> T {
+    OperationMemory(None).during(work)
+}
+
+impl Account {
+    /// The net bytes that the operation has charged. Valid inside [`OperationMemory::during`].
+    fn bytes(&self) -> usize {
+        let net = self.offset.wrapping_add(charged_on_thread()).cast_signed();
+        usize::try_from(net).unwrap_or(0)
+    }
+
+    fn bytes_max(&self) -> usize {
+        let pool = self.overdraft.pool();
+        pool.bytes_max().saturating_add(OVERDRAFT_BYTES_MAX)
+    }
+
+    fn may_overdraw(&self, share_bytes: usize) -> bool {
+        match self.permit {
+            Some(_) => self.bytes() <= self.bytes_max(),
+            None => share_bytes <= SHARE_BYTES_FREE && self.bytes() <= OPERATION_BYTES_FREE,
+        }
+    }
+}
+
+/// The pool of the operation in progress on this thread.
+pub(crate) fn current_pool() -> Option<Arc<MemoryPool>> {
+    CURRENT.with_borrow(|current| Some(Arc::clone(current.as_ref()?.overdraft.pool())))
+}
+
+/// Uses up one of the operation's [`PATTERNS_FREE`]; false if none is left.
+pub(crate) fn take_free_pattern() -> bool {
+    CURRENT.with_borrow_mut(|current| {
+        let account = current.as_mut().filter(|it| it.free_patterns > 0);
+        account.map(|it| it.free_patterns -= 1).is_some()
+    })
+}
+
+/// Whether the operation in progress, if any, holds so little that it needs no permit.
+pub(super) fn is_small() -> bool {
+    CURRENT.with_borrow(|current| {
+        current
+            .as_ref()
+            .is_none_or(|account| account.bytes() <= OPERATION_BYTES_FREE)
+    })
+}
+
+/// Whether a share of `share_bytes` may exceed the pool without waiting.
+pub(super) fn may_overdraw(share_bytes: usize) -> bool {
+    CURRENT.with_borrow(|current| {
+        current
+            .as_ref()
+            .is_some_and(|account| account.may_overdraw(share_bytes))
+    })
+}
+
+/// Blocks until a share that has grown to `share_bytes` in an overdrawn pool may continue.
+pub(super) fn overdraw(share_bytes: usize) -> Result<(), DocumentError> {
+    let waits_at = CURRENT.with_borrow(|current| match current {
+        Some(account) if account.may_overdraw(share_bytes) => Ok(None),
+        Some(account) if account.permit.is_some() => Err(too_much(account.bytes_max())),
+        Some(account) => Ok(Some(Arc::clone(&account.overdraft))),
+        None => Ok(None),
+    })?;
+    let Some(overdraft) = waits_at else {
+        return Ok(());
+    };
+    let Some(permit) = overdraft.acquire()? else {
+        return Ok(());
+    };
+    CURRENT.with_borrow_mut(|current| {
+        let account = current.as_mut().expect("the operation is still running");
+        account.permit = Some(permit);
+    });
+    overdraw(share_bytes)
+}
+
+fn too_much(bytes_max: usize) -> DocumentError {
+    DocumentError::new(
+        ErrorKind::ExceededMemoryLimit,
+        format!(
+            "the operation needs more than {bytes_max} bytes of memory that cannot spill to disk; simplify it, or raise the \
+             memory budget"
+        ),
+    )
+}

@@ -28,6 +28,7 @@ pub mod index_build;
 pub mod index_changes;
 mod instance;
 pub mod limits;
+mod overdraft;
 pub mod pipeline_output;
 mod queue;
 pub mod read_point;

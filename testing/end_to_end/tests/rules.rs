@@ -210,7 +210,8 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "jiff",
             "libm",
             "num-bigint",
-            "regex",
+            "regex-automata",
+            "regex-syntax",
         ],
     ),
     (

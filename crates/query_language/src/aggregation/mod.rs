@@ -21,6 +21,7 @@ mod per_document;
 mod pipeline;
 mod pushdown;
 mod pushed;
+mod stack;
 mod stage;
 mod stages;
 #[cfg(test)]
@@ -36,6 +37,7 @@ pub use leading_sample::LeadingSample;
 pub use partial_filter::PartialFilter;
 pub use per_document::{PerDocumentSplit, per_document_stages};
 pub use pipeline::{Pipeline, STAGES_MAX};
+pub use stack::PIPELINE_STACK_BYTES_MAX;
 pub use stage::CountShape;
 pub use stages::placement::needs_database;
 pub(crate) use stages::stage_names;

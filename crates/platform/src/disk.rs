@@ -4,15 +4,20 @@
 //! removed) after `sync_dir` of its directory. After a failed sync the bytes may be gone though a later sync
 //! succeeds: stop, restart and recover.
 //!
+//! A write never changes a file's other hard links, so `cp -al` of a data directory is a stable copy.
+//!
 //! On macOS, `fsync` leaves the data in the drive's cache. Every sync therefore goes through the standard
 //! library, which uses `F_FULLFSYNC` there, for files and directories alike.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use rustix::fs::FlockOperation;
+
+mod hard_links;
 
 /// How to open a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +37,23 @@ pub struct DirEntry {
     pub name: String,
     /// Length in bytes; 0 for directories.
     pub len: u64,
+}
+
+/// Whether a file system, file server or file browser puts this name into directories on its own.
+/// A directory that holds only such names counts as empty.
+pub fn is_system_file(name: &str) -> bool {
+    const NAMES: [&str; 8] = [
+        "lost+found",
+        ".DS_Store",
+        ".directory",
+        ".snapshot",
+        ".zfs",
+        "@eaDir",
+        "Thumbs.db",
+        "desktop.ini",
+    ];
+    const PREFIXES: [&str; 4] = [".nfs", ".fuse_hidden", "._", ".Trash"];
+    NAMES.contains(&name) || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// A file system.
@@ -92,7 +114,11 @@ pub struct OsDisk;
 
 /// A file of [`OsDisk`].
 #[derive(Debug)]
-pub struct OsFile(File);
+pub struct OsFile {
+    /// Replaced by a private copy before a write, if it has other hard links.
+    file: RwLock<File>,
+    path: PathBuf,
+}
 
 /// A lock of [`OsDisk`]: `flock` on the open file.
 #[derive(Debug)]
@@ -127,13 +153,16 @@ impl Disk for OsDisk {
     }
 
     fn open(&self, path: &Path, options: OpenOptions) -> io::Result<OsFile> {
-        fs::OpenOptions::new()
+        let file = fs::OpenOptions::new()
             .read(true)
             .write(options.write || options.create || options.create_new)
             .create(options.create)
             .create_new(options.create_new)
-            .open(path)
-            .map(OsFile)
+            .open(path)?;
+        Ok(OsFile {
+            file: RwLock::new(file),
+            path: path.to_owned(),
+        })
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
@@ -194,14 +223,30 @@ fn parent(path: &Path) -> &Path {
     }
 }
 
+impl OsFile {
+    fn file(&self) -> RwLockReadGuard<'_, File> {
+        self.file.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn file_to_change(&self) -> io::Result<RwLockReadGuard<'_, File>> {
+        let file = self.file();
+        if !hard_links::is_shared(&file)? {
+            return Ok(file);
+        }
+        drop(file);
+        let mut file = self.file.write().unwrap_or_else(PoisonError::into_inner);
+        hard_links::unshare(&mut file, &self.path)?;
+        drop(file);
+        Ok(self.file())
+    }
+}
+
 impl DiskFile for OsFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let file = self.file();
         let mut filled = 0;
         while filled < buffer.len() {
-            match self
-                .0
-                .read_at(&mut buffer[filled..], offset + filled as u64)
-            {
+            match file.read_at(&mut buffer[filled..], offset + filled as u64) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -212,15 +257,15 @@ impl DiskFile for OsFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        self.file_to_change()?.write_all_at(bytes, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file().sync_data()
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        self.0.sync_all()
+        self.file().sync_all()
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
@@ -229,10 +274,11 @@ impl DiskFile for OsFile {
         if len <= old {
             return Ok(());
         }
+        let file = self.file_to_change()?;
         // Reserving first keeps the blocks together and finds a full disk early; not every file system can.
         // On macOS the writes below have to do: its call counts from the end of the file, and APFS is copy-on-write.
         #[cfg(target_os = "linux")]
-        match rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, len) {
+        match rustix::fs::fallocate(&*file, rustix::fs::FallocateFlags::empty(), 0, len) {
             Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}
             Err(error) => return Err(error.into()),
         }
@@ -240,18 +286,18 @@ impl DiskFile for OsFile {
         let mut offset = old;
         while offset < len {
             let count = (len - offset).min(ZEROS.len() as u64);
-            self.0.write_all_at(&ZEROS[..count as usize], offset)?;
+            file.write_all_at(&ZEROS[..count as usize], offset)?;
             offset += count;
         }
         Ok(())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file_to_change()?.set_len(len)
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file().metadata()?.len())
     }
 }
 

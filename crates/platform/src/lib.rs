@@ -10,6 +10,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod clock;
+mod descriptors;
 mod disk;
 mod entropy;
 #[cfg(target_os = "macos")]
@@ -30,7 +31,8 @@ mod thread;
 mod write_back;
 
 pub use clock::{Clock, OsClock, ProcessorWait};
-pub use disk::{DirEntry, Disk, DiskFile, OpenOptions, OsDisk, OsFile, OsLock};
+pub use descriptors::{DescriptorBudget, is_descriptor_shortage, mentions_descriptor_shortage};
+pub use disk::{DirEntry, Disk, DiskFile, OpenOptions, OsDisk, OsFile, OsLock, is_system_file};
 pub use entropy::{Entropy, OsEntropy};
 pub use memory::{ProcessMemory, memory_limit_bytes, process_memory};
 pub use process_usage::{ProcessUsage, process_usage};

@@ -4,14 +4,16 @@
 //! interrupted leaves a directory to be removed.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use lsm_tree::{AbstractTree, Cache, InternalValue, Slice, Table, Tree, ValueType};
+use lsm_tree::{InternalValue, Slice, Table, TableId, ValueType};
 use platform::{Disk, OsDisk};
 
 use crate::fault::FaultContext;
+use crate::lsm::block_cache::BlockCache;
 use crate::lsm::key_limit::can_be_stored;
-use crate::lsm::{BULK_VERSION, MARKER_KEY, descriptors, marker, open_tree};
+use crate::lsm::list::TableList;
+use crate::lsm::table_writer::{Place, write_one};
+use crate::lsm::{BULK_VERSION, MARKER_KEY, directory, marker};
 use crate::{StorageFault, Version};
 
 /// Bytes gathered before they are written as one table. A table is written and synced in one go,
@@ -26,7 +28,8 @@ const CACHE_BYTES: u64 = 1 << 20;
 /// Writes a new engine directory.
 pub struct BulkLoader {
     dir: PathBuf,
-    tree: Tree,
+    blocks: BlockCache,
+    empty: TableList,
     gathered: Vec<InternalValue>,
     gathered_bytes: usize,
     written_bytes: usize,
@@ -47,13 +50,11 @@ impl BulkLoader {
                 detail: "the directory is not empty",
             });
         }
-        let cache = Arc::new(Cache::with_capacity_bytes(CACHE_BYTES));
-        let descriptors = descriptors();
-        let tree =
-            open_tree(dir, &cache, &descriptors).map_err(|error| context.tree("create", error))?;
+        let blocks = BlockCache::new(CACHE_BYTES);
         Ok(Self {
             dir: dir.to_path_buf(),
-            tree,
+            empty: directory::open(dir, &blocks)?,
+            blocks,
             gathered: Vec::new(),
             gathered_bytes: 0,
             written_bytes: 0,
@@ -98,33 +99,28 @@ impl BulkLoader {
     fn write_table(&mut self) -> Result<(), StorageFault> {
         self.written_bytes += std::mem::take(&mut self.gathered_bytes);
         let entries = std::mem::take(&mut self.gathered);
-        let tables = self.write_entries(entries)?;
-        self.tables.extend(tables);
+        let table = self.write_entries(entries)?;
+        self.tables.extend(table);
         Ok(())
     }
 
-    fn write_entries(&self, entries: Vec<InternalValue>) -> Result<Vec<Table>, StorageFault> {
+    fn write_entries(&self, entries: Vec<InternalValue>) -> Result<Option<Table>, StorageFault> {
         if entries.is_empty() {
-            return Ok(Vec::new());
+            return Ok(None);
         }
-        let context = FaultContext::new(&self.dir);
-        let written = self
-            .tree
-            .flush_to_tables(entries.into_iter().map(Ok))
-            .map_err(|error| context.tree("write", error))?;
-        Ok(written.map(|(tables, _)| tables).unwrap_or_default())
+        let (id, entries) = (self.tables.len() as TableId, entries.into_iter().map(Ok));
+        write_one(&self.dir, id, Place::BULK_LOADED, &self.blocks, entries)
+            .map_err(|error| FaultContext::new(&self.dir).tree("write", error))
     }
 
     /// Makes the directory durable; reads as of `version` or later see every entry, and a restart
     /// replays from there.
     pub fn finish(mut self, version: Version) -> Result<(), StorageFault> {
         self.write_table()?;
-        let mut run = self.write_entries(vec![marker(version, BULK_VERSION)])?;
-        run.append(&mut self.tables);
-        let context = FaultContext::new(&self.dir);
-        self.tree
-            .register_tables(&run, None, None, &[], BULK_VERSION)
-            .map_err(|error| context.tree("finish", error))
+        let marker = self.write_entries(vec![marker(version, BULK_VERSION)])?;
+        let run: Vec<Table> = marker.into_iter().chain(self.tables).collect();
+        let stored = self.empty.with_flushed(&run).store(&self.dir);
+        stored.map_err(|error| FaultContext::new(&self.dir).io("finish", error))
     }
 }
 

@@ -64,6 +64,11 @@ impl StorageFault {
         matches!(self, Self::DiskFull { .. })
     }
 
+    /// Whether a file could not be opened for lack of descriptors.
+    pub fn is_descriptor_shortage(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if platform::is_descriptor_shortage(source))
+    }
+
     /// Adds the file that `find` finds, if this is damage.
     pub(crate) fn locate(&mut self, find: impl FnOnce() -> Option<String>) {
         if let Self::Damaged { detail, .. } = self

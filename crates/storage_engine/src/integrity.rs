@@ -1,16 +1,17 @@
 //! Whether the files of an engine's directory are what was written.
 //!
-//! `lsm-tree` verifies each block it reads, but trusts the list of its tables and the directory at
-//! the end of each table: a damaged list would make it delete tables, a damaged directory could
-//! make it allocate without bound. So both are verified here before it sees them. Whole tables are
-//! verified by [`verify`], offline, and by the engine's own thread after each start.
+//! `lsm-tree` verifies each block it reads, but trusts the directory at the end of each table: a
+//! damaged one could make it allocate without bound. So that and the manifest are verified here
+//! first. Whole tables are verified by [`verify`], offline, and by the engine's own thread after
+//! each start.
 //!
 //! The bytes are `lsm-tree`'s (format version 3) and `sfa`'s: a file ends with a table of contents
 //! and a trailer of 38 bytes; `current` holds number and XXH3-128 of the list `v<number>`; the
 //! list's section `tables` holds number and XXH3-128 of each table file.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -19,7 +20,12 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use crate::StorageFault;
 use crate::fault::FaultContext;
+use crate::lsm::list::LEVELS;
 
+pub(crate) mod short_write;
+
+/// Of manifests and tables.
+const FORMAT_VERSION: u8 = 3;
 const TRAILER_MAGIC: &[u8; 4] = b"SFA!";
 const TRAILER_BYTES: usize = 38;
 const CONTENTS_MAGIC: &[u8; 4] = b"TOC!";
@@ -32,6 +38,40 @@ const CHUNK_BYTES: usize = 1 << 20;
 pub(crate) struct ListedTable {
     pub path: PathBuf,
     pub checksum: u128,
+    /// Added to the sequence numbers of its entries.
+    pub global_seqno: u64,
+}
+
+/// The list of the tables in use.
+#[derive(Default)]
+pub(crate) struct Manifest {
+    pub number: u64,
+    /// The runs of each level, newest first.
+    pub levels: [Vec<Vec<ListedTable>>; LEVELS],
+}
+
+impl Manifest {
+    fn tables(&self) -> impl Iterator<Item = &ListedTable> {
+        self.levels.iter().flatten().flatten()
+    }
+}
+
+/// Why a table could not be verified.
+#[derive(Debug)]
+pub(crate) enum TableFault {
+    /// It exists, and nothing is known about its contents.
+    NotOpened(io::Error),
+    /// It is missing, unreadable or changed. The text names the file.
+    Corrupt(String),
+}
+
+impl TableFault {
+    pub fn during(self, action: &'static str, context: &FaultContext) -> StorageFault {
+        match self {
+            Self::NotOpened(error) => context.io(action, error),
+            Self::Corrupt(what) => context.damaged(action, what),
+        }
+    }
 }
 
 /// What [`verify`] read.
@@ -49,14 +89,16 @@ pub struct VerifiedTables {
 pub fn verify(dir: &Path) -> Result<VerifiedTables, StorageFault> {
     let context = FaultContext::new(dir);
     let mut verified = VerifiedTables::default();
-    for table in read_list(dir, &context)?.unwrap_or_default() {
-        match verify_table(&table, |_| true) {
+    let is_listed = |table, now: Manifest| now.tables().any(|listed| listed == table);
+    let manifest = read_list(dir, &context)?.unwrap_or_default();
+    for table in manifest.tables() {
+        match verify_table(table, || true) {
             Ok(bytes) => {
                 verified.tables += 1;
                 verified.bytes += bytes;
             }
-            Err(what) if read_list(dir, &context)?.is_some_and(|now| now.contains(&table)) => {
-                return Err(context.damaged("verify", what));
+            Err(fault) if read_list(dir, &context)?.is_some_and(|now| is_listed(table, now)) => {
+                return Err(fault.during("verify", &context));
             }
             Err(_) => {}
         }
@@ -69,23 +111,26 @@ pub fn verify(dir: &Path) -> Result<VerifiedTables, StorageFault> {
 pub(crate) fn locate(dir: &Path, budget: Duration) -> Option<String> {
     let deadline = Instant::now() + budget;
     let context = FaultContext::new(dir);
-    let tables = match read_list(dir, &context) {
-        Ok(tables) => tables?,
-        Err(fault) => return Some(fault.to_string()),
+    let manifest = match read_list(dir, &context) {
+        Ok(manifest) => manifest?,
+        Err(fault) => return fault.is_damage().then(|| fault.to_string()),
     };
-    tables.iter().find_map(|table| {
-        let mut in_time = true;
-        let found = verify_table(table, |_| {
-            in_time = Instant::now() < deadline;
-            in_time
-        });
-        found.err().filter(|_| in_time)
-    })
+    let mut tables = manifest.tables();
+    tables.find_map(
+        |table| match verify_table(table, || Instant::now() < deadline) {
+            Err(TableFault::Corrupt(what)) => Some(what),
+            _ => None,
+        },
+    )
 }
 
-/// Verifies what `lsm-tree` trusts when it opens the directory.
-pub(crate) fn check_before_open(dir: &Path, context: &FaultContext) -> Result<(), StorageFault> {
-    for table in read_list(dir, context)?.unwrap_or_default() {
+/// Reads the manifest, and verifies what `lsm-tree` trusts when it opens each of its tables.
+pub(crate) fn read_checked(
+    dir: &Path,
+    context: &FaultContext,
+) -> Result<Option<Manifest>, StorageFault> {
+    let manifest = read_list(dir, context)?;
+    for table in manifest.iter().flat_map(Manifest::tables) {
         let bytes = File::open(&table.path).and_then(|file| read_contents(&file));
         match bytes {
             Ok(Ok(_)) => {}
@@ -96,14 +141,11 @@ pub(crate) fn check_before_open(dir: &Path, context: &FaultContext) -> Result<()
             Err(error) => return Err(context.file("open", &table.path, error)),
         }
     }
-    Ok(())
+    Ok(manifest)
 }
 
 /// The tables in use; `None` if the directory has no list, which must then have no tables either.
-pub(crate) fn read_list(
-    dir: &Path,
-    context: &FaultContext,
-) -> Result<Option<Vec<ListedTable>>, StorageFault> {
+fn read_list(dir: &Path, context: &FaultContext) -> Result<Option<Manifest>, StorageFault> {
     let current = dir.join("current");
     let named = match std::fs::read(&current) {
         Ok(bytes) => bytes,
@@ -117,7 +159,8 @@ pub(crate) fn read_list(
     if named.len() != 25 || named[24] != 0 {
         return Err(damaged(&current, "the file does not name a manifest"));
     }
-    let list = dir.join(format!("v{}", u64_at(&named, 0)));
+    let number = u64_at(&named, 0);
+    let list = dir.join(format!("v{number}"));
     let bytes = match std::fs::read(&list) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -133,55 +176,74 @@ pub(crate) fn read_list(
         );
         return Err(damaged(&list, &what));
     }
-    parse_list(dir, &bytes)
+    parse_list(dir, number, &bytes)
         .map(Some)
         .ok_or_else(|| damaged(&list, "unknown manifest format"))
 }
 
-/// The name of the list that is in force, which [`read_list`] has found sound.
-pub(crate) fn current_list(dir: &Path) -> std::io::Result<String> {
-    let named = std::fs::read(dir.join("current"))?;
-    Ok(format!("v{}", u64_at(&named, 0)))
+/// The number that a file name consists of, if it is written as the engine writes it.
+pub(crate) fn number_in(name: &str) -> Option<u64> {
+    let number: u64 = name.parse().ok()?;
+    (number.to_string() == name).then_some(number)
 }
 
-/// Tables without the list that names them: `lsm-tree` would start afresh and delete them.
+/// The numbers of the table files in the engine's directory, listed or not.
+pub(crate) fn table_numbers(dir: &Path) -> io::Result<Vec<u64>> {
+    let mut numbers = Vec::new();
+    for entry in std::fs::read_dir(dir.join("tables"))? {
+        numbers.extend(entry?.file_name().to_str().and_then(number_in));
+    }
+    Ok(numbers)
+}
+
+/// Tables without the list that names them must not be taken for an empty engine.
 fn refuse_tables(dir: &Path, context: &FaultContext) -> Result<(), StorageFault> {
-    let tables = dir.join("tables");
-    let entries = match std::fs::read_dir(&tables) {
-        Ok(mut entries) => entries.next(),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-        Err(error) => return Err(context.file("open", &tables, error)),
-    };
-    match entries {
-        None => Ok(()),
-        Some(_) => Err(context.damaged(
+    match table_numbers(dir) {
+        Ok(numbers) if numbers.is_empty() => Ok(()),
+        Ok(_) => Err(context.damaged(
             "open",
             "SSTables without the `current` file that lists them",
         )),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(context.file("open", &dir.join("tables"), error)),
     }
 }
 
 /// The section `tables`: levels u8, runs u8, tables u32, then number u64, checksum type u8,
 /// checksum u128, offset u64.
-fn parse_list(dir: &Path, bytes: &[u8]) -> Option<Vec<ListedTable>> {
-    let contents = contents_of(bytes)?;
-    let (at, len) = section(&contents, b"tables")?;
-    let at = usize::try_from(at).ok()?;
-    let end = at.checked_add(usize::try_from(len).ok()?)?;
-    let mut reader = bytes.get(at..end)?;
-    let mut tables = Vec::new();
-    for _ in 0..take(&mut reader, 1)?[0] {
+fn parse_list(dir: &Path, number: u64, bytes: &[u8]) -> Option<Manifest> {
+    if bytes[section_of(bytes, b"format_version")?] != [FORMAT_VERSION] {
+        return None;
+    }
+    let mut reader = &bytes[section_of(bytes, b"tables")?];
+    let mut manifest = Manifest {
+        number,
+        ..Manifest::default()
+    };
+    let levels = usize::from(take(&mut reader, 1)?[0]);
+    for runs in manifest.levels.get_mut(..levels)? {
         for _ in 0..take(&mut reader, 1)?[0] {
+            let mut run = Vec::new();
             for _ in 0..u32::from_le_bytes(take(&mut reader, 4)?.try_into().ok()?) {
                 let entry = take(&mut reader, 33)?;
-                tables.push(ListedTable {
+                run.push(ListedTable {
                     path: dir.join("tables").join(u64_at(entry, 0).to_string()),
                     checksum: u128_at(entry, 9),
+                    global_seqno: u64_at(entry, 25),
                 });
             }
+            runs.push(run);
         }
     }
-    Some(tables)
+    Some(manifest)
+}
+
+/// Where a section lies within the bytes of a whole file.
+fn section_of(bytes: &[u8], name: &[u8]) -> Option<Range<usize>> {
+    let (at, len) = section(&contents_of(bytes)?, name)?;
+    let at = usize::try_from(at).ok()?;
+    let end = at.checked_add(usize::try_from(len).ok()?)?;
+    (end <= bytes.len()).then_some(at..end)
 }
 
 fn contents_of(bytes: &[u8]) -> Option<Vec<u8>> {
@@ -236,36 +298,45 @@ fn read_contents(file: &File) -> std::io::Result<Result<Vec<u8>, String>> {
     Ok(Ok(contents))
 }
 
-/// Reads a whole table; `go_on` is told of each chunk's length. Returns the bytes read; the error
-/// names the file.
+/// Reads a whole table, and returns how many bytes it has. `go_on` is called between steps; if it
+/// returns false, the rest of the table counts as sound.
 pub(crate) fn verify_table(
     table: &ListedTable,
-    mut go_on: impl FnMut(usize) -> bool,
-) -> Result<u64, String> {
-    let named = |what: String| format!("{}: {what}", table.path.display());
-    let mut file = File::open(&table.path).map_err(|error| named(error.to_string()))?;
+    mut go_on: impl FnMut() -> bool,
+) -> Result<u64, TableFault> {
+    let corrupt = |what: String| TableFault::Corrupt(format!("{}: {what}", table.path.display()));
+    let unreadable = |error: io::Error| corrupt(error.to_string());
+    let mut file = File::open(&table.path).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => unreadable(error),
+        _ => TableFault::NotOpened(error),
+    })?;
+    let bytes = file.metadata().map_err(unreadable)?.len();
+    let found = hash(&mut file, &mut go_on).map_err(unreadable)?;
+    if found.is_none_or(|found| found == table.checksum)
+        || short_write::explains(&mut file, table.checksum, go_on).map_err(unreadable)?
+    {
+        return Ok(bytes);
+    }
+    Err(corrupt(format!(
+        "this SSTable of {bytes} bytes does not match its checksum"
+    )))
+}
+
+/// The checksum of the rest of the file; `None` if `go_on` returned false.
+fn hash(file: &mut File, mut go_on: impl FnMut() -> bool) -> io::Result<Option<u128>> {
     let mut hasher = Xxh3Default::new();
     let mut chunk = vec![0; CHUNK_BYTES];
-    let mut bytes = 0;
     loop {
-        let count = file
-            .read(&mut chunk)
-            .map_err(|error| named(error.to_string()))?;
-        if count == 0 {
-            break;
+        match file.read(&mut chunk) {
+            Ok(0) => return Ok(Some(hasher.digest128())),
+            Ok(count) => hasher.update(&chunk[..count]),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
         }
-        hasher.update(&chunk[..count]);
-        bytes += count as u64;
-        if !go_on(count) {
-            return Ok(bytes);
+        if !go_on() {
+            return Ok(None);
         }
     }
-    if hasher.digest128() != table.checksum {
-        return Err(named(format!(
-            "this SSTable of {bytes} bytes does not match its checksum"
-        )));
-    }
-    Ok(bytes)
 }
 
 fn take<'a>(reader: &mut &'a [u8], count: usize) -> Option<&'a [u8]> {

@@ -1,6 +1,6 @@
 //! The engine on disk: memtables of our own over `lsm-tree`'s tables.
 //!
-//! `lsm-tree` writes tables, loads blocks, and opens a directory. It holds its one lock while it
+//! `lsm-tree` writes tables and loads blocks. It holds its one lock while it
 //! syncs its list of tables ("version"), so its own memtables and read path would stall writer and
 //! readers at every flush; and it chooses merges by the first and last key of whole levels, so that
 //! where keys of several kinds stand in one tree a merge takes gigabytes. Therefore memtables,
@@ -21,14 +21,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
-use lsm_tree::config::{CompressionPolicy, PinningPolicy};
-use lsm_tree::{
-    AbstractTree, AnyTree, Cache, CompressionType, Config, DescriptorTable, InternalValue,
-    SequenceNumberCounter, TableId, Tree, ValueType,
-};
+use lsm_tree::{InternalValue, TableId, ValueType};
 use parking_lot::Mutex;
-use platform::{Disk, OsDisk};
-use tempfile::TempDir;
+use platform::DescriptorBudget;
 
 use crate::engine::{Batch, Engine, EngineStats, Lookup, RangeIterator, Version};
 use crate::fault::FaultContext;
@@ -55,11 +50,11 @@ pub(crate) mod compaction;
 pub(crate) mod compaction_picker;
 pub(crate) mod dead_ranges;
 pub(crate) mod deletion;
+pub(crate) mod directory;
 pub(crate) mod extent;
 pub(crate) mod full_disk;
 pub(crate) mod garbage;
 pub(crate) mod key_limit;
-pub(crate) mod links;
 pub(crate) mod list;
 pub(crate) mod maintenance;
 pub(crate) mod memtable;
@@ -79,11 +74,6 @@ pub(crate) const MARKER_KEY: [u8; 1] = [0];
 /// Version of bulk-loaded entries: below every version a caller writes after the load, above
 /// "nothing" (0).
 pub(crate) const BULK_VERSION: Version = 1;
-/// Table files that are kept open at most: all of them up to 64 GiB. To open one costs about as
-/// much as to read a block.
-const DESCRIPTORS_MAX: u64 = 4096;
-/// Part of the files the process may have open that tables may take.
-const DESCRIPTORS_PART: u64 = 4;
 
 /// How to run an [`LsmEngine`].
 pub struct Options {
@@ -154,8 +144,6 @@ pub(crate) struct Shared {
     /// The damaged file, once looked for.
     pub located: OnceLock<Option<String>>,
     writer: Mutex<Writer>,
-    /// Where the tables are opened, if they are only read.
-    _links: Option<TempDir>,
 }
 
 impl Shared {
@@ -171,64 +159,25 @@ impl Shared {
     }
 }
 
-/// Keeps table files open.
-pub(crate) fn descriptors() -> Arc<DescriptorTable> {
-    let kept = DESCRIPTORS_MAX.min(platform::open_files_max() / DESCRIPTORS_PART);
-    Arc::new(DescriptorTable::new(kept as usize))
-}
-
 /// State of the one writer.
 struct Writer {
     last_version: Option<Version>,
     memtables: Memtables,
 }
 
-/// Opens the directory, or begins a new one. What no list names is removed.
-pub(crate) fn open_tree(
-    dir: &Path,
-    cache: &Arc<Cache>,
-    descriptors: &Arc<DescriptorTable>,
-) -> lsm_tree::Result<Tree> {
-    let numbers = SequenceNumberCounter::default;
-    let config = Config::new(dir, numbers(), numbers())
-        .use_cache(Arc::clone(cache))
-        .use_descriptor_table(Some(Arc::clone(descriptors)))
-        // A table's reader pins its index.
-        .index_block_pinning_policy(PinningPolicy::all(false))
-        // What a bulk load writes is never rewritten.
-        .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4));
-    match config.open()? {
-        AnyTree::Standard(tree) => Ok(tree),
-        AnyTree::Blob(_) => Err(lsm_tree::Error::Unrecoverable),
-    }
-}
-
 impl LsmEngine {
     /// Opens the engine; an absent or empty directory is a fresh one.
     pub fn open(dir: &Path, options: Options) -> Result<Arc<Self>, StorageFault> {
         let context = FaultContext::new(dir);
-        integrity::check_before_open(dir, &context)?;
-        let links = match options.read_only {
-            true => Some(links::links_to(dir, &context)?),
-            false => None,
+        let blocks = Arc::new(BlockCache::new(options.cache_bytes));
+        let list = if options.read_only {
+            directory::read(dir, &blocks)?.unwrap_or_default()
+        } else {
+            directory::open(dir, &blocks)?
         };
-        if links.is_none() {
-            // `lsm-tree` would make it, and sync what is in it, but not its name.
-            OsDisk
-                .create_dir_all(dir)
-                .map_err(|error| context.io("create", error))?;
-        }
-        let opened = links.as_ref().map_or(dir, TempDir::path);
-        let cache = Arc::new(Cache::with_capacity_bytes(options.cache_bytes));
-        let descriptors = descriptors();
-        let tree = open_tree(opened, &cache, &descriptors)
-            .map_err(|error| opening(dir, &context, error))?;
-        let lists = Lists::of(&tree);
-        let (tree_id, next_table_id) = (tree.id(), tree.next_table_id());
-        // It holds tables that compaction will replace.
-        drop(tree);
+        let next_table_id = list.tables().map(|table| table.id() + 1).max().unwrap_or(0);
+        let lists = Lists::new(list);
         let mut memtables = Memtables::new(options.memtable_bytes);
-        let blocks = Arc::new(BlockCache::new(tree_id, cache, descriptors));
         let find_durable = |tables: &Tables| {
             tables
                 .get(&MARKER_KEY, Version::MAX)
@@ -252,14 +201,13 @@ impl LsmEngine {
             compacting: CompactionControl::default(),
             garbage: Mutex::default(),
             table_files: TableFiles::default(),
-            deletions: Deletions::default(),
+            deletions: Deletions::new(DescriptorBudget::of_process().deleted_tables),
             options,
             located: OnceLock::new(),
             writer: Mutex::new(Writer {
                 last_version: durable,
                 memtables,
             }),
-            _links: links,
         });
         full_disk::note_listed(&shared);
         let threads = match shared.options.read_only {

@@ -55,6 +55,10 @@ pub(crate) fn sequence(name: &str) -> Option<u64> {
     plain.then(|| digits.parse().ok()).flatten()
 }
 
+fn is_spare(name: &str) -> bool {
+    name == RESERVE || name.strip_prefix(SPARE_PREFIX).and_then(sequence).is_some()
+}
+
 /// A segment written ahead, under its final name.
 pub(crate) struct PreparedSegment<F> {
     pub sequence: u64,
@@ -79,9 +83,9 @@ impl<D: Disk> FreeSegments<D> {
         for entry in disk.list(dir).map_err(WalError::io("list", dir))? {
             let path = dir.join(&entry.name);
             let useful = entry.len == options.segment_bytes && spares.len() < SPARES_MAX;
-            if entry.name.starts_with(SPARE_PREFIX) && useful {
+            if is_spare(&entry.name) && useful {
                 spares.push(path);
-            } else if entry.name.starts_with(SPARE_PREFIX) || entry.name == PREPARING {
+            } else if is_spare(&entry.name) || entry.name == PREPARING {
                 disk.remove_file(&path)
                     .map_err(WalError::io("remove", &path))?;
             }

@@ -101,3 +101,34 @@ fn a_directory_is_made_with_its_ancestors_and_again() {
     OsDisk.open(&path.join("file"), WRITE).unwrap();
     assert!(OsDisk.create_dir_all(&path.join("file")).is_err());
 }
+
+#[test]
+fn no_change_reaches_another_hard_link() {
+    type Change = fn(&OsFile) -> io::Result<()>;
+    let changes: [(Change, &[u8]); 3] = [
+        (|file| file.write_all_at(b"sl", 0), b"slpt"),
+        (|file| file.set_len(2), b"ke"),
+        (|file| file.allocate(5), b"kept\0"),
+    ];
+    for (change, expected) in changes {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, link) = (dir.path().join("file"), dir.path().join("link"));
+        let file = OsDisk.open(&path, WRITE).unwrap();
+        file.write_all_at(b"kept", 0).unwrap();
+        fs::hard_link(&path, &link).unwrap();
+        // As a crash during an earlier copy leaves it.
+        fs::hard_link(&path, dir.path().join("file.unshared")).unwrap();
+        change(&file).unwrap();
+        assert_eq!(fs::read(&link).unwrap(), b"kept");
+        assert_eq!(fs::read(&path).unwrap(), expected);
+        assert_eq!(OsDisk.list(dir.path()).unwrap().len(), 2);
+
+        // The handle refers to the copy, and notices further links.
+        fs::remove_file(&link).unwrap();
+        fs::hard_link(&path, &link).unwrap();
+        file.write_all_at(b"!", 0).unwrap();
+        assert_eq!(fs::read(&link).unwrap(), expected);
+        assert_eq!(fs::read(&path).unwrap()[1..], expected[1..]);
+        assert_eq!(fs::read(&path).unwrap()[0], b'!');
+    }
+}

@@ -210,3 +210,16 @@ fn the_verification_after_a_start_finds_what_nobody_reads() {
     assert!(fault.to_string().contains("verification"), "{fault}");
     assert!(fault.is_damage(), "{fault}");
 }
+
+/// A loop of symbolic links stands in for EMFILE, which would affect the other tests.
+#[test]
+fn a_table_that_cannot_be_opened_is_not_called_corrupt() {
+    let dir = tempfile::tempdir().unwrap();
+    with_a_bad_block(dir.path());
+    let table = files(&dir.path().join("tables")).remove(0);
+    std::fs::remove_file(&table).unwrap();
+    std::os::unix::fs::symlink(&table, &table).unwrap();
+    let fault = verify(dir.path()).unwrap_err();
+    assert!(matches!(fault, StorageFault::Io { .. }), "{fault}");
+    assert_eq!(locate(dir.path(), Duration::from_secs(60)), None);
+}

@@ -11,8 +11,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, BlockHandle};
-use lsm_tree::{Cache, CompressionType, DescriptorTable, GlobalTableId, Slice, Table, TreeId};
+use lsm_tree::{
+    Cache, Checksum, CompressionType, DescriptorTable, GlobalTableId, Slice, Table, TreeId,
+};
+use platform::DescriptorBudget;
 
+use crate::integrity::ListedTable;
+
+/// Part of the keys of the cache and the descriptor table, which no two engines share.
+const TREE_ID: TreeId = 0;
 /// A scan adds blocks until it has visited this fraction of the capacity: less than the fifth that
 /// the cache sets aside for blocks that were used once.
 const SCAN_DIVISOR: u64 = 8;
@@ -33,10 +40,8 @@ const READ_AHEAD_BYTES_MAX: u64 = 64 << 10;
 
 /// The blocks and open files of an engine's tables.
 pub(crate) struct BlockCache {
-    /// Part of the keys of `cache` and `descriptors`.
-    pub tree_id: TreeId,
     pub cache: Arc<Cache>,
-    pub descriptors: Arc<DescriptorTable>,
+    descriptors: Arc<DescriptorTable>,
     pinned_bytes: AtomicU64,
     blocks_read: AtomicU64,
     file_reads: AtomicU64,
@@ -69,15 +74,29 @@ pub(crate) struct ReadAhead {
 }
 
 impl BlockCache {
-    pub fn new(tree_id: TreeId, cache: Arc<Cache>, descriptors: Arc<DescriptorTable>) -> Self {
+    pub fn new(cache_bytes: u64) -> Self {
+        let open_tables_max = DescriptorBudget::of_process().tables;
         Self {
-            tree_id,
-            cache,
-            descriptors,
+            cache: Arc::new(Cache::with_capacity_bytes(cache_bytes)),
+            descriptors: Arc::new(DescriptorTable::new(open_tables_max)),
             pinned_bytes: AtomicU64::new(0),
             blocks_read: AtomicU64::new(0),
             file_reads: AtomicU64::new(0),
         }
+    }
+
+    /// Reads a table's metadata. Its index is pinned later, by its reader.
+    pub fn open_table(&self, table: &ListedTable, pins_filter: bool) -> lsm_tree::Result<Table> {
+        Table::recover(
+            table.path.clone(),
+            Checksum::from_raw(table.checksum),
+            table.global_seqno,
+            TREE_ID,
+            Arc::clone(&self.cache),
+            Some(Arc::clone(&self.descriptors)),
+            pins_filter,
+            false,
+        )
     }
 
     /// The allowance of one scan or one series of lookups.
@@ -246,7 +265,7 @@ impl BlockCache {
     }
 
     fn id(&self, table: &Table) -> GlobalTableId {
-        (self.tree_id, table.id()).into()
+        (TREE_ID, table.id()).into()
     }
 
     fn file_to_read(&self, table: &Table) -> lsm_tree::Result<Arc<File>> {

@@ -4,10 +4,12 @@
 //! within the call that deletes a file, and the log's next sync waits behind it: compactions
 //! replace hundreds of megabytes. So a table's file is opened here before the last to let go of the
 //! table deletes it: its name goes then, its space piece by piece afterwards. After a crash nothing
-//! is left over: a file without a name is the file system's to free.
+//! is left over: a file without a name is the file system's to free. A file that still has
+//! a name elsewhere, a hard link of a copy, is only closed.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -26,8 +28,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 const NAMED_PAUSE: Duration = Duration::from_millis(100);
 
 /// Files whose names go and whose space is to follow.
-#[derive(Default)]
 pub(crate) struct Deletions {
+    /// Each takes a descriptor. Further files are freed at once when their names go.
+    files_max: usize,
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -46,10 +49,18 @@ struct DeletedFile {
 }
 
 impl Deletions {
+    pub fn new(files_max: usize) -> Self {
+        Self {
+            files_max,
+            state: Mutex::default(),
+            changed: Condvar::new(),
+        }
+    }
+
     /// The file is about to be deleted: whoever uses it last removes its name.
     pub fn add(&self, path: &Path) {
         let mut state = self.state.lock();
-        if state.stopping {
+        if state.stopping || state.files.len() >= self.files_max {
             return;
         }
         // If it cannot be opened, its space goes with its name.
@@ -78,6 +89,10 @@ impl Deletions {
             return (!state.files.is_empty()).then_some(NAMED_PAUSE);
         };
         drop(state);
+        // A file without links cannot gain one, so this cannot race with `cp -al`.
+        if !deleted.file.metadata().is_ok_and(|file| file.nlink() == 0) {
+            return Some(Duration::ZERO);
+        }
         let piece = match at_once {
             true => deleted.bytes,
             false => PIECE_BYTES.max(waiting / PIECES),
@@ -142,7 +157,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (first, second) = (directory.path().join("1"), directory.path().join("2"));
         let (kept, also_kept) = (file(&first), file(&second));
-        let deletions = Deletions::default();
+        let deletions = Deletions::new(2);
         assert_eq!(deletions.free_piece(false), None);
         deletions.add(&first);
         deletions.add(&second);
@@ -161,9 +176,24 @@ mod tests {
     }
 
     #[test]
+    fn a_file_with_another_link_keeps_its_contents() {
+        let directory = tempfile::tempdir().unwrap();
+        let (table, link) = (directory.path().join("1"), directory.path().join("copy"));
+        let kept = file(&table);
+        let deletions = Deletions::new(1);
+        deletions.add(&table);
+        deletions.add(&table);
+        assert_eq!(deletions.state.lock().files.len(), 1);
+        std::fs::hard_link(&table, link).unwrap();
+        std::fs::remove_file(&table).unwrap();
+        while deletions.free_piece(false).is_some() {}
+        assert_eq!(len(&kept), 7 * PIECE_BYTES / 2);
+    }
+
+    #[test]
     fn what_cannot_be_opened_or_comes_too_late_is_left_to_who_deletes_it() {
         let directory = tempfile::tempdir().unwrap();
-        let deletions = Deletions::default();
+        let deletions = Deletions::new(2);
         deletions.add(&directory.path().join("absent"));
         assert!(deletions.state.lock().files.is_empty());
         deletions.stop();

@@ -18,6 +18,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::fault::FaultContext;
+use crate::integrity::number_in;
 use crate::lsm::Shared;
 
 /// Pauses before a flush that found the disk full is repeated.
@@ -113,10 +114,7 @@ fn remove_leftovers(shared: &Shared) {
     let mut known = shared.table_files.known.lock();
     let mut found = BTreeSet::new();
     for entry in entries.flatten() {
-        let number = entry
-            .file_name()
-            .to_str()
-            .and_then(|name| name.parse().ok());
+        let number = entry.file_name().to_str().and_then(number_in);
         let Some(number) = number else { continue };
         if known.contains(&number) {
             found.insert(number);

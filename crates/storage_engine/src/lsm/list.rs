@@ -2,7 +2,7 @@
 //!
 //! Level 0 has a run for each flush, or for some together, the newest first; every other level has
 //! one run, which is older than all of those above. The file is `lsm-tree`'s own (format version
-//! 3), so that `lsm-tree` opens the directory; but `lsm-tree` chooses merges by the first and last
+//! 3), so that earlier releases open the directory; but `lsm-tree` chooses merges by the first and last
 //! key of whole levels, and does not let others choose, so the list is changed here.
 
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use std::io::{self, Cursor, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use lsm_tree::{AbstractTree, Slice, Table, TableId, Tree};
+use lsm_tree::{Slice, Table, TableId};
 use parking_lot::Mutex;
 use platform::{Disk, OsDisk};
 
@@ -19,6 +19,9 @@ pub(crate) const LEVELS: usize = 7;
 pub(crate) const LAST_LEVEL: usize = LEVELS - 1;
 /// Runs of level 0 are counted in a byte.
 pub(crate) const LEVEL_0_RUNS_MAX: usize = 250;
+
+/// Becomes `current` by a rename.
+pub(crate) const CURRENT_NEW: &str = "current.new";
 
 /// Tables without a key in common, in the order of their keys.
 pub(crate) type Run = Arc<Vec<Table>>;
@@ -32,23 +35,15 @@ pub(crate) struct TableList {
 }
 
 impl TableList {
-    /// As `lsm-tree` has opened it.
-    fn of(tree: &Tree) -> Self {
-        let version = tree.current_version();
-        let mut list = Self {
-            number: version.id(),
-            ..Self::default()
-        };
-        for (number, level) in version.iter_levels().enumerate() {
-            list.levels[number] = level.iter().map(|run| Arc::new(run.to_vec())).collect();
-        }
-        // `lsm-tree` does not promise one run for each.
-        let divided = list.levels.iter().skip(1).rposition(|runs| runs.len() > 1);
+    /// Moves levels of several runs, which `lsm-tree`'s own compaction may have written, and all
+    /// levels above them to level 0.
+    pub fn with_one_run_per_level(mut self) -> Self {
+        let divided = self.levels.iter().skip(1).rposition(|runs| runs.len() > 1);
         for level in 1..=divided.map_or(0, |before| before + 1) {
-            let runs = std::mem::take(&mut list.levels[level]);
-            list.levels[0].extend(runs);
+            let runs = std::mem::take(&mut self.levels[level]);
+            self.levels[0].extend(runs);
         }
-        list
+        self
     }
 
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
@@ -167,13 +162,13 @@ impl TableList {
     }
 
     /// Makes this list the current one, durably.
-    fn store(&self, dir: &Path) -> io::Result<()> {
+    pub fn store(&self, dir: &Path) -> io::Result<()> {
         let bytes = self.encode()?;
         write_synced(&dir.join(format!("v{}", self.number)), &bytes)?;
         let mut current = self.number.to_le_bytes().to_vec();
         current.extend(xxhash_rust::xxh3::xxh3_128(&bytes).to_le_bytes());
         current.push(0);
-        let new = dir.join("current.new");
+        let new = dir.join(CURRENT_NEW);
         write_synced(&new, &current)?;
         OsDisk.sync_dir(dir)?;
         OsDisk.rename(&new, &dir.join("current"))?;
@@ -208,9 +203,9 @@ pub(crate) struct Lists {
 }
 
 impl Lists {
-    pub fn of(tree: &Tree) -> Self {
+    pub fn new(list: TableList) -> Self {
         Self {
-            current: Mutex::new(TableList::of(tree)),
+            current: Mutex::new(list),
         }
     }
 

@@ -15,7 +15,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::StorageFault;
 use crate::engine::Version;
 use crate::fault::FaultContext;
-use crate::integrity::{self, ListedTable};
+use crate::integrity::{self, ListedTable, TableFault};
 use crate::lsm::compaction::{COMPACTION_NICENESS, run_compactions};
 use crate::lsm::deletion::run_deletions;
 use crate::lsm::extent::Extent;
@@ -28,6 +28,8 @@ use crate::lsm::{MARKER_KEY, Shared, full_disk, table_writer};
 
 /// Pause after each MiB that is verified: 50 MiB/s at most.
 const VERIFY_PAUSE: Duration = Duration::from_millis(20);
+/// Pause before a table that could not be opened for lack of descriptors is tried again.
+const DESCRIPTOR_PAUSE: Duration = Duration::from_secs(1);
 /// How long a damaged file is looked for before the fault is told without its name.
 pub(crate) const LOCATE_BUDGET: Duration = Duration::from_secs(1);
 const FLUSH_NICENESS: i32 = 2;
@@ -358,15 +360,25 @@ fn run_verification(shared: &Shared) {
         let listed = ListedTable {
             path: table.path.to_path_buf(),
             checksum: table.checksum().into_u128(),
+            global_seqno: table.global_seqno(),
         };
-        let found = integrity::verify_table(&listed, |_| shared.maintenance.pace(VERIFY_PAUSE));
+        let found = integrity::verify_table(&listed, || shared.maintenance.pace(VERIFY_PAUSE));
         if shared.maintenance.state.lock().stopping {
             return;
         }
-        if let Err(what) = found {
-            let context = FaultContext::new(&shared.dir);
-            tell(shared, context.damaged("verification", what));
-            return;
+        match found {
+            Ok(_) => {}
+            Err(TableFault::NotOpened(error)) if platform::is_descriptor_shortage(&error) => {
+                if !shared.maintenance.pause(DESCRIPTOR_PAUSE) {
+                    return;
+                }
+                tables.push(table);
+            }
+            Err(fault) => {
+                let context = FaultContext::new(&shared.dir);
+                tell(shared, fault.during("verification", &context));
+                return;
+            }
         }
     }
 }
@@ -498,7 +510,9 @@ fn write_table(shared: &Shared, sealed: &SealedMemtable) -> lsm_tree::Result<Unl
         }
         Ok(entry)
     });
-    let Some(table) = table_writer::write_one(shared, entries)? else {
+    let (id, place) = (shared.new_table_id(), table_writer::Place::FLUSHED);
+    let Some(table) = table_writer::write_one(&shared.dir, id, place, &shared.blocks, entries)?
+    else {
         return Err(lsm_tree::Error::Unrecoverable);
     };
     full_disk::note_tables(shared, [&table]);

@@ -5,13 +5,15 @@
 //! or with everything it spans. So a table ends where a kind ends, unless there is so little of
 //! both kinds that tables would become too many.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use lsm_tree::table::Writer;
 use lsm_tree::table::filter::BloomConstructionPolicy;
-use lsm_tree::{CompressionType, InternalValue, Slice, Table};
+use lsm_tree::{CompressionType, InternalValue, Slice, Table, TableId};
 
+use crate::integrity::{ListedTable, short_write};
 use crate::lsm::Shared;
+use crate::lsm::block_cache::BlockCache;
 use crate::lsm::extent::kind;
 use crate::lsm::list::{TableList, first};
 
@@ -37,6 +39,8 @@ pub(crate) struct Place {
 
 impl Place {
     pub const FLUSHED: Self = Self { level: 0, depth: 0 };
+    /// Compressed, because what a bulk load writes may never be rewritten.
+    pub const BULK_LOADED: Self = Self { level: 0, depth: 1 };
 }
 
 /// A table that is being written.
@@ -46,9 +50,8 @@ struct OpenTable {
 }
 
 impl OpenTable {
-    fn new(shared: &Shared, place: Place) -> lsm_tree::Result<Self> {
-        let id = shared.new_table_id();
-        let path = shared.dir.join("tables").join(id.to_string());
+    fn new(dir: &Path, id: TableId, place: Place) -> lsm_tree::Result<Self> {
+        let path = dir.join("tables").join(id.to_string());
         let compression = match place.depth {
             0 => CompressionType::None,
             _ => CompressionType::Lz4,
@@ -62,35 +65,32 @@ impl OpenTable {
         Ok(Self { writer, path })
     }
 
-    fn finish(self, shared: &Shared, place: Place) -> lsm_tree::Result<Option<Table>> {
-        let Some((_, checksum)) = self.writer.finish()? else {
+    fn finish(self, blocks: &BlockCache, place: Place) -> lsm_tree::Result<Option<Table>> {
+        let Some((_, reported)) = self.writer.finish()? else {
             return Ok(None);
         };
-        Table::recover(
-            self.path,
-            checksum,
-            0,
-            shared.blocks.tree_id,
-            shared.blocks.cache.clone(),
-            Some(shared.blocks.descriptors.clone()),
-            place.depth == 0,
-            // The table's reader pins its index.
-            false,
-        )
-        .map(Some)
+        let table = ListedTable {
+            checksum: short_write::checksum_of_new_table(&self.path, reported)?,
+            path: self.path,
+            global_seqno: 0,
+        };
+        blocks.open_table(&table, place.depth == 0).map(Some)
     }
 }
 
-/// Writes all entries into one table.
+/// Writes all entries into the table `id` of the engine in `dir`.
 pub(crate) fn write_one(
-    shared: &Shared,
+    dir: &Path,
+    id: TableId,
+    place: Place,
+    blocks: &BlockCache,
     entries: impl Iterator<Item = lsm_tree::Result<InternalValue>>,
 ) -> lsm_tree::Result<Option<Table>> {
-    let mut open = OpenTable::new(shared, Place::FLUSHED)?;
+    let mut open = OpenTable::new(dir, id, place)?;
     for entry in entries {
         open.writer.write(entry?)?;
     }
-    open.finish(shared, Place::FLUSHED)
+    open.finish(blocks, place)
 }
 
 /// Keys between which a table must not reach.
@@ -218,7 +218,10 @@ impl<'a> TablesWriter<'a> {
         let bytes = bytes_of(&entry);
         let open = match &mut self.open {
             Some(open) => open,
-            none => none.insert(OpenTable::new(self.shared, self.place)?),
+            none => {
+                let id = self.shared.new_table_id();
+                none.insert(OpenTable::new(&self.shared.dir, id, self.place)?)
+            }
         };
         open.writer.write(entry)?;
         self.bytes += bytes;
@@ -253,7 +256,8 @@ impl<'a> TablesWriter<'a> {
     fn end_table(&mut self) -> lsm_tree::Result<()> {
         (self.bytes, self.looked_at) = (0, 0);
         if let Some(open) = self.open.take() {
-            self.made.extend(open.finish(self.shared, self.place)?);
+            self.made
+                .extend(open.finish(&self.shared.blocks, self.place)?);
         }
         Ok(())
     }

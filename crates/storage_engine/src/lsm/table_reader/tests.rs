@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use lsm_tree::table::Writer;
-use lsm_tree::{Cache, CompressionType, InternalValue, ValueType};
+use lsm_tree::{CompressionType, InternalValue, ValueType};
 use proptest::prelude::*;
 
 use super::*;
-use crate::lsm::{descriptors, memtable};
+use crate::lsm::memtable;
 
 type Entry = (Vec<u8>, Versioned);
 
@@ -64,9 +64,9 @@ fn write(directory: &std::path::Path, layout: &Layout, entries: &[Entry]) -> Tab
         writer.write(entry).unwrap();
     }
     let (_, checksum) = writer.finish().unwrap().unwrap();
-    let cache = Arc::new(Cache::with_capacity_bytes(8 << 10));
-    let table = Table::recover(path, checksum, 0, 0, cache.clone(), None, false, false).unwrap();
-    let blocks = BlockCache::new(0, cache, descriptors());
+    let blocks = BlockCache::new(8 << 10);
+    let cache = blocks.cache.clone();
+    let table = Table::recover(path, checksum, 0, 0, cache, None, false, false).unwrap();
     while !layout.is_pinned && blocks.pin(1 << 20) {}
     TableReader::new(table, Arc::new(blocks))
 }

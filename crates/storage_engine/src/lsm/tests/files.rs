@@ -87,3 +87,37 @@ fn a_compaction_that_is_asked_for_drops_what_nobody_sees() {
     assert_eq!(engine.stats().entries, 1_999 - 200 + 1);
     assert_eq!(all(&*engine, 2_199).len(), 1_999 - 200);
 }
+
+#[test]
+fn foreign_files_are_ignored_and_kept() {
+    let dir = tempfile::tempdir().unwrap();
+    let names = [
+        ".nfs0001",
+        ".DS_Store",
+        "version",
+        "v1.bak",
+        "007",
+        "+1",
+        "lost+found/#12",
+    ];
+    let mut foreign = Vec::new();
+    for place in [dir.path().to_owned(), dir.path().join("tables")] {
+        std::fs::create_dir_all(place.join("lost+found")).unwrap();
+        foreign.extend(names.map(|name| place.join(name)));
+    }
+    for path in &foreign {
+        std::fs::write(path, "foreign").unwrap();
+    }
+    let engine = open(dir.path());
+    write(&engine, 1..100);
+    engine.flush_all().unwrap();
+    drop(engine);
+    let leftovers = ["tables/99999", "v99999", "current.new"].map(|name| dir.path().join(name));
+    for path in &leftovers {
+        std::fs::write(path, "interrupted").unwrap();
+    }
+    assert_eq!(all(&*open(dir.path()), 99).len(), 99);
+    crate::verify(dir.path()).unwrap();
+    assert!(foreign.iter().all(|path| path.exists()));
+    assert!(!leftovers.iter().any(|path| path.exists()));
+}

@@ -1,5 +1,7 @@
 //! What merging leaves, and what it was left.
 
+use lsm_tree::AbstractTree;
+
 use super::*;
 
 /// Waits until nothing is left to merge.
@@ -158,9 +160,11 @@ fn keys_overwritten_and_deleted_at_random_are_read_as_written_while_levels_are_m
 #[test]
 fn what_lsm_tree_has_written_and_merged_is_read_and_merged_on() {
     let directory = tempfile::tempdir().unwrap();
-    let cache = Arc::new(Cache::with_capacity_bytes(1 << 20));
-    let descriptors = descriptors();
-    let tree = open_tree(directory.path(), &cache, &descriptors).unwrap();
+    let numbers = lsm_tree::SequenceNumberCounter::default;
+    let config = lsm_tree::Config::new(directory.path(), numbers(), numbers());
+    let lsm_tree::AnyTree::Standard(tree) = config.open().unwrap() else {
+        panic!("values are not separated");
+    };
     let entry = |number: u8, version| {
         InternalValue::from_components(
             key(number),

@@ -1,0 +1,92 @@
+//! The division of the open-files limit, and the errors that mean it was reached.
+//!
+//! Storage stops the process when it cannot open a file, so everything that clients or peers can
+//! open has a fixed share. The shares are limits that their users enforce; nothing is counted here.
+
+use std::io;
+
+use rustix::io::Errno;
+
+use crate::resources::open_files_max;
+
+/// The process's limit and the system's.
+const SHORTAGES: [Errno; 2] = [Errno::MFILE, Errno::NFILE];
+/// A peer connection keeps a duplicate, through which another thread can shut it down.
+const DESCRIPTORS_PER_PEER_CONNECTION: usize = 2;
+
+/// How many files or connections each part of a server may keep open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DescriptorBudget {
+    /// The open-files limit.
+    pub limit: usize,
+    /// SSTables that stay open between reads. Opening one costs about as much as reading a block.
+    pub tables: usize,
+    /// Obsolete SSTables whose space is being freed gradually.
+    pub deleted_tables: usize,
+    /// Connections to and from other members.
+    pub peer_connections: usize,
+    /// Connections to the admin port.
+    pub admin_connections: usize,
+    /// Client connections, which get what remains.
+    pub client_connections: usize,
+}
+
+impl DescriptorBudget {
+    /// The budget under this process's current limit.
+    pub fn of_process() -> Self {
+        Self::within(usize::try_from(open_files_max()).unwrap_or(usize::MAX))
+    }
+
+    fn within(limit: usize) -> Self {
+        let tables = (limit / 8).clamp(1, 4096);
+        let deleted_tables = (limit / 64).min(1024);
+        let peer_connections = (limit / 16).clamp(32, 256);
+        let admin_connections = (limit / 32).clamp(4, 256);
+        // WAL and change history segments, compactions, spill files, logs and listeners.
+        let other_files = (limit / 16 * 3).min(4096);
+        let reserved = tables
+            + deleted_tables
+            + peer_connections * DESCRIPTORS_PER_PEER_CONNECTION
+            + admin_connections
+            + other_files;
+        Self {
+            limit,
+            tables,
+            deleted_tables,
+            peer_connections,
+            admin_connections,
+            client_connections: limit.saturating_sub(reserved).max(1),
+        }
+    }
+}
+
+/// Whether the process or the system has run out of file descriptors, which says nothing about
+/// the file that was to be opened.
+pub fn is_descriptor_shortage(error: &io::Error) -> bool {
+    Errno::from_io_error(error).is_some_and(|errno| SHORTAGES.contains(&errno))
+}
+
+/// Whether a message quotes such an error. Only for choosing the advice to print with it.
+pub fn mentions_descriptor_shortage(message: &str) -> bool {
+    let mut texts = SHORTAGES.map(io::Error::from).into_iter();
+    texts.any(|error| message.contains(&error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn storage_keeps_a_quarter_of_a_small_limit_and_clients_get_most_of_a_large_one() {
+        for limit in [256, 1024, 4096, 10_240] {
+            let budget = DescriptorBudget::within(limit);
+            let sockets = budget.client_connections
+                + budget.admin_connections
+                + budget.peer_connections * DESCRIPTORS_PER_PEER_CONNECTION;
+            assert!(sockets <= limit / 4 * 3, "{budget:?}");
+        }
+        assert_eq!(DescriptorBudget::within(1024).client_connections, 528);
+        assert_eq!(DescriptorBudget::within(65_536).client_connections, 55_552);
+        assert_eq!(DescriptorBudget::within(usize::MAX).tables, 4096);
+    }
+}

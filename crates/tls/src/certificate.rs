@@ -72,3 +72,10 @@ pub(crate) fn valid_until_s(certificates: &[CertificateDer<'_>]) -> Result<u64, 
     }
     Ok(first)
 }
+
+/// When the certificate becomes valid, in seconds since 1970.
+pub(crate) fn valid_from_s(certificate: &CertificateDer<'_>) -> Result<u64, der::Error> {
+    let certificate = Certificate::from_der(certificate)?;
+    let validity = certificate.tbs_certificate().validity();
+    Ok(validity.not_before.to_unix_duration().as_secs())
+}

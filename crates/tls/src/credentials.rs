@@ -3,14 +3,17 @@
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{ClientConfig, Error, InconsistentKeys, RootCertStore, ServerConfig};
+use rustls::{
+    CertificateError, ClientConfig, Error, InconsistentKeys, RootCertStore, ServerConfig,
+};
 
-use crate::certificate::{Subject, valid_until_s};
+use crate::certificate::{Subject, valid_from_s, valid_until_s};
 use crate::explain::certificate_fault;
 use crate::pem::{self, KeyedChain};
 use crate::{Tell, TlsError, Watched};
@@ -77,7 +80,11 @@ impl Credentials {
     ) -> Result<Credentials, TlsError> {
         let paths = vec![certificate_key_file.to_owned(), ca_file.to_owned()];
         let (certificate, authorities) = (certificate_key_file.to_owned(), ca_file.to_owned());
-        let make = move || load(peers, &certificate, &authorities);
+        let has_loaded = AtomicBool::new(false);
+        let make = move || {
+            let is_renewal = has_loaded.swap(true, Ordering::Relaxed);
+            load(peers, is_renewal, &certificate, &authorities)
+        };
         Watched::load(paths, make, tell).map(Credentials)
     }
 
@@ -135,10 +142,19 @@ pub(crate) fn unusable(path: &Path, certificate: &CertificateDer<'_>, error: &Er
     }
 }
 
-fn load(peers: Peers, certificate_key_file: &Path, ca_file: &Path) -> Result<Loaded, TlsError> {
+fn load(
+    peers: Peers,
+    is_renewal: bool,
+    certificate_key_file: &Path,
+    ca_file: &Path,
+) -> Result<Loaded, TlsError> {
     let KeyedChain { chain, key } = pem::read_keyed_chain(certificate_key_file)?;
     let own = chain[0].clone();
     let unusable = |error: Error| unusable(certificate_key_file, &own, &error);
+    // Clients would reject it, while they still accept its predecessor.
+    if is_renewal && valid_from_s(&own).is_ok_and(|from| from > UnixTime::now().as_secs()) {
+        return Err(unusable(CertificateError::NotValidYet.into()));
+    }
     let roots = authorities(ca_file)?;
     let verifier = || WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
     let no_authority = |error: rustls::server::VerifierBuilderError| TlsError::NotPem {

@@ -5,6 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
+use std::time::{Duration, SystemTime};
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
@@ -253,6 +254,37 @@ fn changed_files_count_from_the_next_connection_on_and_bad_ones_never() {
     before.seal(b"still here", &mut wire);
     still.receive(&mut &wire[..], &mut heard).expect("read");
     assert_eq!(heard, "still here");
+}
+
+#[test]
+fn a_renewed_certificate_is_used_once_it_becomes_valid() {
+    let (files, ca) = (Files::new(), Authority::new("ca"));
+    let member = files.load(&ca.issue("CN=old,O=members", HOSTS), &ca.pem());
+    let path = |name| files.directory.path().join(name);
+    let standalone =
+        Credentials::load_standalone(&path("own.pem"), &path("ca.pem"), Arc::new(|_| {}));
+    let mut waiting = vec![member.expect("valid"), standalone.expect("valid")];
+
+    // Certificates count whole seconds.
+    let earliest = SystemTime::now() + Duration::from_secs(1);
+    let start = earliest + Duration::from_secs(1);
+    files.write(
+        "own.pem",
+        &ca.issue_valid_from("CN=new,O=members", HOSTS, start),
+    );
+    while !waiting.is_empty() {
+        waiting.retain(|credentials| {
+            let is_old = credentials.current().subject.as_str() == "CN=old,O=members";
+            assert!(is_old || SystemTime::now() > earliest, "used too early");
+            is_old
+        });
+        assert!(
+            SystemTime::now() < start + Duration::from_secs(60),
+            "never used"
+        );
+        thread::sleep(Duration::from_millis(10));
+    }
+    assert!(files.told.lock().len() <= 1, "logged once");
 }
 
 #[test]

@@ -2,18 +2,21 @@
 //!
 //! Whoever asks for it has the files looked at: no thread, no timer, and no more cost than asking
 //! the system for their dates. Files that cannot be used (half written, say) change nothing but are
-//! told of once; the next change is tried again.
+//! told of once. They are tried again even if they stay the same, because a certificate can become
+//! valid and a file readable.
 
 use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 
 /// Longest time between two dates that a file system can tell apart.
 const TICK_MAX: Duration = Duration::from_millis(20);
+/// Keeps unusable files from being parsed for every connection.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Hears what is wrong with files that have changed.
 pub type Tell = Arc<dyn Fn(&str) + Send + Sync>;
@@ -33,6 +36,7 @@ struct Held<T> {
     value: Arc<T>,
     /// What was told last, until the files are right again.
     trouble: Option<String>,
+    last_attempt: Instant,
 }
 
 /// Differs when a file was written to or replaced, also by a link that points elsewhere.
@@ -72,6 +76,7 @@ impl<T> Watched<T> {
                 stamps,
                 value,
                 trouble: None,
+                last_attempt: Instant::now(),
             }),
         })
     }
@@ -85,7 +90,9 @@ impl<T> Watched<T> {
     pub fn current(&self) -> Arc<T> {
         let now = stamps(&self.paths);
         let mut held = self.held.lock();
-        if held.stamps.as_ref() != Some(&now) {
+        let is_retry_due = held.trouble.is_some() && held.last_attempt.elapsed() >= RETRY_INTERVAL;
+        if is_retry_due || held.stamps.as_ref() != Some(&now) {
+            held.last_attempt = Instant::now();
             held.stamps = settled(now);
             match (self.make)() {
                 Ok(value) => {

@@ -2,6 +2,8 @@
 //! handed out as text.
 #![forbid(unsafe_code)]
 
+use std::time::SystemTime;
+
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
     KeyUsagePurpose, date_time_ymd,
@@ -43,6 +45,14 @@ impl Authority {
         let mut params = params(owner, hosts);
         params.not_before = date_time_ymd(2001, 1, 1);
         params.not_after = date_time_ymd(2002, 1, 1);
+        self.sign(params)
+    }
+
+    /// The same, valid from `start` on.
+    #[must_use]
+    pub fn issue_valid_from(&self, owner: &str, hosts: &[&str], start: SystemTime) -> String {
+        let mut params = params(owner, hosts);
+        params.not_before = start.into();
         self.sign(params)
     }
 

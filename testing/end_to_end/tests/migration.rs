@@ -213,3 +213,27 @@ async fn the_source_is_verified_with_the_system_trust_store_and_its_password_sta
         assert!(!printed.contains("secret"), "{printed}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_direct_connection_to_a_former_primary_never_completes_a_cut_over() {
+    let (source, target) = tokio::join!(Cluster::start(2), Cluster::start(1));
+    let (old, new) = (source.client().await, target.client().await);
+    let insert = |ids: std::ops::Range<i32>| {
+        let documents: Vec<_> = ids.map(|id| doc! { "_id": id }).collect();
+        [doc! { "insert": "people", "documents": documents }]
+    };
+    run_all(&old.database("shop"), insert(0..100)).await;
+    let first = source.listen(source.leader().await);
+    let direct = format!("mongodb://{first}/?directConnection=true");
+    let following = migrate(&direct, &target, &["--retry-for", "0"]);
+    let ended = tokio::spawn(expect_exit(following, 1, "is no longer the primary"));
+    wait_until_equal(&old, &new).await;
+
+    source.cstore(&["member", "transfer-leader"]).await;
+    run_all(&old.database("shop"), insert(100..150)).await;
+    // The first process is asked to cut over. When it has failed, this one takes over.
+    let cut_over = migrate(&source.uri(), &target, &["--cut-over"]);
+    expect_exit(cut_over, 0, "cut-over complete").await;
+    ended.await.expect("the first process failed");
+    assert!(contents(&old).await.expect("read") == contents(&new).await.expect("read"));
+}

@@ -98,6 +98,21 @@ impl Deployment {
         })
     }
 
+    /// On a direct connection the driver keeps reading from a member that has stepped down. Its
+    /// data and its change stream agree with each other however far it lags, so the cut-over would
+    /// find nothing missing.
+    fn require_primary(&self) -> Result<()> {
+        let hello = self.driver.run("admin", rawdoc! { "hello": 1 })?;
+        if hello.get_bool("isWritablePrimary").unwrap_or(false) {
+            return Ok(());
+        }
+        let member = hello.get_str("me").unwrap_or("the member");
+        Err(Error::Unavailable(format!(
+            "source: {member} is no longer the primary; if --from has directConnection, remove \
+             that or name the new primary"
+        )))
+    }
+
     /// Watching only that database needs no privileges on others.
     fn only_database(&self) -> Option<&str> {
         let mut databases = self.selection.included.iter().map(|it| it.database());
@@ -243,10 +258,12 @@ impl Source for Deployment {
     fn now(&self) -> Result<Time> {
         let time = match self.topology {
             Topology::Standalone => return Ok(Time::default()),
-            Topology::ReplicaSet => self
-                .driver
-                .run("admin", rawdoc! { "ping": 1 })?
-                .get_timestamp("operationTime")?,
+            Topology::ReplicaSet => {
+                // In this order: the time then covers every write acknowledged before this call.
+                self.require_primary()?;
+                let reply = self.driver.run("admin", rawdoc! { "ping": 1 })?;
+                reply.get_timestamp("operationTime")?
+            }
             // A router learns of the writes through other routers only by asking the shards.
             Topology::Sharded => {
                 let reply = self

@@ -25,7 +25,7 @@ spec:
     - name: admin
       port: 28017
 ---
-# Node drains evict one member at a time, which preserves the quorum.
+# Node drains and roll.sh evict a member only while all others are ready, which preserves the quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -48,9 +48,12 @@ metadata:
 spec:
   serviceName: cstore
   replicas: 3
-  # After a full outage no pod is ready until a majority is running, so pods must start in parallel. Rolling updates
-  # still replace one pod at a time, in reverse order, and wait for readiness.
+  # After a full outage no pod is ready until a majority is running, so pods must start in parallel.
   podManagementPolicy: Parallel
+  # With that policy, a rolling update deletes the last pod even if another one is down, and it ignores the disruption
+  # budget. After changing the template, run roll.sh.
+  updateStrategy:
+    type: OnDelete
   selector:
     matchLabels:
       app.kubernetes.io/name: cstore

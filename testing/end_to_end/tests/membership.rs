@@ -226,3 +226,41 @@ async fn a_frozen_leader_is_removed() {
     let count = things.count_documents(doc! {}).await.expect("counts");
     assert_eq!(count, 2);
 }
+
+/// Drivers reject a primary whose `setVersion` is lower than one that they have seen.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_configuration_survives_the_replacement_of_every_member() {
+    let mut cluster = Cluster::start(1).await;
+    let config_of = async |cluster: &Cluster, member| {
+        let reply = cluster
+            .command(member, doc! { "replSetGetConfig": 1 })
+            .await;
+        let reply = reply.expect("a member answers");
+        reply.get_document("config").expect("present").clone()
+    };
+    let mut config = config_of(&cluster, 0).await;
+    config.insert("version", 50);
+    config.insert("settings", doc! { "catchUpTimeoutMillis": 77 });
+    let reply = cluster.command(0, doc! { "replSetReconfig": config }).await;
+    reply.expect("accepted");
+
+    let (mut version, mut election) = (50, None);
+    for old in 0..2 {
+        let new = cluster.add_member_through(&[old]);
+        cluster.wait_for_voters(2).await;
+        let id = id_of(&cluster, old, old).await;
+        cluster.cstore(&["member", "remove", &id]).await;
+        cluster.wait_for_end(old).await;
+        cluster.leader_among(&[new]).await;
+        let hello = cluster.command(new, doc! { "hello": 1 }).await;
+        let hello = hello.expect("the primary answers");
+        let now = hello.get_i32("setVersion").expect("present");
+        assert!(now > version, "{now} after {version}");
+        let elected = hello.get_object_id("electionId").ok();
+        assert!(elected > election, "{hello}");
+        (version, election) = (now, elected);
+        let config = config_of(&cluster, new).await;
+        let settings = config.get_document("settings").expect("present");
+        assert_eq!(settings.get_i32("catchUpTimeoutMillis").ok(), Some(77));
+    }
+}

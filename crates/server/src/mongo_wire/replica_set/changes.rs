@@ -1,12 +1,12 @@
 //! Membership changes on the leader, and the errors that explain their refusal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use node::{
-    MembershipChange, MembershipOutcome, MembershipRefusal, NodeId, NodeStatus, VOTERS_MAX,
-    configured_record,
+    Configured, Member, MembershipChange, MembershipOutcome, MembershipRefusal, NodeId, NodeStatus,
+    VOTERS_MAX, configured_record,
 };
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -71,6 +71,57 @@ pub(crate) async fn change_members(
     server: &Server,
     change: MembershipChange,
 ) -> Result<u64, Failure> {
+    let leaving = match &change {
+        MembershipChange::Remove(id) => BTreeSet::from([*id]),
+        MembershipChange::Reconfigure { remove, .. } => remove.clone(),
+        _ => BTreeSet::new(),
+    };
+    if successors(server, &server.node.status(), &leaving).is_some()
+        && let Some(members) = successors(server, &*settled(server).await?, &leaving)
+    {
+        let learners = BTreeMap::new();
+        propose(server, MembershipChange::Update { members, learners }).await?;
+    }
+    propose(server, change).await
+}
+
+/// If the last members that carry the replica set configuration are `leaving`, the records with
+/// which the others take it over, as `replSetGetConfig` shows them. Members that came with `--join`
+/// have none, so the set would lose its settings and its version would fall.
+fn successors(
+    server: &Server,
+    status: &NodeStatus,
+    leaving: &BTreeSet<NodeId>,
+) -> Option<BTreeMap<NodeId, Member>> {
+    let set = status.members().find_map(|(_, it)| it.configured)?;
+    let mut records = BTreeMap::new();
+    for (position, (id, shown)) in (0..).zip(super::config::members(server, status)) {
+        if leaving.contains(&id) {
+            continue;
+        }
+        let member = status.member(id).filter(|it| it.configured.is_none())?;
+        let configured = Configured {
+            id: shown.id,
+            position,
+            host: None,
+            peer_host: None,
+            priority: member.priority.to_string(),
+            election_priority: member.priority,
+            hidden: member.hidden,
+            tags: member.tags,
+            write_concern_modes: status.write_concern_modes(),
+            settings: set.settings.clone(),
+            version_offset: set.version_offset,
+        };
+        let old = &status.membership.members[&id];
+        let mut new = configured_record(&old.context, &configured, member.non_voting);
+        new.priority = old.priority;
+        records.insert(id, new);
+    }
+    (!records.is_empty()).then_some(records)
+}
+
+async fn propose(server: &Server, change: MembershipChange) -> Result<u64, Failure> {
     let give_up = Instant::now() + ANSWER_TIMEOUT;
     loop {
         let (sender, receiver) = oneshot::channel();

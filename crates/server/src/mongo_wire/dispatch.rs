@@ -202,8 +202,9 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     };
     let subject = server.security.subject(&session.operation.identity);
     let clearance = Clearance::default();
-    let checked = command
-        .check_fields(&mut request)
+    let checked = subject
+        .require_login(command.name, &command.needs, &request)
+        .and_then(|()| command.check_fields(&mut request))
         .and_then(|()| subject.authorize(command.name, &command.needs, &request, &clearance))
         .and_then(|()| check_access(command, &request))
         .and_then(|()| replica_set::check_access(server, command, &request));

@@ -38,6 +38,19 @@ impl Clearance {
 }
 
 impl Subject<'_> {
+    /// Rejects an unauthenticated client before any field of its command is examined.
+    pub(crate) fn require_login(
+        self,
+        command: &str,
+        needs: &Needs,
+        request: &Request<'_>,
+    ) -> Result<(), Failure> {
+        if !self.security.is_enforced || matches!(needs, Needs::Nothing) {
+            return Ok(());
+        }
+        self.check(command, needs, request, &Need::LOGIN)
+    }
+
     /// Checks authentication and fixed privileges, before the command's arguments are parsed.
     pub(crate) fn authorize(
         self,

@@ -10,10 +10,11 @@
 
 use std::collections::BTreeSet;
 
-use bson::Document;
+use bson::{Document, doc};
 
 use super::{Fixture, UNAUTHORIZED, code, command};
 use crate::mongo_wire::commands;
+use crate::security::Needs;
 
 const RECORDED: &str = include_str!("mongodb.txt");
 const DIFFERENCES: &str = include_str!("differences.txt");
@@ -122,5 +123,30 @@ async fn decisions_match_mongodb() {
     }
     wrong.sort();
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+    fixture.server.stop().await;
+}
+
+/// MongoDB answers 13 whatever the arguments are.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_command_is_parsed_before_authentication() {
+    let fixture = Fixture::start().await;
+    let mut anonymous = fixture.server.connect().await;
+    let protected = commands::all().filter(|command| !matches!(command.needs, Needs::Nothing));
+    for name in protected.map(|command| command.name) {
+        for mut malformed in [
+            doc! {name: 1},
+            doc! {name: "c"},
+            doc! {name: [true]},
+            doc! {name: "c", "unknownField": 1},
+            doc! {name: 1, "maxTimeMS": "soon"},
+            doc! {name: 1, "lsid": 1, "readConcern": 1, "writeConcern": 1},
+        ] {
+            malformed.insert("$db", "admin");
+            let reply = anonymous.command(&malformed).await;
+            let expected = format!("Command {name} requires authentication");
+            let found = (code(&reply), reply.get_str("errmsg").ok());
+            assert_eq!(found, (UNAUTHORIZED, Some(&*expected)), "{malformed}");
+        }
+    }
     fixture.server.stop().await;
 }

@@ -112,8 +112,22 @@ fn is_section(key: &str) -> bool {
     keys.any(|key| key.starts_with(&prefix))
 }
 
+/// The value that `flag = false` sets, if the flag takes no value and sets `fixed`. An option that
+/// has no effect here gets none, so that turning a switch off is never rejected as unsupported.
+fn opposite(row: &table::Row, fixed: &str) -> Option<&'static str> {
+    match (row.class, fixed) {
+        (table::Class::Mapped(_), "true") => Some("false"),
+        (table::Class::Mapped(_), "false") => Some("true"),
+        (table::Class::Mapped(_), "enabled") => Some("disabled"),
+        (table::Class::Mapped(_), "disabled") => Some("enabled"),
+        _ => None,
+    }
+}
+
 fn parse_legacy(text: &str) -> Result<Given, Error> {
     let mut given = Given::default();
+    // Kept apart, because `auth = true` may stand beside `noauth = false`.
+    let mut switched_off = Given::default();
     for (number, line) in settings(text) {
         let malformed = || Error::Usage(format!("line {number}: expected `flag = value`"));
         let (flag, value) = line.split_once('=').ok_or_else(malformed)?;
@@ -126,9 +140,15 @@ fn parse_legacy(text: &str) -> Result<Given, Error> {
                     given.set_flag(option, flag, Some(flag))?;
                 }
             }
-            Some(option @ (_, Argument::Fixed(_))) => {
+            Some(option @ (row, Argument::Fixed(fixed))) => {
                 if is_on()? {
                     given.set_flag(option, flag, None)?;
+                } else if let Some(value) = opposite(row, fixed)
+                    && switched_off
+                        .entry(row.key())
+                        .is_none_or(|it| it.text() != value)
+                {
+                    switched_off.set(row, flag, value)?;
                 }
             }
             Some(option) => given.set_flag(option, flag, Some(value))?,
@@ -139,5 +159,6 @@ fn parse_legacy(text: &str) -> Result<Given, Error> {
             },
         }
     }
-    Ok(given)
+    switched_off.override_with(given);
+    Ok(switched_off)
 }

@@ -122,7 +122,7 @@ fn authentication(given: &Given, options: &mut ServeOptions) -> Result<(), Error
         Some("x509") => return Err(Error::usage(name, "x509 requires --tlsMode requireTLS")),
         Some(_) => return Err(Error::usage(name, "must be keyFile or x509")),
     };
-    if members_authenticate && given.name(AUTHORIZATION).ends_with("noauth") {
+    if members_authenticate && !is_enabled && given.name(AUTHORIZATION).ends_with("noauth") {
         let conflict =
             "conflicts with --keyFile and --clusterAuthMode, which enable authentication";
         return Err(Error::usage(given.name(AUTHORIZATION), conflict));

@@ -142,6 +142,43 @@ fn the_configuration_files_of_the_packages_start() {
     assert_eq!(ignored, ["smallfiles"]);
 }
 
+/// The values are those of `mongod --outputConfig`, which rejects `auth` beside `noauth`.
+#[test]
+fn a_legacy_switch_that_is_false_sets_the_opposite() {
+    for (legacy, yaml) in [
+        ("noauth = false", "security.authorization: enabled"),
+        ("noauth = 0", "security.authorization: enabled"),
+        ("auth = false", "security.authorization: disabled"),
+        ("nounixsocket = false", "net.unixDomainSocket.enabled: true"),
+        ("fork = false", "processManagement.fork: false"),
+        ("ipv6 = false", "net.ipv6: false"),
+        ("logappend = false", "systemLog.logAppend: false"),
+    ] {
+        assert_eq!(parsed("", legacy), parsed("", yaml), "{legacy}");
+    }
+    for (line, file, auth) in [
+        ("", "noauth = false", true),
+        ("", "noauth = false\nkeyFile = k", true),
+        ("", "noauth = false\nauth = true", true),
+        ("", "auth = false\nkeyFile = k", true),
+        ("--auth", "auth = false", true),
+        ("", "noauth = true\nauth = false", false),
+        ("--noauth", "noauth = false", false),
+    ] {
+        assert_eq!(translated(line, file).options.auth, auth, "{line} {file}");
+    }
+    assert_rejected(
+        "",
+        "auth = false\nnoauth = false",
+        "noauth conflicts with auth",
+    );
+    for (flag, argument) in ROWS.iter().flat_map(table::Row::flags) {
+        if matches!(argument, Argument::Fixed(_)) {
+            translated("", &format!("{flag} = false\n{flag} = false"));
+        }
+    }
+}
+
 #[test]
 fn parsed_options_have_the_keys_and_types_of_mongod() {
     let line = "run -port 5 -vv --slowms -1 --wiredTigerCacheSizeGB=1 --noauth --bind_ip a --bind_ip_all \

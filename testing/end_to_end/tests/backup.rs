@@ -323,3 +323,56 @@ async fn a_cluster_is_restored_to_a_time_and_to_an_index() {
     );
     assert!(!new.exists(), "nothing was begun");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_printed_command_starts_a_set_of_the_original_name() {
+    let scratch = scratch();
+    let file = scratch.path().join("rs0.backup");
+    let back_up = |cluster: &Cluster| {
+        let uri = format!("mongodb://{}", cluster.listen(0));
+        succeeds(&["backup", "--uri", &uri, "--out", text(&file), "--force"]);
+        std::fs::read(&file).expect("written")[8]
+    };
+    let restore = |directory: &Path| {
+        succeeds(&[
+            "restore",
+            "--from",
+            text(&file),
+            "--data-dir",
+            text(directory),
+        ])
+    };
+    let held = ["--replica-set", "rs0", "--hold-feature-level", "7"];
+    let mut cluster = Cluster::start_with(1, &held).await;
+    cluster.leader().await;
+    assert_eq!(back_up(&cluster), 1, "earlier releases read only version 1");
+    let said = restore(&scratch.path().join("unnamed"));
+    assert!(said.contains("add --replica-set NAME"), "{said}");
+
+    assert!(cluster.stop(0));
+    cluster.set_arguments(&held[..2]);
+    cluster.start_member(0);
+    cluster.leader().await;
+    // The member announces its new level after it has started.
+    let deadline = Instant::now() + PATIENCE;
+    while back_up(&cluster) != 2 {
+        assert!(Instant::now() < deadline, "the level does not rise");
+    }
+    assert!(cluster.stop(0));
+    std::fs::remove_dir_all(cluster.data_dir(0)).expect("removed");
+    let said = restore(cluster.data_dir(0));
+    let (_, command) = said
+        .split_once("start it with cstore serve")
+        .expect("printed");
+    let flags: Vec<&str> = command.split_whitespace().collect();
+    assert_eq!(flags[..2], ["--data-dir", text(cluster.data_dir(0))]);
+    cluster.set_arguments(&flags[2..]);
+    cluster.start_member(0);
+    let hello = cluster
+        .command(cluster.leader().await, doc! { "hello": 1 })
+        .await;
+    assert_eq!(
+        hello.expect("answered").get_str("setName").ok(),
+        Some("rs0")
+    );
+}

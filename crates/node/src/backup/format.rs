@@ -5,7 +5,9 @@ use state_machine::{CHUNK_VERSION, CollectionCounts, CollectionSummary, Namespac
 use super::BackupError;
 
 pub(super) const MAGIC: &[u8; 8] = b"CSTOREBK";
-pub(super) const VERSION: u32 = 1;
+const VERSION_UNNAMED: u32 = 1;
+/// The replica set's name follows the header.
+const VERSION: u32 = 2;
 pub(super) const HEAD_BYTES: usize = 64;
 const CHECKSUM_AT: usize = 12;
 const CLUSTER_AT: usize = 16;
@@ -13,6 +15,8 @@ const INDEX_AT: usize = CLUSTER_AT + 16;
 const TERM_AT: usize = INDEX_AT + 8;
 const TAKEN_AT: usize = TERM_AT + 8;
 const CHUNKS_AT: usize = TAKEN_AT + 8;
+const NAME_LENGTH_AT: usize = CHUNKS_AT + 2;
+const NAME_CHECKSUM_AT: usize = NAME_LENGTH_AT + 2;
 
 pub(super) const TRAILER_MAGIC: &[u8; 8] = b"CSTOREBE";
 /// Magic, length of the body, checksum.
@@ -33,6 +37,9 @@ pub struct BackupHead {
     pub term: u64,
     /// The member's wall clock when it was taken, milliseconds since 1970.
     pub taken_ms: i64,
+    /// The name by which drivers know the cluster. A backup without it has version 1, which
+    /// earlier releases can restore.
+    pub replica_set: Option<String>,
 }
 
 /// What a whole backup holds.
@@ -59,10 +66,18 @@ impl BackupSummary {
 }
 
 impl BackupHead {
-    pub(super) fn encode(&self) -> [u8; HEAD_BYTES] {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = [0; HEAD_BYTES];
+        let name = self.replica_set.as_deref().unwrap_or_default().as_bytes();
+        let (version, length) = match u16::try_from(name.len()) {
+            Ok(length @ 1..) => (VERSION, length),
+            _ => (VERSION_UNNAMED, 0),
+        };
+        let name = &name[..usize::from(length)];
+        bytes[NAME_LENGTH_AT..NAME_CHECKSUM_AT].copy_from_slice(&length.to_le_bytes());
+        bytes[NAME_CHECKSUM_AT..].copy_from_slice(&crc32c::crc32c(name).to_le_bytes());
         bytes[..8].copy_from_slice(MAGIC);
-        bytes[8..CHECKSUM_AT].copy_from_slice(&VERSION.to_le_bytes());
+        bytes[8..CHECKSUM_AT].copy_from_slice(&version.to_le_bytes());
         bytes[CLUSTER_AT..INDEX_AT].copy_from_slice(&self.cluster_id);
         bytes[INDEX_AT..TERM_AT].copy_from_slice(&self.index.to_le_bytes());
         bytes[TERM_AT..TAKEN_AT].copy_from_slice(&self.term.to_le_bytes());
@@ -70,9 +85,21 @@ impl BackupHead {
         bytes[CHUNKS_AT] = CHUNK_VERSION;
         let checksum = head_checksum(&bytes);
         bytes[CHECKSUM_AT..CLUSTER_AT].copy_from_slice(&checksum.to_le_bytes());
-        bytes
+        [&bytes, name].concat()
     }
 
+    /// The length of the name that follows a valid header.
+    pub(super) fn name_bytes(head: &[u8; HEAD_BYTES]) -> usize {
+        u16::from_le_bytes([head[NAME_LENGTH_AT], head[NAME_LENGTH_AT + 1]]).into()
+    }
+
+    /// `None` for a name that is not what was written.
+    pub(super) fn decode_name(head: &[u8; HEAD_BYTES], name: Vec<u8>) -> Option<String> {
+        let is_intact = crc32c::crc32c(&name) == u32_at(head, NAME_CHECKSUM_AT);
+        String::from_utf8(name).ok().filter(|_| is_intact)
+    }
+
+    /// Leaves out the name.
     pub(super) fn decode(bytes: &[u8; HEAD_BYTES]) -> Result<BackupHead, BackupError> {
         if bytes[..8] != MAGIC[..] {
             return Err(BackupError::NotABackup);
@@ -85,7 +112,7 @@ impl BackupHead {
             });
         }
         let (version, chunks) = (u32_at(bytes, 8), bytes[CHUNKS_AT]);
-        if version != VERSION || chunks != CHUNK_VERSION {
+        if !(VERSION_UNNAMED..=VERSION).contains(&version) || chunks != CHUNK_VERSION {
             return Err(BackupError::Newer {
                 found: format!("{version}.{chunks}"),
                 reads: format!("{VERSION}.{CHUNK_VERSION}"),
@@ -96,6 +123,7 @@ impl BackupHead {
             index: u64_at(bytes, INDEX_AT),
             term: u64_at(bytes, TERM_AT),
             taken_ms: u64_at(bytes, TAKEN_AT).cast_signed(),
+            replica_set: None,
         })
     }
 }

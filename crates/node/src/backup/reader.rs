@@ -27,6 +27,7 @@ impl<R: Read> BackupReader<R> {
             index: 0,
             term: 0,
             taken_ms: 0,
+            replica_set: None,
         };
         let mut reader = BackupReader {
             input,
@@ -46,6 +47,20 @@ impl<R: Read> BackupReader<R> {
             });
         }
         reader.head = BackupHead::decode(&bytes)?;
+        let mut name = vec![0; BackupHead::name_bytes(&bytes)];
+        if !name.is_empty() {
+            let place = "the replica set name".to_owned();
+            if reader.fill(&mut name)? < name.len() {
+                return Err(reader.cut_off(place));
+            }
+            let name =
+                BackupHead::decode_name(&bytes, name).ok_or_else(|| BackupError::Damaged {
+                    place,
+                    offset: HEAD_BYTES as u64,
+                    what: "the checksum does not match".to_owned(),
+                })?;
+            reader.head.replica_set = Some(name);
+        }
         reader.survey = Survey::new(reader.head.index);
         Ok(reader)
     }

@@ -44,6 +44,7 @@ fn machine(documents: i32) -> StateMachine {
 
 fn head(machine: &StateMachine) -> BackupHead {
     BackupHead {
+        replica_set: None,
         cluster_id: [7; 16],
         index: machine.applied().index,
         term: machine.applied().term,
@@ -262,4 +263,29 @@ fn a_restored_cluster_begins_above_all_earlier_terms() {
     let first = lead();
     assert!(first > 1_700_000_000_000_000, "{first}");
     assert_eq!(lead(), first + 1, "it is restored once");
+}
+
+#[test]
+fn the_replica_set_name_needs_version_2_and_is_covered_by_a_checksum() {
+    let mut head = BackupHead {
+        cluster_id: [1; 16],
+        index: 2,
+        term: 3,
+        taken_ms: 4,
+        replica_set: None,
+    };
+    let read = |bytes: &[u8]| BackupReader::open(bytes).map(|reader| reader.head().clone());
+    let unnamed = head.encode();
+    assert_eq!((unnamed[8], &unnamed[57..]), (1, &[0; 7][..]));
+    assert_eq!(read(&unnamed).expect("intact"), head);
+    head.replica_set = Some("rs0".to_owned());
+    let named = head.encode();
+    assert_eq!((named[8], &named[64..]), (2, &b"rs0"[..]));
+    assert_eq!(read(&named).expect("intact"), head);
+    for at in 0..named.len() {
+        let mut flipped = named.clone();
+        flipped[at] ^= 1;
+        read(&flipped).expect_err("corrupt");
+        read(&named[..at]).expect_err("truncated");
+    }
 }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use data_transfer::progress::TransferProgress;
 use indicatif::HumanCount;
-use node::{BackupSummary, RestoreStep, RestoreSummary, Until, hex};
+use node::{BackupHead, BackupSummary, RestoreStep, RestoreSummary, Until, hex};
 use platform::{Clock, OsClock, OsDisk, OsEntropy};
 
 use super::super::backup::{describe, open, time};
@@ -53,7 +53,7 @@ pub(super) fn run(args: &RestoreArgs, data_dir: &Path) -> Result<ExitCode, CliEr
     progress.finish();
     let restored = restored?;
     let mut text = format!("{}\n", describe(&head, &restored.summary));
-    text.push_str(&conclusion(args, data_dir, &restored));
+    text.push_str(&conclusion(args, data_dir, &head, &restored));
     print(&text)?;
     Ok(ExitCode::SUCCESS)
 }
@@ -70,7 +70,12 @@ fn refuse_dump(path: &Path) -> Result<(), CliError> {
     }
 }
 
-fn conclusion(args: &RestoreArgs, data_dir: &Path, restored: &RestoreSummary) -> String {
+fn conclusion(
+    args: &RestoreArgs,
+    data_dir: &Path,
+    head: &BackupHead,
+    restored: &RestoreSummary,
+) -> String {
     let mut text = String::new();
     if args.new_cluster.archive_dir.is_some() {
         let made = match restored.last_ms {
@@ -95,14 +100,33 @@ fn conclusion(args: &RestoreArgs, data_dir: &Path, restored: &RestoreSummary) ->
             HumanCount(users)
         ));
     }
+    let mut command = format!(
+        "cstore serve --data-dir {}",
+        quoted(&data_dir.to_string_lossy())
+    );
+    match &head.replica_set {
+        Some(name) => command.push_str(&format!(" --replica-set={}", quoted(name))),
+        None => text.push_str(
+            "NOTE: this backup does not record the replica set's name; unless it was cstore, add \
+             --replica-set NAME to the command below\n",
+        ),
+    }
     text.push_str(&format!(
-        "restored as of entry {}: cluster {}, in {}; start it with cstore serve --data-dir {}\n",
+        "restored as of entry {}: cluster {}, in {}; start it with {command}\n",
         restored.index,
         hex(&restored.cluster_id),
         data_dir.display(),
-        data_dir.display()
     ));
     text
+}
+
+/// One word of a shell command.
+fn quoted(word: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-+:@".contains(letter);
+    if word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// How many could log in to the old cluster, if any.
@@ -115,6 +139,12 @@ fn users(summary: &BackupSummary) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn words_that_a_shell_would_interpret_are_quoted() {
+        assert_eq!(quoted("/var/lib/rs-0"), "/var/lib/rs-0");
+        assert_eq!(quoted("ann's $set"), r"'ann'\''s $set'");
+    }
 
     #[test]
     fn times_may_have_an_offset() {

@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use document::{DocumentError, ErrorKind};
 use query_language::resources::{Records, SpillRun, SpillSpace};
 
+/// The subdirectory of [`Spill::for_spool`].
+const SPOOL: &str = "spool";
 /// Bytes that all operations of a node together may have on disk.
 const SPILLED_BYTES_MAX: u64 = 8 << 30;
 /// Bytes that are left to the log and the tables: a node whose disk is full takes no writes.
@@ -34,8 +36,8 @@ pub struct Spill {
 impl Spill {
     /// Space in `dir`, which is made when it is first needed; what a crash left there is removed.
     pub fn new(dir: PathBuf) -> Spill {
-        // Usually it is not there.
-        let _ = std::fs::remove_dir_all(&dir);
+        remove_leftovers(&dir.join(SPOOL));
+        remove_leftovers(&dir);
         Spill {
             dir: dir.into(),
             used: Arc::default(),
@@ -50,7 +52,7 @@ impl Spill {
     /// from a buffer per file.
     pub(crate) fn for_spool(&self) -> Spill {
         Spill {
-            dir: self.dir.join("spool").into(),
+            dir: self.dir.join(SPOOL).into(),
             used: Arc::default(),
             buffer_bytes: 0,
             ..self.clone()
@@ -96,6 +98,21 @@ impl Spill {
             _ => Ok(()),
         }
     }
+}
+
+/// Removes spill files, and the directory if it holds nothing else. Usually it does not exist.
+fn remove_leftovers(dir: &std::path::Path) {
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+        if entry
+            .file_name()
+            .as_encoded_bytes()
+            .iter()
+            .all(u8::is_ascii_digit)
+        {
+            let _ = std::fs::remove_file(entry.path());
+        }
+    }
+    let _ = std::fs::remove_dir(dir);
 }
 
 fn no_space(why: String) -> DocumentError {

@@ -295,6 +295,13 @@ impl std::fmt::Display for ExitReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             ExitReason::Stopped => f.write_str("stopped"),
+            ExitReason::StorageFault(what) if platform::mentions_descriptor_shortage(what) => {
+                write!(
+                    f,
+                    "out of file descriptors: {what}; the data is intact. Raise the open-files limit \
+                 (ulimit -n, LimitNOFILE), then restart"
+                )
+            }
             ExitReason::StorageFault(what) => {
                 write!(f, "storage failed: {what}; repair the disk, then restart")
             }
@@ -308,6 +315,28 @@ impl std::fmt::Display for ExitReason {
                 "this member's data is corrupt: {what}; restart it to resync from the other members"
             ),
             ExitReason::Panicked(thread) => write!(f, "the {thread} thread panicked"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_failing_disk_gets_the_advice_to_repair_it() {
+        let (eio, enfile, emfile) = (5, 23, 24);
+        for (errno, advice) in [
+            (eio, "repair the disk"),
+            (enfile, "open-files limit"),
+            (emfile, "open-files limit"),
+        ] {
+            let source = std::io::Error::from_raw_os_error(errno);
+            let fault = Fault::from(StartError::io("open", Path::new("wal"), source));
+            assert!(!fault.damage);
+            let text = ExitReason::from(fault).to_string();
+            assert!(text.contains(advice), "{text}");
+            assert_eq!(text.contains("disk"), errno == eio, "{text}");
         }
     }
 }

@@ -2,7 +2,7 @@
 //! the connection is for.
 
 use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use consensus::{Envelope, GroupId, NodeId};
@@ -35,8 +35,13 @@ pub fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
             Ok((stream, _)) => {
                 if shared.make_room() {
                     let shared = Arc::clone(shared);
+                    let (uncounted, counted) = mpsc::channel();
                     // Without a thread the connection is closed; the peer dials again.
-                    let _ = spawn("peer-inbound".to_owned(), move || serve(stream, &shared));
+                    let _ = spawn("peer-inbound".to_owned(), move || {
+                        serve(stream, &shared, uncounted);
+                    });
+                    // Otherwise a burst of connections could overtake the count and pass the limit.
+                    let _ = counted.recv();
                 }
             }
             Err(_) => std::thread::sleep(ACCEPT_PAUSE),
@@ -44,11 +49,13 @@ pub fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
     }
 }
 
-fn serve(stream: TcpStream, shared: &Arc<Shared>) {
+/// Drops `uncounted` once the connection counts towards the limit.
+fn serve(stream: TcpStream, shared: &Arc<Shared>, uncounted: mpsc::Sender<()>) {
     let Some(registered) = shared.register(&stream) else {
         return;
     };
     shared.begin_handshake(&registered);
+    drop(uncounted);
     // Whoever connects gets its reason as a frame where it can read one; here the error has no further use.
     let _ = converse(stream, shared, &registered);
     registered.shut_down();

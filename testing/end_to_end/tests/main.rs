@@ -22,6 +22,7 @@ mod file_modes;
 mod files;
 #[cfg(target_os = "linux")]
 mod full_disk;
+mod host;
 mod membership;
 mod migration;
 mod mongod;

@@ -158,9 +158,7 @@ fn check(path: &Path) -> Result<bool, Error> {
         let path = path.to_owned();
         return Err(Error::Data(StartError::MongoDb { path }.to_string()));
     }
-    let mut clashing = names
-        .clone()
-        .filter(|name| node::is_ours(name) && *name != "lost+found");
+    let mut clashing = names.clone().filter(|name| node::is_ours(name));
     if node::is_foreign(names.clone().filter(|name| *name != LOCK))
         && let Some(name) = clashing.next()
     {

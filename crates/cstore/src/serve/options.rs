@@ -119,7 +119,7 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "N", default_value_t = worker_threads(), hide_default_value = true)]
     #[arg(help_heading = "Resources")]
     pub worker_threads: usize,
-    /// Maximum number of concurrent client connections.
+    /// Maximum number of concurrent client connections; lowered to fit the open-files limit.
     #[arg(long, value_name = "N", default_value_t = 20_000)]
     #[arg(help_heading = "Resources")]
     pub connections_max: usize,

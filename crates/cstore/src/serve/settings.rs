@@ -141,7 +141,7 @@ impl Settings {
                 encryption,
                 replica_set: options.replica_set.clone(),
                 enable_test_commands: options.enable_test_commands,
-                connections_max: options.connections_max,
+                connections_max: connections_max(options, &log.notices()),
                 election_timeout_ms: election_timeout_ms(options),
                 heartbeat_ms: options.heartbeat_ms,
                 memory: memory(options),
@@ -171,6 +171,20 @@ impl Settings {
             log,
         })
     }
+}
+
+/// Clients must not take the file descriptors that storage needs.
+fn connections_max(options: &ServeOptions, notices: &Notices) -> usize {
+    let budget = platform::DescriptorBudget::of_process();
+    if budget.client_connections < options.connections_max {
+        let sentence = format!(
+            "the open-files limit of {} allows {} client connections; raise it (ulimit -n, \
+             LimitNOFILE) for more",
+            budget.limit, budget.client_connections
+        );
+        notices.say(node::Part::Control, sentence);
+    }
+    options.connections_max.min(budget.client_connections)
 }
 
 /// The election timeout before any round trip is added.

@@ -383,6 +383,8 @@ fn listed(path: &Path) -> Result<Vec<(String, bool)>, TransferError> {
         let is_folder = entry.path().is_dir();
         names.push((entry.file_name().to_string_lossy().into_owned(), is_folder));
     }
+    // macOS keeps the attributes of `c.bson` in `._c.bson`; no collection's name starts with a dot.
+    names.retain(|(name, _)| !name.starts_with("._"));
     names.sort();
     Ok(names)
 }

@@ -173,7 +173,7 @@ fn refuse_used<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), RestoreError> {
     let entries = disk.list(data_dir).map_err(fail)?;
     match entries
         .iter()
-        .find(|entry| entry.name != layout::LOST_AND_FOUND)
+        .find(|entry| !platform::is_system_file(&entry.name))
     {
         None => Ok(()),
         Some(entry) => Err(RestoreError::NotEmpty {

@@ -34,7 +34,9 @@ impl SegmentName {
     }
 
     fn since_of(file_name: &str) -> Option<u64> {
-        u64::from_str_radix(file_name.strip_suffix(EXTENSION)?, 16).ok()
+        let digits = file_name.strip_suffix(EXTENSION)?;
+        let since = u64::from_str_radix(digits, 16).ok()?;
+        (digits == format!("{since:016x}")).then_some(since)
     }
 
     fn encode(&self) -> [u8; HEADER_BYTES] {

@@ -26,8 +26,6 @@ pub(crate) const INVITED: &str = "invited";
 pub(crate) const FORMER_PREFIX: &str = "former-";
 /// What queries have on disk that do not fit in memory.
 pub const SPILL: &str = "spill";
-/// Made by file systems, not by us: a directory may be the root of one.
-pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 /// Marks a directory that was claimed in mongod mode. As with mongod, it may hold other files.
 pub const MONGOD_MARKER: &str = "cstore.mongod";
 
@@ -40,7 +38,7 @@ pub(crate) const MEMBER: [&str; 5] = [
     ENGINE,
 ];
 /// What may stand beside them.
-const BESIDE: [&str; 11] = [
+const BESIDE: [&str; 10] = [
     CHANGES,
     LOCK,
     JOINING,
@@ -48,13 +46,12 @@ const BESIDE: [&str; 11] = [
     UNINITIATED,
     INVITED,
     SPILL,
-    LOST_AND_FOUND,
     backup::RESTORING,
     repair::REPAIRING,
     repair::DAMAGED,
 ];
 
-/// Whether a data directory may hold something of this name.
+/// Whether the program creates something of this name in a data directory.
 pub fn is_ours(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
     MEMBER.contains(&name)
@@ -71,7 +68,8 @@ pub fn tells_of_member(name: &str) -> bool {
 /// Whether a directory with these names in it is somebody else's.
 pub fn is_foreign<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> bool {
     let is_claimed = |name| tells_of_member(name) || name == MONGOD_MARKER;
-    is_mongodb(names.clone()) || (!names.clone().any(is_claimed) && !names.all(is_ours))
+    let is_expected = |name| is_ours(name) || platform::is_system_file(name);
+    is_mongodb(names.clone()) || (!names.clone().any(is_claimed) && !names.all(is_expected))
 }
 
 /// Whether a directory with these names holds MongoDB's data files, and no member's.
@@ -97,7 +95,6 @@ mod tests {
             "damaged-3",
             "restoring",
             "identity.copy",
-            LOST_AND_FOUND,
         ] {
             assert!(is_ours(name), "{name}");
         }
@@ -110,6 +107,7 @@ mod tests {
     fn mongodb_files_are_foreign_and_other_files_only_without_the_marker() {
         let foreign = |names: &[&str]| is_foreign(names.iter().copied());
         assert!(foreign(&["mongod.log"]));
+        assert!(!foreign(&["lost+found", ".DS_Store", ".nfs0001", LOCK]));
         assert!(!foreign(&["mongod.log", MONGOD_MARKER]));
         for name in ["WiredTiger.turtle", "collection-0-1.wt", "local.ns"] {
             assert!(foreign(&[name, MONGOD_MARKER]), "{name}");

@@ -81,12 +81,16 @@ pub fn examine_directory_with<D: Disk>(
     if let Some(generation) = engine_dirs::current(disk, &root)? {
         let directory = root.join(generation.to_string());
         match engines().verify(&directory) {
+            Err(fault) if fault.is_descriptor_shortage() => return Err(fault.into()),
             Ok(()) => {
                 report
                     .lines
                     .push(format!("engine {}: intact", directory.display()));
                 if let Err(fault) = content::examine(&engines(), &directory, &mut report, progress)
                 {
+                    if fault.is_descriptor_shortage() {
+                        return Err(fault.into());
+                    }
                     report.damage.push(fault.to_string());
                 }
             }

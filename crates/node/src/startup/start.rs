@@ -96,6 +96,7 @@ impl Node {
         let (node, workers) = parts::build(config, machine, lock, |identity, inbound| {
             let limits = peer_transport::Limits {
                 snapshot_bytes_per_second: config.snapshot_bytes_per_second,
+                inbound_connections_max: platform::DescriptorBudget::of_process().peer_connections,
                 ..peer_transport::Limits::default()
             };
             let transport = start_transport(identity, config, listener, entropy, limits, inbound)?;
@@ -230,7 +231,7 @@ fn refuse_unmounted<D: Disk>(
             .map_err(|source| StartError::io("list", path, source))?;
         if held
             .iter()
-            .all(|entry| entry.name == layout::LOST_AND_FOUND)
+            .all(|entry| platform::is_system_file(&entry.name))
         {
             return Err(missing("is empty"));
         }

@@ -18,7 +18,6 @@ use tokio_rustls::TlsAcceptor;
 use super::{Connection, answer};
 use crate::diagnostics::Diagnostics;
 
-const CONNECTIONS_MAX: usize = 256;
 /// Covers the TLS handshake, the request and the response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Responses that are rendered at once, each on a blocking thread.
@@ -27,6 +26,7 @@ const RENDERERS_MAX: usize = 8;
 /// Answers requests until the task is dropped.
 pub(crate) async fn serve(diagnostics: Arc<Diagnostics>, listener: TcpListener) {
     let renderers = Arc::new(Semaphore::new(RENDERERS_MAX));
+    let connections_max = platform::DescriptorBudget::of_process().admin_connections;
     // Oldest first.
     let mut open: Vec<(IpAddr, JoinHandle<()>)> = Vec::new();
     loop {
@@ -36,8 +36,11 @@ pub(crate) async fn serve(diagnostics: Arc<Diagnostics>, listener: TcpListener) 
             continue;
         };
         open.retain(|(_, task)| !task.is_finished());
-        if open.len() >= CONNECTIONS_MAX {
-            open.remove(eviction_victim(&open)).1.abort();
+        if open.len() >= connections_max {
+            let (_, evicted) = open.remove(eviction_victim(&open));
+            evicted.abort();
+            // Its socket is open until the task has been dropped.
+            drop(evicted.await);
         }
         let serving = serve_connection(diagnostics.clone(), renderers.clone(), stream);
         // A client that disconnects or is too slow gets no response.

@@ -54,7 +54,8 @@ async fn accept_connections(server: &Arc<Server>, mut listener: ClientListeners)
 
 fn admit(server: Arc<Server>, stream: TcpStream, peer: SocketAddr) {
     if !server.connection_limit.lock().admits(peer.ip()) {
-        let reason = "too many open connections; close unused ones, or raise --connections-max";
+        let reason = "too many open connections; close unused ones, or raise --connections-max \
+                      and the open-files limit";
         server
             .refusals
             .tell(&server.diagnostics.notices, peer, reason);

@@ -32,7 +32,6 @@ const ASIDE_PREFIXES: [&str; 2] = ["damaged-", "former-"];
 /// Where the process that has a data directory open holds it.
 const LOCK: &str = "LOCK";
 /// Made by file systems: a directory may be the root of one.
-const LOST_AND_FOUND: &str = "lost+found";
 
 /// Why a log is not where it was asked for.
 #[derive(Debug, thiserror::Error)]
@@ -267,7 +266,7 @@ fn all_names(directory: &Path) -> Result<Vec<String>, LogDirError> {
         let name = entry.map_err(unreadable())?.file_name();
         names.push(name.to_string_lossy().into_owned());
     }
-    names.retain(|name| name != LOST_AND_FOUND);
+    names.retain(|name| !platform::is_system_file(name));
     names.sort_unstable();
     Ok(names)
 }

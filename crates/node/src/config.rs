@@ -91,12 +91,14 @@ pub enum StartMode {
 
 /// The newest formats that this program reads. A cluster uses what all of its members read.
 pub const FEATURE_LEVEL: u32 = 9;
+/// From this level on, a backup records the name of its replica set.
+pub const FEATURE_LEVEL_BACKUP_SET_NAME: u32 = 9;
 /// From this level on, no leader promotes a non-voting member, and heartbeat replies carry the
 /// applied index.
 pub const FEATURE_LEVEL_NON_VOTING: u32 = 8;
 /// From this level on, leaders keep a replica set configuration in the members' records.
 pub const FEATURE_LEVEL_CONFIGURATION: u32 = 8;
-/// The lowest level at which operators can hold a cluster: that of the previous release.
+/// The lowest level at which operators can hold a cluster: that of release 43f6688.
 pub const FEATURE_LEVEL_HOLD_MIN: u32 = 6;
 /// From this level on, a data directory records the level that its cluster has reached.
 pub const FEATURE_LEVEL_FLOOR: u32 = 7;

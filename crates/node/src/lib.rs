@@ -50,8 +50,8 @@ pub use cluster::member_context::{MemberContext, configured_record};
 pub use cluster::peers::{GROUP, Peers, SnapshotDone};
 pub use cluster::tags::{TagCounts, TagError, Tags, WriteConcernModes};
 pub use config::{
-    Addresses, FEATURE_LEVEL, FEATURE_LEVEL_CONFIGURATION, FEATURE_LEVEL_HOLD_MIN,
-    FEATURE_LEVEL_NON_VOTING, NodeConfig, StartMode,
+    Addresses, FEATURE_LEVEL, FEATURE_LEVEL_BACKUP_SET_NAME, FEATURE_LEVEL_CONFIGURATION,
+    FEATURE_LEVEL_HOLD_MIN, FEATURE_LEVEL_NON_VOTING, NodeConfig, StartMode,
 };
 pub use consensus::{
     MEMBERS_MAX, Member, Membership, MembershipChange, MembershipRefusal, NodeId, RoleName, Term,

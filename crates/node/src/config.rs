@@ -103,6 +103,10 @@ pub const FEATURE_LEVEL_FLOOR: u32 = 7;
 /// From this level on there are joint memberships, election priorities and replacements.
 pub const FEATURE_LEVEL_MEMBERSHIP: u32 = 2;
 
+/// The largest log index or term that a backup or archive may name. Clients receive both as signed
+/// numbers, and the bound leaves room to count on from them.
+pub const POSITION_MAX: u64 = i64::MAX as u64;
+
 // Which levels read which commands is told where commands are written.
 const _: () = assert!(FEATURE_LEVEL >= state_machine::COMMAND_FEATURE_LEVEL);
 // The largest commit must fit one frame, together with the entries that are batched before it.

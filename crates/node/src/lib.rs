@@ -35,13 +35,14 @@ mod workers;
 #[cfg(test)]
 mod tests;
 
-pub use archive::{ArchiveError, ArchiveStatus, Until};
+pub use archive::{Archive, ArchiveError, ArchiveStatus, Until};
 pub use backup::{
     BackupError, BackupHead, BackupReader, BackupSummary, BackupWriter, RestoreError, RestoreStep,
     RestoreSummary, restore,
 };
 pub use change_history::{
-    ChangeBatch, HistoryError, HistoryLimits, HistoryPart, HistoryPosition, HistorySize, Listener,
+    ChangeBatch, ChangeHistory, HistoryError, HistoryLimits, HistoryPart, HistoryPosition,
+    HistorySize, Listener, ReadChanges,
 };
 pub use cluster::announce::Announcement;
 pub use cluster::configured::Configured;

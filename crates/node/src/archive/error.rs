@@ -66,7 +66,7 @@ pub enum ArchiveError {
         backup: u64,
     },
     /// The time asked for is before the backup.
-    #[error("the backup was taken {} ms after the requested time: use an older backup", .taken_ms - .asked_ms)]
+    #[error("the backup was taken {} ms after the requested time: use an older backup", .taken_ms.abs_diff(*asked_ms))]
     BeforeBackup {
         /// The time asked for.
         asked_ms: i64,

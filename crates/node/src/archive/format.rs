@@ -1,6 +1,7 @@
 //! Archive files as bytes: a head, then blocks of entries, each block checked by itself and
 //! compressed where that pays.
 
+use crate::config::POSITION_MAX;
 use crate::directory::entry_codec::CodecError;
 
 pub(super) const MAGIC: &[u8; 8] = b"CSTOREAR";
@@ -25,6 +26,8 @@ const FLAGS_AT: usize = BODY_CHECKSUM_AT + 4;
 const COMPRESSED: u8 = 1;
 /// Longest body: what is read at once, and the largest entry the log takes.
 const BODY_BYTES_MAX: usize = 128 << 20;
+/// No LZ4 block expands by a larger factor, so a larger length is not worth allocating.
+const LZ4_EXPANSION_MAX: u64 = 255;
 
 /// Flag of an entry: the time is the command's own, not the archiving member's clock.
 const OWN_TIME: u8 = 1;
@@ -134,7 +137,8 @@ impl BlockHead {
         };
         let bounded = head.plain_bytes as usize <= BODY_BYTES_MAX
             && head.stored_bytes as usize <= BODY_BYTES_MAX
-            && head.first <= head.last;
+            && u64::from(head.plain_bytes) <= u64::from(head.stored_bytes) * LZ4_EXPANSION_MAX
+            && (head.first..=POSITION_MAX).contains(&head.last);
         (sound && bounded).then_some(head)
     }
 

@@ -3,6 +3,7 @@
 use state_machine::{CHUNK_VERSION, CollectionCounts, CollectionSummary, Namespace};
 
 use super::BackupError;
+use crate::config::POSITION_MAX;
 
 pub(super) const MAGIC: &[u8; 8] = b"CSTOREBK";
 pub(super) const VERSION: u32 = 1;
@@ -77,12 +78,13 @@ impl BackupHead {
         if bytes[..8] != MAGIC[..] {
             return Err(BackupError::NotABackup);
         }
+        let damaged = |what: &str| BackupError::Damaged {
+            place: "the header".to_owned(),
+            offset: 0,
+            what: what.to_owned(),
+        };
         if head_checksum(bytes) != u32_at(bytes, CHECKSUM_AT) {
-            return Err(BackupError::Damaged {
-                place: "the header".to_owned(),
-                offset: 0,
-                what: "the checksum does not match".to_owned(),
-            });
+            return Err(damaged("the checksum does not match"));
         }
         let (version, chunks) = (u32_at(bytes, 8), bytes[CHUNKS_AT]);
         if version != VERSION || chunks != CHUNK_VERSION {
@@ -91,10 +93,14 @@ impl BackupHead {
                 reads: format!("{VERSION}.{CHUNK_VERSION}"),
             });
         }
+        let (index, term) = (u64_at(bytes, INDEX_AT), u64_at(bytes, TERM_AT));
+        if index.max(term) > POSITION_MAX {
+            return Err(damaged("the log index or term is out of range"));
+        }
         Ok(BackupHead {
             cluster_id: bytes[CLUSTER_AT..INDEX_AT].try_into().expect("16 bytes"),
-            index: u64_at(bytes, INDEX_AT),
-            term: u64_at(bytes, TERM_AT),
+            index,
+            term,
             taken_ms: u64_at(bytes, TAKEN_AT).cast_signed(),
         })
     }

@@ -157,7 +157,8 @@ pub struct HistorySize {
 }
 
 /// What readers know of a history.
-pub(crate) trait ReadChanges: Send + Sync {
+pub trait ReadChanges: Send + Sync {
+    /// At most `bytes_max` bytes of records, from `at` on.
     fn part(&self, at: HistoryPosition, bytes_max: usize) -> Result<HistoryPart, HistoryError>;
     /// Like [`ReadChanges::part`], but returns an oversized record whole.
     fn after(&self, index: u64, bytes_max: usize) -> Result<ChangeBatch, HistoryError> {
@@ -186,11 +187,15 @@ pub(crate) trait ReadChanges: Send + Sync {
     /// An index that all records planned at this time or later come after: at most a file before
     /// the first of them.
     fn before(&self, time_ms: i64) -> u64;
+    /// What is retained.
     fn size(&self) -> HistorySize;
+    /// Replaces the listener.
     fn listen(&self, listener: Listener);
     /// Whether the listener is to be called.
     fn wake_listener(&self, wanted: bool);
+    /// See [`crate::Node::add_earlier_changes`].
     fn add_earlier(&self, donor_since: u64, at: HistoryPosition, part: &HistoryPart) -> bool;
+    /// Ends the backfill, if the history still starts after `since`.
     fn abandon_backfill(&self, since: u64);
 }
 
@@ -198,7 +203,7 @@ pub(crate) trait ReadChanges: Send + Sync {
 pub type Listener = Box<dyn Fn(u64) + Send + Sync>;
 
 /// The history of one member.
-pub(crate) struct ChangeHistory<D: Disk> {
+pub struct ChangeHistory<D: Disk> {
     disk: D,
     directory: PathBuf,
     cluster_id: [u8; 16],
@@ -225,7 +230,7 @@ struct State<D: Disk> {
 impl<D: Disk> ChangeHistory<D> {
     /// Takes up what an earlier run has left, as far as the engine is durable: the log replays the
     /// rest.
-    pub(crate) fn open(
+    pub fn open(
         disk: D,
         directory: PathBuf,
         cluster_id: [u8; 16],
@@ -276,7 +281,7 @@ impl<D: Disk> ChangeHistory<D> {
 
     /// Records the changes of the entry at `index`. Must be called for every entry, in order;
     /// `record` is empty if the entry changed nothing.
-    pub(crate) fn append(&self, index: u64, time_ms: i64, record: &[u8]) {
+    pub fn append(&self, index: u64, time_ms: i64, record: &[u8]) {
         let mut state = self.state.lock();
         if let Err(error) = self.try_append(&mut state, index, time_ms, record) {
             state.until = index;
@@ -331,7 +336,7 @@ impl<D: Disk> ChangeHistory<D> {
     }
 
     /// Returns once all is on disk up to `index`, which the engine is about to call durable.
-    pub(crate) fn sync(&self, index: u64) {
+    pub fn sync(&self, index: u64) {
         let files = {
             let mut state = self.state.lock();
             if index <= state.since {
@@ -392,7 +397,7 @@ impl<D: Disk> ChangeHistory<D> {
         while state.segments.len() > 1 {
             let total: u64 = state.segments.iter().map(Segment::bytes).sum();
             let next = &state.segments[1];
-            let is_old = next.first_ms() != 0 && newest_ms - next.first_ms() > age_ms;
+            let is_old = next.first_ms() != 0 && newest_ms.saturating_sub(next.first_ms()) > age_ms;
             if total <= self.limits.bytes && !is_old {
                 return;
             }

@@ -211,9 +211,19 @@ impl<D: Disk> Segment<D> {
         })
     }
 
+    /// The header that follows the known blocks. Readers search blocks by log index and would skip
+    /// records, so a header that goes back ends the segment.
+    fn next_header(&self) -> io::Result<Option<BlockHeader>> {
+        let mut bytes = [0; BLOCK_HEADER_BYTES];
+        if self.file.read_at(&mut bytes, self.bytes)? < BLOCK_HEADER_BYTES {
+            return Ok(None);
+        }
+        Ok(BlockHeader::decode(&bytes).filter(|header| header.until >= self.until))
+    }
+
     /// Finds its end, from the headers of its blocks.
     fn measure(&mut self) -> io::Result<()> {
-        while let Some(header) = read_header::<D>(&self.file, self.bytes)? {
+        while let Some(header) = self.next_header()? {
             self.add(&header);
         }
         Ok(())
@@ -221,7 +231,7 @@ impl<D: Disk> Segment<D> {
 
     /// Finds its end, and cuts what came after `durable`: the log tells it again.
     fn recover(&mut self, durable: u64) -> io::Result<()> {
-        while let Some(header) = read_header::<D>(&self.file, self.bytes)? {
+        while let Some(header) = self.next_header()? {
             let block = self.next_block(&header);
             let mut records = match block.verified() {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => break,
@@ -318,14 +328,6 @@ fn records_up_to(last: u64, records: &mut impl Records, time_ms: i64) -> io::Res
         start += length + RECORD_HEADER_BYTES;
     }
     Ok(block)
-}
-
-fn read_header<D: Disk>(file: &D::File, at: u64) -> io::Result<Option<BlockHeader>> {
-    let mut bytes = [0; BLOCK_HEADER_BYTES];
-    let read = file.read_at(&mut bytes, at)?;
-    Ok((read == BLOCK_HEADER_BYTES)
-        .then(|| BlockHeader::decode(&bytes))
-        .flatten())
 }
 
 pub(super) fn sync<D: Disk>(file: &Arc<D::File>) -> io::Result<()> {

@@ -28,6 +28,8 @@ pub const CHUNK_HEADER_BYTES: usize = CHECKSUM_AT + 4;
 
 /// Longest body: one entry with the largest document, and what stands around it.
 const BODY_BYTES_MAX: usize = 24 << 20;
+/// No LZ4 block expands by a larger factor, so a larger length is not worth allocating.
+const LZ4_EXPANSION_MAX: usize = 255;
 
 const _: () = assert!(
     crate::limits::DOCUMENT_BYTES_MAX + crate::limits::EXPORT_CHUNK_BYTES_MAX < BODY_BYTES_MAX
@@ -138,7 +140,7 @@ pub(super) fn open(index: u64, chunk: &[u8]) -> Result<Content, ChunkError> {
 
 fn content(header: &[u8], stored: &[u8]) -> Result<Content, ChunkError> {
     let plain_bytes = u32_at(header, PLAIN_AT) as usize;
-    if plain_bytes > BODY_BYTES_MAX {
+    if plain_bytes > BODY_BYTES_MAX.min(stored.len().saturating_mul(LZ4_EXPANSION_MAX)) {
         return Err(ChunkError::Malformed("its body is too long"));
     }
     let plain = match header[1] {

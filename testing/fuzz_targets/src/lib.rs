@@ -7,6 +7,11 @@
 //! One decoder is private to its crate; its file is compiled in here as it is.
 #![forbid(unsafe_code)]
 
+mod applied;
+mod archive;
+mod backup;
+mod change_history;
+mod files;
 mod log;
 mod mutate;
 mod peers;
@@ -73,6 +78,31 @@ pub const TARGETS: &[Target] = &[
         peers::join_reply_seeds,
     ),
     target("wire_message", wire::message, wire::message_seeds),
+    target("backup", backup::file, backup::file_seeds),
+    target("backup_resealed", backup::file_resealed, backup::file_seeds),
+    target("backup_records", backup::records, backup::record_seeds),
+    target("archive", archive::files, archive::seeds),
+    target("archive_resealed", archive::files_resealed, archive::seeds),
+    target(
+        "change_history",
+        change_history::segments,
+        change_history::segment_seeds,
+    ),
+    target(
+        "change_history_resealed",
+        change_history::segments_resealed,
+        change_history::segment_seeds,
+    ),
+    target(
+        "change_backfill",
+        change_history::backfill,
+        change_history::backfill_seeds,
+    ),
+    target(
+        "change_record",
+        change_history::record,
+        change_history::record_seeds,
+    ),
 ];
 
 /// Runs the target of a name; for the binaries in `fuzz/`.

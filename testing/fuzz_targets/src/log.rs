@@ -4,11 +4,12 @@
 
 use std::path::Path;
 
-use platform::{Disk, DiskFile, OpenOptions, SimulatedDisk};
+use platform::{Disk, SimulatedDisk};
 use write_ahead_log::{Examination, Options, Start, WriteAheadLog};
 
+use crate::files::{join, split, u32_at, write};
+
 const DIRECTORY: &str = "/wal";
-const SEGMENTS_MAX: usize = 4;
 const SEGMENT_BYTES: u64 = 4 << 10;
 const GROUP: u64 = 1;
 /// A log of mutated bytes claims no more than its file holds; what reads further is a finding.
@@ -21,34 +22,6 @@ fn options() -> Options {
         segment_bytes: SEGMENT_BYTES,
         ..Options::default()
     }
-}
-
-/// Splits the input into segments.
-fn split(mut data: &[u8]) -> Vec<Vec<u8>> {
-    let mut segments = Vec::new();
-    while segments.len() < SEGMENTS_MAX {
-        let Some((length, rest)) = data.split_first_chunk::<4>() else {
-            break;
-        };
-        let length = (u32::from_le_bytes(*length) as usize).min(rest.len());
-        let (segment, rest) = rest.split_at(length);
-        segments.push(segment.to_vec());
-        data = rest;
-    }
-    segments
-}
-
-fn write(disk: &SimulatedDisk, path: &Path, bytes: &[u8]) {
-    let options = OpenOptions {
-        create: true,
-        write: true,
-        ..OpenOptions::default()
-    };
-    let file = disk
-        .open(path, options)
-        .expect("the simulated disk is not full");
-    file.write_all_at(bytes, 0)
-        .expect("the simulated disk is not full");
 }
 
 fn open(segments: &[Vec<u8>]) -> bool {
@@ -125,11 +98,6 @@ fn checksum(sequence: u64, parts: &[&[u8]]) -> [u8; 4] {
     sum.to_le_bytes()
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> Option<usize> {
-    let four = bytes.get(at..at + 4)?;
-    Some(u32::from_le_bytes(four.try_into().expect("four bytes")) as usize)
-}
-
 /// Seals header, batches and records again, as far as their lengths lead.
 fn reseal(segment: &mut [u8], sequence: u64) {
     if segment.len() < SEGMENT_HEADER_BYTES {
@@ -181,18 +149,7 @@ pub(crate) fn segment_seeds() -> Vec<Vec<u8>> {
         let done = fill(&mut log, shape);
         done.expect("the simulated disk works");
         drop(log);
-        let mut seed = Vec::new();
-        for entry in disk.list(directory).expect("it was made") {
-            let file = disk
-                .open(&directory.join(&entry.name), OpenOptions::default())
-                .expect("it was listed");
-            let mut bytes = vec![0; entry.len as usize];
-            file.read_at(&mut bytes, 0)
-                .expect("the simulated disk works");
-            seed.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-            seed.extend_from_slice(&bytes);
-        }
-        seeds.push(seed);
+        seeds.push(join(&disk, directory));
     }
     seeds
 }

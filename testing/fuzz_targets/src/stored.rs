@@ -225,7 +225,7 @@ fn things() -> Namespace {
     Namespace::new("d", "things")
 }
 
-fn commands() -> Vec<Command> {
+pub(crate) fn commands() -> Vec<Command> {
     use state_machine::command::{Image, Operation, Statement, Upsert, WriteCommand};
     let write = |operation: Operation| {
         Command::Write(WriteCommand {
@@ -360,12 +360,12 @@ fn all_entries() -> Vec<(Vec<u8>, Vec<u8>)> {
         .expect("an engine in memory has no faults")
 }
 
-fn put(bytes: &mut Vec<u8>, part: &[u8]) {
+pub(crate) fn put(bytes: &mut Vec<u8>, part: &[u8]) {
     bytes.extend_from_slice(&(part.len() as u32).to_le_bytes());
     bytes.extend_from_slice(part);
 }
 
-fn take<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub(crate) fn take<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, rest) = data.split_first_chunk::<4>()?;
     let length = u32::from_le_bytes(*length) as usize;
     let (part, rest) = rest.split_at_checked(length)?;

@@ -8,6 +8,7 @@ pub mod load;
 pub mod network;
 pub mod program;
 pub mod regions;
+mod versions;
 
 use std::fs::File;
 use std::io::{Read, Write};

@@ -1,6 +1,11 @@
 //! What a released version stored stays readable: its data directories, opened by today's program, hold every document and
 //! index, answer the same, take writes, and still do after a restart.
 
+mod recording;
+mod replay;
+mod rolling_upgrade;
+mod stored_state;
+
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -245,7 +250,7 @@ async fn verify_history(client: &Client, name: &str) {
 }
 
 /// The stored user authenticates, and has the privileges of the stored role only.
-async fn verify_user(cluster: &mut Cluster) {
+async fn verify_user(cluster: &mut Cluster, granted: &str, other: &str) {
     assert!(cluster.stop(0), "it stops cleanly");
     cluster.set_arguments(&["--auth"]);
     cluster.start_member(0);
@@ -257,15 +262,10 @@ async fn verify_user(cluster: &mut Cluster) {
             .find_one(doc! {})
             .await
     };
-    assert!(
-        read("sample", "ledger")
-            .await
-            .expect("authorized")
-            .is_some()
-    );
-    let error = read("sample", "orders").await.expect_err("not in the role");
+    assert!(read("sample", granted).await.expect("authorized").is_some());
+    let error = read("sample", other).await.expect_err("not in the role");
     assert!(error.to_string().contains("Unauthorized"), "{error}");
-    let denied = read("wrong", "ledger").await;
+    let denied = read("wrong", granted).await;
     denied.expect_err("the password is checked");
 }
 
@@ -275,7 +275,7 @@ async fn change_history_and_users_of_the_second_version_still_work() {
         let prepare = |_, directory: &Path| unpack(name, directory);
         let mut cluster = Cluster::start_prepared(1, &[KEEP_HISTORY], prepare).await;
         verify_history(&cluster.client().await, name).await;
-        verify_user(&mut cluster).await;
+        verify_user(&mut cluster, "ledger", "orders").await;
     }
 }
 

@@ -1,0 +1,121 @@
+"""The released `cstore` as a cluster of one, and a client that chooses its own sessions and transaction numbers."""
+
+import itertools
+import pathlib
+import signal
+import subprocess
+import time
+from collections import Counter
+from collections.abc import Callable
+from typing import ClassVar
+
+from bson import Binary, Int64
+
+from connection import Connection
+from values import Document
+
+_PATIENCE_SECONDS = 300
+_SESSION_NUMBERS = itertools.count(1)
+
+
+def wait_for(what: str, condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + _PATIENCE_SECONDS
+    while not condition():
+        if time.monotonic() > deadline:
+            raise SystemExit(f"timed out waiting for {what}")
+        time.sleep(0.2)
+
+
+def new_session() -> Document:
+    """The fields that make a write retryable. A session keeps only its last result, so each write gets its own."""
+    return {"lsid": {"id": Binary(next(_SESSION_NUMBERS).to_bytes(16, "big"), 4)}, "txnNumber": Int64(1)}
+
+
+def has_failed(reply: Document) -> bool:
+    return not reply["ok"] or "writeErrors" in reply
+
+
+class Client:
+    """A connection to one database."""
+
+    # How often each command has succeeded and failed, over all clients.
+    outcomes: ClassVar[Counter[tuple[str, bool]]] = Counter()
+
+    def __init__(self, port: int, database: str) -> None:
+        self.port, self.database = port, database
+        self._connection = Connection(port)
+
+    def attempt(self, command: Document) -> Document:
+        reply = self._connection.exchange(command | {"$db": command.get("$db", self.database)})
+        self.outcomes[next(iter(command)), has_failed(reply)] += 1
+        return reply
+
+    def run(self, command: Document) -> Document:
+        reply = self.attempt(command)
+        assert not has_failed(reply), f"{str(command)[:500]}: {reply}"
+        return reply
+
+    def fails(self, command: Document) -> None:
+        assert has_failed(self.attempt(command)), f"{command} succeeded"
+
+    def read(self, command: Document) -> list[Document]:
+        """Reads a cursor to its end, or a change stream to the present."""
+        cursor = self.run(command)["cursor"]
+        documents: list[Document] = cursor["firstBatch"]
+        while cursor["id"]:
+            cursor = self.run({"getMore": Int64(cursor["id"]), "collection": cursor["ns"].split(".", 1)[1]})["cursor"]
+            if not cursor["nextBatch"]:
+                break
+            documents += cursor["nextBatch"]
+        return documents
+
+
+class Member:
+    def __init__(self, program: str, work: pathlib.Path, port: int) -> None:
+        self.program, self.work, self.port = program, work, port
+        self.data_dir = work / "data"
+        self._process: subprocess.Popen[bytes] | None = None
+
+    def start(self, *flags: str) -> None:
+        listen, peer, admin = (f"127.0.0.1:{self.port + offset}" for offset in range(3))
+        command = [self.program, "serve", "--data-dir", str(self.data_dir), "--archive-dir", str(self.work / "archive")]
+        command += ["--listen", listen, "--peer-listen", peer, "--admin-listen", admin, "--ttl-seconds=1", *flags]
+        with (self.work / "server.log").open("a") as log:
+            self._process = subprocess.Popen(command, stdout=log, stderr=log)
+        wait_for("the member to lead", self._leads)
+
+    def _leads(self) -> bool:
+        assert self._process and self._process.poll() is None, "the member has exited; see server.log"
+        try:
+            return bool(self.client("admin").run({"hello": 1})["isWritablePrimary"])
+        except ConnectionError:
+            return False
+
+    def end(self, how: signal.Signals) -> None:
+        if self._process:
+            self._process.send_signal(how)
+            self._process.wait()
+
+    def pause(self, seconds: int) -> None:
+        assert self._process
+        self._process.send_signal(signal.SIGSTOP)
+        time.sleep(seconds)
+        self._process.send_signal(signal.SIGCONT)
+
+    def client(self, database: str) -> Client:
+        return Client(self.port, database)
+
+    def status(self, field: str) -> int:
+        return int(self.client("admin").run({"cstoreStatus": 1})["members"][0].get(field, 0))
+
+    def level_above(self, held_level: int) -> int:
+        """The feature level, once it has risen."""
+        wait_for("the feature level to rise", lambda: self.status("feature_level") > held_level)
+        return self.status("feature_level")
+
+    def wait_until_archived(self, index: int) -> None:
+        wait_for("the archive", lambda: self.status("archived_index") >= index)
+
+    def backup(self, name: str) -> None:
+        command = [self.program, "backup", "--uri", f"mongodb://127.0.0.1:{self.port}", "--out", str(self.work / name)]
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)

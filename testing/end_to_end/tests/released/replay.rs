@@ -1,0 +1,104 @@
+//! Every release's backups restore, and its log entries replay to the bytes that it stored itself.
+
+use bson::doc;
+use end_to_end::Cluster;
+use end_to_end::program::{succeeds, text};
+
+use super::recording::Recording;
+use super::stored_state::assert_same_state;
+use super::verify_user;
+
+/// Asserts that a member has the state in which the recording ended.
+async fn verify_end(recording: &Recording, cluster: &Cluster) {
+    let backup = recording.path("today.backup");
+    let arguments = ["backup", "--force", "--out", text(&backup)];
+    cluster.cstore(&arguments).await;
+    assert_same_state(&recording.path("last.backup"), &backup);
+    recording.verify(cluster, "end").await;
+}
+
+async fn verify_writable(cluster: &Cluster) {
+    let indexed = cluster
+        .client()
+        .await
+        .database("shop")
+        .collection("indexed");
+    let inserted = indexed.insert_one(doc! { "_id": "new", "a": [1, 2] }).await;
+    inserted.expect("it takes a document");
+    let update = doc! { "$set": { "n": 77, "d": [{ "x": 1 }] } };
+    let updated = indexed.update_many(doc! {}, update).await;
+    assert!(updated.expect("it updates").modified_count > 1);
+    cluster.cstore(&["check"]).await;
+}
+
+async fn backups_restore(release: &str) {
+    let recording = Recording::unpack(release);
+    for backup in ["first.backup", "last.backup"] {
+        succeeds(&["backup", "--verify", text(&recording.path(backup))]);
+    }
+    let cluster = recording.restore("last.backup", &[]).await;
+    verify_end(&recording, &cluster).await;
+    verify_writable(&cluster).await;
+}
+
+async fn archive_replays(release: &str) {
+    let recording = Recording::unpack(release);
+    verify_end(&recording, &recording.replay(&[]).await).await;
+}
+
+async fn archive_replays_to_a_point(release: &str) {
+    let recording = Recording::unpack(release);
+    let middle = &recording.expected["middle"];
+    let time = format!("--to-time={}", middle["time"].as_str().expect("a time"));
+    for until in [time, format!("--to-index={}", middle["index"])] {
+        let cluster = recording.replay(&[&until]).await;
+        recording.verify(&cluster, "middle").await;
+    }
+}
+
+async fn directory_opens(release: &str, name: &str) {
+    let recording = Recording::unpack(release);
+    let mut cluster = recording.open(name).await;
+    verify_end(&recording, &cluster).await;
+    recording.verify_events(&cluster).await;
+    verify_writable(&cluster).await;
+    verify_user(&mut cluster, "cases", "indexed").await;
+}
+
+/// Declares a module of tests for each release, so that they run in parallel.
+macro_rules! releases {
+    ($($release:ident: [$($test:ident = $directory:literal),*];)+) => {$(
+        mod $release {
+            const RELEASE: &str = stringify!($release);
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn backups_verify_and_restore() {
+                super::backups_restore(RELEASE).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn the_archive_replays_to_the_same_bytes() {
+                super::archive_replays(RELEASE).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn the_archive_replays_to_a_time_and_to_an_index() {
+                super::archive_replays_to_a_point(RELEASE).await;
+            }
+
+            $(
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                async fn $test() {
+                    super::directory_opens(RELEASE, $directory).await;
+                }
+            )*
+        }
+    )+};
+}
+
+// The directories of the first two releases are not part of their recordings.
+releases! {
+    first: [];
+    second: [];
+    third: [the_stopped_directory_opens = "stopped", the_killed_directory_opens = "killed"];
+}

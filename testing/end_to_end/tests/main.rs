@@ -39,6 +39,7 @@ mod released;
 mod replica_set;
 mod rules;
 mod security;
+mod serial_replay;
 mod small_memory;
 mod space;
 mod users;

@@ -114,6 +114,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "consensus",
             "platform",
             "storage_engine",
+            "document",
+            "query_language",
             "state_machine",
             "query",
             "peer_transport",

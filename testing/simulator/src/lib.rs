@@ -1,8 +1,8 @@
 //! Whole clusters of production nodes on simulated time, network and disks, in one thread, repeatable bit for bit from a
 //! seed; workloads that use them, and checkers that judge what they did.
 //!
-//! [`history`], [`linearizability`] and [`isolation`] know nothing of the simulation: tests of real processes judge their
-//! clients' histories with them too.
+//! [`history`], [`linearizability`], [`isolation`] and [`replay`] know nothing of the simulation: tests of real processes
+//! judge their clients' histories with them too.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -20,6 +20,7 @@ pub mod network;
 pub mod planted;
 pub mod prove;
 mod random;
+pub mod replay;
 pub mod scenario;
 pub mod view;
 pub mod workload;

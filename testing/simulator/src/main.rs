@@ -7,16 +7,17 @@ use std::panic;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use simulator::scenario::{self, Report, Settings};
+use simulator::scenario::{self, Report, Settings, Workload};
 
 const USAGE: &str = "\
 Runs clusters of production nodes on simulated time, network and disks.
 
-cargo sim [--seed N | --seeds A..B] [--trace] [--nodes N] [--ops N] [--keep-going] [--seconds N]
+cargo sim [--seed N | --seeds A..B] [--workload W] [--trace] [--nodes N] [--ops N] [--keep-going] [--seconds N]
 cargo sim prove [--within N] [FAULT…]
 
   --seed N       runs one seed (0 if nothing is given)
   --seeds A..B   runs the seeds from A up to, not including, B
+  --workload W   runs only the workload `fixed` or `replay`, instead of one after the other
   --trace        prints what happens
   --nodes N      begins with N voters instead of a number drawn from the seed
   --ops N        lets each client begin N operations
@@ -30,6 +31,7 @@ prove            breaks a copy of the sources on purpose, fault by fault (testin
 
 struct Arguments {
     seeds: Range<u64>,
+    workloads: Vec<(&'static str, Workload)>,
     settings: Settings,
     keep_going: bool,
     seconds: Option<u64>,
@@ -38,6 +40,7 @@ struct Arguments {
 fn parse() -> Result<Arguments, String> {
     let mut arguments = Arguments {
         seeds: 0..1,
+        workloads: vec![("fixed", Workload::Fixed), ("replay", Workload::Replay)],
         settings: Settings::default(),
         keep_going: false,
         seconds: None,
@@ -59,6 +62,13 @@ fn parse() -> Result<Arguments, String> {
                     .split_once("..")
                     .ok_or(format!("{text} is not a range A..B"))?;
                 arguments.seeds = number(from.to_owned())?..number(to.to_owned())?;
+            }
+            "--workload" => {
+                let wanted = value()?;
+                arguments.workloads.retain(|(name, _)| *name == wanted);
+                if arguments.workloads.is_empty() {
+                    return Err(format!("--workload is fixed or replay, not {wanted}"));
+                }
             }
             "--nodes" => arguments.settings.members = Some(number(value()?)? as usize),
             "--ops" => arguments.settings.operations = Some(number(value()?)? as u32),
@@ -83,6 +93,7 @@ fn run(seed: u64, settings: &Settings) -> Report {
         steps: 0,
         time: 0,
         answered: 0,
+        coverage: Default::default(),
         finding: PANIC.with(|panic| panic.borrow_mut().take()),
     })
 }
@@ -139,23 +150,29 @@ fn main() -> ExitCode {
             break;
         }
         count += 1;
-        print!("seed {seed} ");
-        let report = run(seed, &arguments.settings);
-        match &report.finding {
-            None => {
-                println!(
-                    "ok hash {:016x}, {} steps, {} ms, {} answers",
-                    report.hash,
-                    report.steps,
-                    report.time / 1_000,
-                    report.answered
-                );
-            }
-            Some(finding) => {
-                findings += 1;
-                println!("FOUND {}", finding.replace('\n', " | "));
-                if !arguments.keep_going {
-                    return ExitCode::FAILURE;
+        for (name, workload) in &arguments.workloads {
+            print!("seed {seed} ");
+            let settings = Settings {
+                workload: *workload,
+                ..arguments.settings.clone()
+            };
+            let report = run(seed, &settings);
+            match &report.finding {
+                None => {
+                    println!(
+                        "ok {name}: hash {:016x}, {} steps, {} ms, {} answers",
+                        report.hash,
+                        report.steps,
+                        report.time / 1_000,
+                        report.answered
+                    );
+                }
+                Some(finding) => {
+                    findings += 1;
+                    println!("FOUND {name}: {}", finding.replace('\n', " | "));
+                    if !arguments.keep_going {
+                        return ExitCode::FAILURE;
+                    }
                 }
             }
         }

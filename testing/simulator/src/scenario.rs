@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::Random;
 use crate::clock::Micros;
 use crate::faults::{Injector, Plan, leader};
+use crate::replay::Coverage;
 use crate::view::Checker;
 use crate::workload::{Mixed, check_state};
 use crate::world::{CheckResult, Clients, Event, Trace, World};
@@ -18,9 +19,25 @@ const PROGRESS_ANSWERS: u64 = 20;
 /// How long it may take until every member holds the same.
 const REST_MAX: Micros = 40_000_000;
 
+/// Below this feature level sorted writes are not linearizable, and a commit has no event for each
+/// statement.
+const REPLAY_FEATURE_LEVEL_MIN: u32 = 7;
+
+/// What the clients do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Workload {
+    /// The activities with fixed statements, all at once.
+    #[default]
+    Fixed,
+    /// The generated statements of [`crate::replay`].
+    Replay,
+}
+
 /// What to run.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
+    /// What the clients do.
+    pub workload: Workload,
     /// Voters to begin with; drawn if not given.
     pub members: Option<usize>,
     /// Operations of each client; drawn if not given.
@@ -40,6 +57,8 @@ pub struct Report {
     pub time: Micros,
     /// Attempts of clients that were answered.
     pub answered: u64,
+    /// The cases that the workload reached.
+    pub coverage: Coverage,
     /// What was found.
     pub finding: Option<String>,
 }
@@ -57,15 +76,28 @@ pub fn run_planned(
     change: impl FnOnce(&mut Plan),
 ) -> Report {
     let mut random = Random::new(seed);
+    if settings.workload == Workload::Replay {
+        // The seed's two runs meet different faults.
+        random = random.split("replay");
+    }
     let mut plan = Plan::draw(&mut random.split("plan"), settings.members);
+    if settings.workload == Workload::Replay {
+        for level in &mut plan.feature_levels {
+            *level = REPLAY_FEATURE_LEVEL_MIN.max(*level);
+        }
+    }
     change(&mut plan);
     let trace = Trace::new(settings.prints);
     let mut draw = random.split("clients");
     let operations = settings
         .operations
         .unwrap_or_else(|| draw.within(100..700) as u32);
-    let workload = Mixed::new(&mut random.split("workloads"), operations);
-    let clients = Clients::new(draw.within(2..8) as usize, workload, draw);
+    let mut workloads = random.split("workloads");
+    let (workload, clients) = match settings.workload {
+        Workload::Fixed => (Mixed::new(&mut workloads, operations), 2..8),
+        Workload::Replay => (Mixed::replay(&mut workloads, operations), 4..12),
+    };
+    let clients = Clients::new(draw.within(clients) as usize, workload, draw);
     if settings.prints {
         println!("{plan:?}");
     }
@@ -77,6 +109,7 @@ pub fn run_planned(
         steps: world.trace.steps(),
         time: world.now,
         answered: world.clients.answered(),
+        coverage: world.clients.workload.coverage(),
         finding: finding.map(|finding| format!("at {} us: {finding}", world.now)),
     }
 }

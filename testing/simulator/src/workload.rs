@@ -11,6 +11,7 @@ mod claims;
 mod client_transaction;
 mod counters;
 mod documents;
+mod generated;
 mod insertion_order;
 mod ledgers;
 mod lists;
@@ -23,7 +24,8 @@ mod unique_keys;
 #[cfg(test)]
 mod tests;
 
-pub use documents::{DATABASE, find};
+pub use documents::{DATABASE, clustered_options, find};
+pub use generated::generated_namespace;
 pub use mixed::{ClientId, Mixed};
 pub use request::{Answer, Call, Change, Request, TransactionRequest};
 
@@ -31,7 +33,9 @@ use bson::{RawDocument, RawDocumentBuf};
 use state_machine::{Namespace, Snapshot};
 
 use crate::history::Outcome;
+use crate::machine::SimulatedNode;
 use crate::random::Random;
+use crate::replay::Coverage;
 
 /// One operation of a client: retried until it is answered or its time is up.
 #[derive(Clone, Debug)]
@@ -60,8 +64,16 @@ pub trait Activity {
     /// Requests to be done before anything else, one after another. Each may happen more than once.
     fn setup(&mut self) -> Vec<Request>;
 
+    /// Called after a member has made progress, before any client can learn of it.
+    fn observe(&mut self, _node: &SimulatedNode) -> Result<(), String> {
+        Ok(())
+    }
+
     /// The next operation of a client, which begins at `order`. `None`: nothing to do just now.
     fn next(&mut self, client: u32, random: &mut Random, order: u64) -> Option<Job>;
+
+    /// The answers in a transaction that is about to be completed with an unknown outcome.
+    fn undecided(&mut self, _job: u64, _answers: &[Answer]) {}
 
     /// A job's end, seen at `order`; orders ascend over all clients. An error is a finding.
     fn completed(&mut self, job: u64, outcome: Outcome<Answer>, order: u64) -> Result<(), String>;
@@ -71,6 +83,11 @@ pub trait Activity {
 
     /// Judges the whole run, once every job has ended.
     fn judge(&self) -> Result<(), String>;
+
+    /// The cases that the run has reached, once it is judged.
+    fn coverage(&self) -> Coverage {
+        Coverage::default()
+    }
 
     /// Operations so far: done, failed, unknown.
     fn outcomes(&self) -> [usize; 3];

@@ -5,3 +5,4 @@ mod clusters;
 mod far_members;
 mod rolling_upgrade;
 mod seeds;
+mod serial_replay;

@@ -18,7 +18,7 @@ fn members_are_replaced_one_after_the_other_under_load() {
     let settings = Settings {
         members: Some(3),
         operations: Some(600),
-        prints: false,
+        ..Settings::default()
     };
     for seed in 0..SEEDS {
         let report = run_planned(seed, &settings, checkers::all(), |plan| {
@@ -39,7 +39,7 @@ fn non_voters_join_and_voters_are_demoted_only_after_the_upgrade() {
     let settings = Settings {
         members: Some(3),
         operations: Some(300),
-        prints: false,
+        ..Settings::default()
     };
     for seed in 0..SEEDS / 2 {
         let report = run_planned(seed, &settings, checkers::all(), |plan| {

@@ -50,6 +50,11 @@ impl ClientTransaction {
         }
     }
 
+    /// The answers to the statements so far.
+    pub(super) fn answers(&self) -> &[Answer] {
+        &self.answers
+    }
+
     /// Whether the next request goes to the same member as the last one, even if that is deposed.
     pub(super) fn is_pinned(&self) -> bool {
         self.request.is_stubborn && !self.answers.is_empty() && !self.is_undecided

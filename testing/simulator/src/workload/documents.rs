@@ -28,9 +28,14 @@ pub(super) fn insert(namespace: Namespace, documents: impl Iterator<Item = Docum
     Request::Write { namespace, change }
 }
 
-pub(super) fn create_clustered(namespace: Namespace) -> Request {
+/// The options of a clustered collection, as the catalog stores them.
+pub fn clustered_options() -> RawDocumentBuf {
     let index = rawdoc! { "v": 2, "key": { "_id": 1 }, "name": "_id_", "unique": true };
-    let options = rawdoc! { "clusteredIndex": index };
+    rawdoc! { "clusteredIndex": index }
+}
+
+pub(super) fn create_clustered(namespace: Namespace) -> Request {
+    let options = clustered_options();
     Request::CreateCollection { namespace, options }
 }
 

@@ -6,9 +6,12 @@ use state_machine::{Reader, SessionStamp};
 
 use super::client_transaction::{ClientTransaction, Next};
 use super::documents::create_clustered;
+use super::generated::Generated;
 use super::{Activity, Answer, Call, Request, find};
 use crate::history::Outcome;
+use crate::machine::SimulatedNode;
 use crate::random::Random;
+use crate::replay::Coverage;
 
 /// How long a client tries one operation, in microseconds.
 const OPERATION_TIMEOUT: u64 = 8_000_000;
@@ -71,6 +74,11 @@ impl Mixed {
         mixed
     }
 
+    /// The serial replay workload alone.
+    pub fn replay(random: &mut Random, operations: u32) -> Mixed {
+        Mixed::of(vec![Box::new(Generated::new(random))], operations)
+    }
+
     pub(super) fn of(mut activities: Vec<Box<dyn Activity>>, operations: u32) -> Mixed {
         let setup = activities.iter_mut().flat_map(|it| it.setup()).collect();
         let shares = activities.iter().map(|it| it.share()).enumerate();
@@ -95,6 +103,20 @@ impl Mixed {
             }
         }
         sum
+    }
+
+    /// The cases that the activities have reached, once the run is judged.
+    pub fn coverage(&self) -> Coverage {
+        let mut sum = Coverage::default();
+        for activity in &self.activities {
+            sum += activity.coverage();
+        }
+        sum
+    }
+
+    /// Shows the activities a member that has made progress.
+    pub fn observe(&mut self, node: &SimulatedNode) -> Result<(), String> {
+        (self.activities.iter_mut()).try_for_each(|activity| activity.observe(node))
     }
 
     /// A new operation for this client, if there is one.
@@ -153,6 +175,9 @@ impl Mixed {
             Purpose::Job { activity, number } => {
                 self.order += 1;
                 let activity = &mut self.activities[activity];
+                if let (Outcome::Unknown, Some(transaction)) = (&outcome, &operation.transaction) {
+                    activity.undecided(number, transaction.answers());
+                }
                 activity
                     .completed(number, outcome, self.order)
                     .map_err(|finding| format!("{}: {finding}", activity.name()))
@@ -207,7 +232,10 @@ impl Mixed {
             return Ok(());
         }
         operation.maybe_done |= outcome == Outcome::Unknown;
-        let is_write = matches!(operation.request, Request::Write { .. });
+        let is_write = match &operation.request {
+            Request::Generated(statement) => !statement.is_read(),
+            request => matches!(request, Request::Write { .. }),
+        };
         let repeatable = !is_write || operation.session.is_some() || !operation.maybe_done;
         let outcome = match outcome {
             Outcome::Done(Answer::Unsupported) if !operation.maybe_done => Outcome::Failed,

@@ -7,6 +7,8 @@ use query::write::{
 };
 use state_machine::{Namespace, SessionStamp};
 
+use crate::replay::{Reply, Statement};
+
 /// One message of a client to a member.
 #[derive(Clone, Debug)]
 pub enum Call {
@@ -32,7 +34,10 @@ pub enum Call {
 impl Call {
     /// Whether any member can answer it.
     pub fn is_read(&self) -> bool {
-        matches!(self, Call::Single(Request::Read { .. }, _))
+        match self {
+            Call::Single(Request::Generated(statement), _) => statement.is_read(),
+            call => matches!(call, Call::Single(Request::Read { .. }, _)),
+        }
     }
 }
 
@@ -67,6 +72,8 @@ pub enum Request {
         /// Which documents.
         filter: RawDocumentBuf,
     },
+    /// A statement of the serial replay workload.
+    Generated(Statement),
     /// Several reads and writes that take effect together, or not at all.
     Transaction(TransactionRequest),
 }
@@ -132,6 +139,8 @@ pub enum Answer {
     Aborted,
     /// Of a read, in the order of its plan.
     Documents(Vec<RawDocumentBuf>),
+    /// Of a generated statement.
+    Replied(Reply),
     /// Of a whole transaction.
     Transaction {
         /// Whether it took effect; if not, it never will.

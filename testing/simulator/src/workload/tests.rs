@@ -185,7 +185,7 @@ impl Lone {
                 self.apply(Command::CreateIndexes { namespace, specs });
                 return Outcome::Done(Answer::Created);
             }
-            Request::Transaction(_) => unreachable!(),
+            Request::Generated(_) | Request::Transaction(_) => unreachable!(),
         };
         let mut environment = Environment {
             now_ms: 1_000,

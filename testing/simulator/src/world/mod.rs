@@ -13,6 +13,7 @@ mod processes;
 mod queue;
 mod server;
 mod snapshots;
+mod statements;
 mod trace;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -294,7 +295,8 @@ impl World {
         for checker in &mut self.checkers {
             checker.stepped(&view, at)?;
         }
-        Ok(())
+        let node = self.machines[at].node.as_ref();
+        node.map_or(Ok(()), |node| self.clients.workload.observe(node))
     }
 
     /// Shows the checkers the world at rest.

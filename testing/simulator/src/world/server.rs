@@ -9,8 +9,10 @@ use database::{
 };
 use state_machine::{Command, CommandError, SessionStamp};
 
+use super::statements;
 use crate::history::Outcome;
-use crate::workload::{Answer, Call, Change, Request, find};
+use crate::replay::{Action, Reply, Statement};
+use crate::workload::{Answer, Call, Change, Request, find, generated_namespace};
 
 /// Longer than a client waits, so that a write may still take effect after its retry has begun.
 const WRITE_TIME_LIMIT: Duration = Duration::from_secs(1);
@@ -77,7 +79,7 @@ fn outcome_of(call: &Call, error: &Error) -> Option<Outcome<Answer>> {
     let is_transient = error.is_state_change()
         || matches!(
             error.kind(),
-            NoQuorum | TimeLimit | Overloaded(_) | DiskFull(_)
+            NoQuorum | TimeLimit | TimeLimitAfterProposal | Overloaded(_) | DiskFull(_)
         );
     match error.kind() {
         WriteConflict | ReadConflict(_) | NoSuchTransaction(_) => {
@@ -99,21 +101,12 @@ async fn run(
 ) -> Result<Answer, Error> {
     match request {
         Request::Read { namespace, filter } => {
-            let view = match early_read::begin(context) {
-                Some((snapshot, confirmation)) => {
-                    let holds = confirmation.holds(context.database).await;
-                    holds.then_some(read_point::ReadView::Applied(snapshot))
-                }
-                None => None,
-            };
-            let view = match view {
-                Some(view) => view,
-                None => read_point::view(context).await?,
-            };
-            if let read_point::ReadView::Applied(snapshot) = &view {
-                check_fresh("read", snapshot.as_of(), committed)?;
-            }
+            let view = read_view(context, committed).await?;
             Ok(Answer::Documents(find(&*view, namespace, filter)?))
+        }
+        Request::Generated(statement) => {
+            let result = run_generated(context, statement, session, committed).await;
+            statements::reply_of(result).map(Answer::Replied)
         }
         Request::Write {
             change: Change::FindAndModify(claim),
@@ -141,6 +134,47 @@ async fn run(
         }
         Request::Transaction(_) => unreachable!("the client sends its statements one by one"),
     }
+}
+
+async fn run_generated(
+    context: &OperationContext<'_>,
+    statement: &Statement,
+    session: Option<SessionStamp>,
+    committed: u64,
+) -> Result<Reply, Error> {
+    let namespace = generated_namespace(&statement.collection);
+    match &statement.action {
+        Action::Read(filter, read) => {
+            let view = read_view(context, committed).await?;
+            Ok(statements::read(&*view, namespace, filter, read)?)
+        }
+        Action::Insert(documents) => {
+            statements::insert(context, namespace, documents, session).await
+        }
+        Action::Modify(modify) => statements::modify(context, namespace, modify, session).await,
+        Action::Ddl(ddl) => statements::ddl(context, namespace, ddl).await,
+    }
+}
+
+async fn read_view(
+    context: &OperationContext<'_>,
+    committed: u64,
+) -> Result<read_point::ReadView, Error> {
+    let view = match early_read::begin(context) {
+        Some((snapshot, confirmation)) => {
+            let holds = confirmation.holds(context.database).await;
+            holds.then_some(read_point::ReadView::Applied(snapshot))
+        }
+        None => None,
+    };
+    let view = match view {
+        Some(view) => view,
+        None => read_point::view(context).await?,
+    };
+    if let read_point::ReadView::Applied(snapshot) = &view {
+        check_fresh("read", snapshot.as_of(), committed)?;
+    }
+    Ok(view)
 }
 
 /// The feature level allows no options, or a delayed request finds the collection created by a
@@ -172,7 +206,8 @@ async fn statement(
 ) -> Result<Answer, Error> {
     context.transaction = Some(transaction.clone());
     let result = run(&context, request, None, 0).await;
-    if result.is_err() || context.write.is_refused() {
+    let is_rejected = matches!(&result, Ok(Answer::Replied(reply)) if reply.is_error());
+    if result.is_err() || is_rejected || context.write.is_refused() {
         transactions::abort_quietly(context.database, &transaction);
     }
     result

@@ -1,0 +1,213 @@
+//! Runs a statement of the serial replay workload, with the calls that the server makes.
+
+use bson::{Bson, Document, RawArrayBuf, RawBson, RawDocumentBuf, rawdoc};
+use database::{Error, ErrorKind, OperationContext, catalog, write_path};
+use query::write::{
+    DeleteStatement, FindAndModifyOperation, FindAndModifyRequest, StatementOutcome,
+    UpdateStatement, WriteOutcome,
+};
+use query::{AggregateRequest, DistinctRequest, FindRequest, Interrupt, QueryError};
+use query_language::Context;
+use state_machine::{
+    Command, CommandError, IndexSelection, Namespace, ReadableState, SessionStamp,
+    check_index_specs,
+};
+
+use crate::replay::{Ddl, Image, Modify, Mutation, Read, Reply, Scope};
+use crate::workload::{Change, clustered_options, generated_namespace};
+
+/// MongoDB's number for the error of a statement that the deadline prevented.
+const MAX_TIME_EXPIRED: i32 = 50;
+
+/// Turns an error that the statement itself has caused into its reply.
+pub(super) fn reply_of(result: Result<Reply, Error>) -> Result<Reply, Error> {
+    result.or_else(|error| match error.kind() {
+        ErrorKind::Command(CommandError::DuplicateKey { .. }) => Ok(Reply::DuplicateKey),
+        ErrorKind::Command(CommandError::Document(it)) if it.kind.code() == MAX_TIME_EXPIRED => {
+            Err(ErrorKind::TimeLimitAfterProposal.into())
+        }
+        ErrorKind::Command(_) | ErrorKind::SourceDropped(_) => {
+            Ok(Reply::Rejected(error.to_string()))
+        }
+        _ => Err(error),
+    })
+}
+
+pub(super) fn read(
+    state: &dyn ReadableState,
+    namespace: Namespace,
+    filter: &Document,
+    read: &Read,
+) -> Result<Reply, QueryError> {
+    let (filter, context, interrupt) = (raw(filter), Context::none(), Interrupt::never());
+    match read {
+        Read::Find { sort, limit } => {
+            let request = FindRequest {
+                sort: sort.as_ref().map(raw),
+                limit: limit.map(u64::from),
+                ..FindRequest::new(namespace, filter)
+            };
+            let rows = query::find(state, request)?.map(|row| Ok(parsed(row?.into_document())));
+            Ok(Reply::Documents(rows.collect::<Result<_, QueryError>>()?))
+        }
+        Read::Count => {
+            let mut pipeline = RawArrayBuf::new();
+            pipeline.push(rawdoc! { "$match": filter });
+            pipeline.push(rawdoc! { "$group": { "_id": 1, "n": { "$sum": 1 } } });
+            let request = AggregateRequest {
+                namespace,
+                pipeline,
+                hint: None,
+                context,
+                interrupt,
+            };
+            let group = query::aggregate(state, request)?.next().transpose()?;
+            let count = group.map(|it| it.get_i32("n").expect("the count is small"));
+            Ok(Reply::Count(count.unwrap_or(0) as u64))
+        }
+        Read::Distinct(field) => {
+            let request = DistinctRequest {
+                namespace,
+                key: (*field).to_owned(),
+                filter,
+                hint: None,
+                context,
+                interrupt,
+            };
+            let values = Vec::<Bson>::try_from(&*query::distinct(state, request)?);
+            Ok(Reply::Values(values.expect("stored values are valid")))
+        }
+    }
+}
+
+pub(super) async fn insert(
+    context: &OperationContext<'_>,
+    namespace: Namespace,
+    documents: &[Document],
+    session: Option<SessionStamp>,
+) -> Result<Reply, Error> {
+    let change = Change::Insert(documents.iter().map(raw).collect());
+    write(context, namespace, change, session).await?;
+    Ok(Reply::Done)
+}
+
+pub(super) async fn modify(
+    context: &OperationContext<'_>,
+    namespace: Namespace,
+    modify: &Modify,
+    session: Option<SessionStamp>,
+) -> Result<Reply, Error> {
+    let outcome = write(context, namespace, change_of(modify), session).await?;
+    Ok(match (modify.scope, &outcome.statements[..]) {
+        (Scope::Returning(_), _) => Reply::Image(outcome.value.map(parsed)),
+        (
+            _,
+            [
+                StatementOutcome::Updated {
+                    matched,
+                    modified,
+                    upserted,
+                },
+            ],
+        ) => Reply::Updated {
+            matched: *matched,
+            modified: *modified,
+            upserted: upserted.clone(),
+        },
+        _ => Reply::Count(outcome.n()),
+    })
+}
+
+pub(super) async fn ddl(
+    context: &OperationContext<'_>,
+    namespace: Namespace,
+    ddl: &Ddl,
+) -> Result<Reply, Error> {
+    let command = match ddl {
+        Ddl::CreateIndex(spec) => {
+            let specs = check_index_specs(&[&raw(spec)], false)?;
+            catalog::create_indexes(context, namespace, specs).await?;
+            return Ok(Reply::Done);
+        }
+        Ddl::Create { clustered } => Command::CreateCollection {
+            namespace,
+            options: clustered.then(clustered_options).unwrap_or_default(),
+        },
+        Ddl::DropIndex(name) => Command::DropIndexes {
+            namespace,
+            indexes: IndexSelection::Names(vec![name.clone()]),
+        },
+        Ddl::Drop => Command::DropCollection { namespace },
+        Ddl::Rename(to) => Command::RenameCollection {
+            from: namespace,
+            to: generated_namespace(to),
+            drop_target: true,
+        },
+    };
+    catalog::change(context, &command).await?;
+    Ok(Reply::Done)
+}
+
+async fn write(
+    context: &OperationContext<'_>,
+    namespace: Namespace,
+    change: Change,
+    session: Option<SessionStamp>,
+) -> Result<WriteOutcome, Error> {
+    let outcome = write_path::run(context, change.planner(&namespace, session)).await?;
+    let error = outcome.errors().next().map(|(_, error)| error.clone());
+    error.map_or(Ok(outcome), |error| Err(error.into()))
+}
+
+fn change_of(modify: &Modify) -> Change {
+    let (filter, sort) = (raw(&modify.filter), modify.sort.as_ref().map(raw));
+    let (multi, upsert) = (modify.scope == Scope::Many, modify.is_upsert());
+    let (hint, collation, array_filters) = (None, None, Vec::new());
+    let update = match &modify.mutation {
+        Mutation::Delete => None,
+        Mutation::Update { update, .. } => {
+            Some(RawBson::try_from(update.clone()).expect("field names have no zero bytes"))
+        }
+    };
+    match (modify.scope, update) {
+        (Scope::Returning(image), update) => Change::FindAndModify(FindAndModifyRequest {
+            filter,
+            sort,
+            projection: None,
+            operation: update.map_or(FindAndModifyOperation::Remove, |update| {
+                FindAndModifyOperation::Update {
+                    update,
+                    array_filters,
+                    upsert,
+                    return_new: image == Image::After,
+                }
+            }),
+            hint,
+            collation,
+        }),
+        (_, Some(update)) => Change::Update(vec![UpdateStatement {
+            filter,
+            update,
+            array_filters,
+            multi,
+            upsert,
+            hint,
+            sort,
+            collation,
+        }]),
+        (_, None) => Change::Delete(vec![DeleteStatement {
+            filter,
+            multi,
+            hint,
+            collation,
+        }]),
+    }
+}
+
+fn raw(document: &Document) -> RawDocumentBuf {
+    RawDocumentBuf::try_from(document).expect("field names have no zero bytes")
+}
+
+fn parsed(document: RawDocumentBuf) -> Document {
+    Document::try_from(&*document).expect("stored documents are valid")
+}

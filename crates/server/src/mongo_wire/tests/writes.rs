@@ -2,11 +2,12 @@
 //! who learns of a new primary.
 
 use bson::{Bson, Document, RawDocumentBuf, Timestamp, doc};
-use node::RoleName;
+use node::{MembershipChange, NodeId, RoleName};
 use wire_protocol::frame::MORE_TO_COME;
 
 use super::harness::{TestClient, TestServer};
 use super::status;
+use crate::mongo_wire::replica_set::changes::change_members;
 
 const EMPTY: Timestamp = Timestamp {
     time: 0,
@@ -164,6 +165,38 @@ async fn an_unacknowledged_write_to_a_member_that_leads_no_more_ends_the_connect
     server.stop().await;
 }
 
+/// The successor may have created the collection, or changed the membership.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deposed_leader_does_not_answer_a_write_from_its_own_state() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    let own = server.server.node.status().id.0 as i64;
+    let entry = |op: &str| doc! {"op": op, "ns": "test.c", "o": {"_id": 1}};
+    let commands = [
+        (doc! {"applyOps": [entry("d")]}, 0),
+        (doc! {"applyOps": [entry("i")]}, 26),
+        (doc! {"create": "v", "viewOn": "v", "$db": "test"}, 5),
+        (doc! {"cstorePromoteMember": 1, "member": own}, 0),
+        (doc! {"cstoreTransferLeadership": 1, "to": own}, 0),
+    ];
+    let mut answer = async |command: &Document| {
+        let mut command = command.clone();
+        command.entry("$db".to_owned()).or_insert("admin".into());
+        code(&client.command(&command).await)
+    };
+    for (command, as_leader) in &commands {
+        assert_eq!(answer(command).await, *as_leader, "{command}");
+    }
+    let topology = &server.server.database.topology;
+    let mut deposed = status(RoleName::Follower, topology.view().term + 1, false);
+    deposed.leader = Some(NodeId(2));
+    topology.update(&deposed);
+    for (command, _) in &commands {
+        assert_eq!(answer(command).await, 10107, "{command}");
+    }
+    server.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_as_of_an_earlier_time_never_moves_on() {
     let server = TestServer::start().await;
@@ -193,6 +226,47 @@ async fn a_validator_too_costly_to_parse_in_apply_is_rejected() {
     for mut command in [doc! {"create": "d"}, doc! {"collMod": "c"}] {
         command.insert("validator", &validator);
         assert_eq!(code(&run(&mut client, command).await), 2);
+    }
+    server.stop().await;
+}
+
+/// The replies are those of MongoDB 8.0.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_concern_error_names_the_limit_that_expired() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let status = server.server.node.status();
+    let mut member = status.member(status.id).expect("it is a member");
+    member.addresses.peer = silent.local_addr().expect("bound").to_string();
+    member.non_voting = true;
+    let change = MembershipChange::AddLearner {
+        id: NodeId(status.membership.next_node_id),
+        context: member.encode(),
+        priority: status.membership.members[&status.id].priority,
+    };
+    let added = change_members(&server.server, change).await;
+    added.expect("a learner needs no other member");
+
+    let session = doc! {"lsid": {"id": bson::Uuid::new()}, "txnNumber": 1_i64, "autocommit": false};
+    let mut insert = doc! {"insert": "c", "documents": [{}], "startTransaction": true};
+    insert.extend(session.clone());
+    assert_eq!(code(&run(&mut client, insert).await), 0);
+    let commit = |fields: Document| {
+        let mut commit = doc! {"commitTransaction": 1, "$db": "admin"};
+        commit.extend(session.clone().into_iter().chain(fields));
+        commit
+    };
+    // Once it is committed, a retry only waits for the write concern.
+    assert_eq!(code(&run(&mut client, commit(doc! {})).await), 0);
+    for (wtimeout, max_time, expected) in [(0, 50, 50), (60_000, 50, 50), (50, 60_000, 64)] {
+        let concern = doc! {"w": 2, "wtimeout": wtimeout};
+        let limits = doc! {"writeConcern": concern, "maxTimeMS": max_time};
+        let reply = run(&mut client, commit(limits)).await;
+        let error = reply.get_document("writeConcernError").expect("an error");
+        let info = error.get_document("errInfo").expect("details");
+        assert_eq!((code(&reply), code(error)), (0, expected), "{reply}");
+        assert_eq!(info.contains_key("wtimeout"), expected == 64, "{reply}");
     }
     server.stop().await;
 }

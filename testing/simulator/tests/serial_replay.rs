@@ -24,7 +24,20 @@ fn generated_operations_equal_their_serial_replay_and_reach_every_case() {
     }
     println!("{coverage:?}");
     // About a third of the usual counts, since any change to the product gives other runs.
-    for (case, least) in [("commits", 1)] {
+    for (case, least) in [
+        ("commits", 40),
+        ("conflicts at commit", 10),
+        ("sorted writes", 3),
+        ("upserts", 3),
+        ("multi-document updates", 1),
+        ("deletions", 1),
+        ("duplicate keys", 5),
+        ("indexes built", 10),
+        ("indexes dropped", 1),
+        ("drops", 2),
+        ("renames", 1),
+        ("unknown outcomes", 1),
+    ] {
         assert!(coverage.of(case) >= least, "{case}: {coverage:?}");
     }
 }

@@ -63,10 +63,15 @@ impl Epoch {
     fn draw(number: u64, random: &mut Random) -> Epoch {
         let (domain, is_queue) = (Domain::draw(random), random.chance(1, 8));
         let searches = 0..if is_queue { 1 } else { random.within(1..4) };
-        let searches = searches.map(|_| domain.search(random)).collect();
+        let mut searches: Vec<Search> = searches.map(|_| domain.search(random)).collect();
         let indexes = 0..if is_queue { 0 } else { random.within(1..3) };
         let mut indexes: Vec<Document> = indexes.map(|_| domain.index(random)).collect();
         indexes.extend(domain.extra_index(random));
+        searches.extend(
+            indexes
+                .iter()
+                .filter_map(|it| domain.search_by_key(random, it)),
+        );
         Epoch {
             number,
             domain,
@@ -150,7 +155,13 @@ impl Generator {
         let mut actions: Vec<Action> = indexes.map(Ddl::CreateIndex).map(Action::Ddl).collect();
         let mut documents = Vec::new();
         for id in 0..random.below(6) as i32 {
-            documents.push(with_id(id, epoch.domain.fields(random)));
+            let mut fields = epoch.domain.fields(random);
+            // Arrays are left to the epoch itself.
+            let witness = pick(random, &epoch.searches).witness.into_iter();
+            let witness =
+                witness.filter(|(name, value)| name != "_id" && value.as_array().is_none());
+            fields.extend(witness.filter(|_| random.chance(1, 2)));
+            documents.push(with_id(id, fields));
         }
         for _ in 0..if epoch.is_queue { LARGE_DOCUMENTS } else { 0 } {
             self.fresh_id += 1;
@@ -291,7 +302,7 @@ impl Generator {
     }
 
     fn modify(&mut self, search: &Search) -> Modify {
-        let is_many = self.random.chance(1, 3);
+        let is_many = self.random.chance(1, 2);
         self.write(search, is_many)
     }
 
@@ -312,7 +323,7 @@ impl Generator {
             1 if update.is_some() => Scope::Returning(Image::After),
             _ => Scope::Returning(Image::Before),
         };
-        let upsert = random.chance(1, 3);
+        let upsert = random.chance(if search.is_by_key { 3 } else { 1 }, 4);
         Modify {
             filter: search.filter.clone(),
             sort: None,

@@ -43,6 +43,8 @@ pub(super) struct Search {
     pub sort: Document,
     /// The fields of a document that most likely matches.
     pub witness: Document,
+    /// The filter is an equality on all fields of a unique index, as is typical of upserts.
+    pub is_by_key: bool,
 }
 
 pub(super) fn pick<T: Clone>(random: &mut Random, choices: &[T]) -> T {
@@ -213,7 +215,23 @@ impl Domain {
             sort: sort.collect(),
             filter,
             witness,
+            is_by_key: false,
         }
+    }
+
+    /// A search for one key of an index, if that is unique.
+    pub fn search_by_key(self, random: &mut Random, index: &Document) -> Option<Search> {
+        let key = index.get_document("key").ok();
+        let fields = key.filter(|_| index.contains_key("unique"))?.keys();
+        let filter: Document = fields
+            .map(|it| (it.clone(), number(random).into()))
+            .collect();
+        Some(Search {
+            witness: filter.clone(),
+            filter,
+            is_by_key: true,
+            ..self.search(random)
+        })
     }
 
     /// Update operators. Some fail on a value of the wrong type, or change nothing.
@@ -237,7 +255,7 @@ impl Domain {
         let sets_n = update
             .get_document("$set")
             .is_ok_and(|it| it.contains_key("n"));
-        if random.chance(1, 3) && !sets_n && !update.contains_key("$inc") {
+        if random.chance(1, 2) && !sets_n && !update.contains_key("$inc") {
             update.insert("$inc", doc! { "n": 1 });
         }
         update
@@ -258,7 +276,7 @@ impl Domain {
 
     pub fn index(self, random: &mut Random) -> Document {
         let partial = doc! { "n": { "$gte": 3 } };
-        match random.below(18) {
+        match random.below(20) {
             0 => doc! { "name": "k_descending", "key": { "k": -1 } },
             1 => doc! { "name": "k_sparse", "key": { "k": 1 }, "sparse": true },
             2 => {
@@ -273,7 +291,7 @@ impl Domain {
             7 => doc! { "name": "k_a_unique", "key": { "k": 1, "a": 1 }, "unique": true },
             8 => doc! { "name": "a", "key": { "a": 1 } },
             9 => doc! { "name": "a_hashed", "key": { "a": "hashed" } },
-            10 => doc! {
+            10 | 14 | 15 => doc! {
                 "name": "a_partial_unique", "key": { "a": 1 }, "unique": true,
                 "partialFilterExpression": partial,
             },

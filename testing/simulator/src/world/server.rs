@@ -20,6 +20,8 @@ const WRITE_TIME_LIMIT: Duration = Duration::from_secs(1);
 const READ_TIME_LIMIT: Duration = Duration::from_millis(50);
 /// From this feature level on, sorted writes are linearizable.
 const CLAIMS_FEATURE_LEVEL: u32 = 7;
+/// MongoDB's number for the error of a statement that the deadline prevented.
+const MAX_TIME_EXPIRED: i32 = 50;
 
 /// What the client learns, or a finding.
 pub(super) type Response = Result<Outcome<Answer>, String>;
@@ -76,11 +78,6 @@ pub(super) async fn serve(
 /// What a driver concludes from an error. `None` if no workload can cause it.
 fn outcome_of(call: &Call, error: &Error) -> Option<Outcome<Answer>> {
     use ErrorKind::*;
-    let is_transient = error.is_state_change()
-        || matches!(
-            error.kind(),
-            NoQuorum | TimeLimit | TimeLimitAfterProposal | Overloaded(_) | DiskFull(_)
-        );
     match error.kind() {
         WriteConflict | ReadConflict(_) | NoSuchTransaction(_) => {
             Some(Outcome::Done(Answer::Aborted))
@@ -88,8 +85,35 @@ fn outcome_of(call: &Call, error: &Error) -> Option<Outcome<Answer>> {
         Command(_) | FeatureLevel { .. } | DiskFull(_) if matches!(call, Call::Commit(_)) => {
             Some(Outcome::Done(Answer::Aborted))
         }
-        _ if error.nothing_written => is_transient.then_some(Outcome::Failed),
-        _ => is_transient.then_some(Outcome::Unknown),
+        _ if error.nothing_written => is_transient(error).then_some(Outcome::Failed),
+        _ => is_transient(error).then_some(Outcome::Unknown),
+    }
+}
+
+fn is_transient(error: &Error) -> bool {
+    use ErrorKind::*;
+    error.is_state_change()
+        || matches!(
+            error.kind(),
+            NoQuorum | TimeLimit | Overloaded(_) | DiskFull(_)
+        )
+}
+
+/// Turns the error of a generated statement into a reply, which the replay then has to explain.
+fn rejection(context: &OperationContext<'_>, error: Error) -> Result<Reply, Error> {
+    use ErrorKind::*;
+    match error.kind() {
+        Command(CommandError::DuplicateKey { .. }) => Ok(Reply::DuplicateKey),
+        Command(CommandError::Document(it)) if it.kind.code() == MAX_TIME_EXPIRED => {
+            Err(TimeLimit.into())
+        }
+        // A joining member knows no feature level yet. The server would not have run the statement.
+        FeatureLevel { .. } if !context.database.topology.view().is_primary() => {
+            Err(NotLeader.into())
+        }
+        WriteConflict | ReadConflict(_) | NoSuchTransaction(_) | Internal(_) => Err(error),
+        _ if is_transient(&error) => Err(error),
+        _ => Ok(Reply::Rejected(error.to_string())),
     }
 }
 
@@ -106,7 +130,8 @@ async fn run(
         }
         Request::Generated(statement) => {
             let result = run_generated(context, statement, session, committed).await;
-            statements::reply_of(result).map(Answer::Replied)
+            let reply = result.or_else(|error| rejection(context, error));
+            reply.map(Answer::Replied)
         }
         Request::Write {
             change: Change::FindAndModify(claim),

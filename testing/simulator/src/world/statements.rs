@@ -1,7 +1,7 @@
 //! Runs a statement of the serial replay workload, with the calls that the server makes.
 
 use bson::{Bson, Document, RawArrayBuf, RawBson, RawDocumentBuf, rawdoc};
-use database::{Error, ErrorKind, OperationContext, catalog, write_path};
+use database::{Error, OperationContext, catalog, write_path};
 use query::write::{
     DeleteStatement, FindAndModifyOperation, FindAndModifyRequest, StatementOutcome,
     UpdateStatement, WriteOutcome,
@@ -9,29 +9,11 @@ use query::write::{
 use query::{AggregateRequest, DistinctRequest, FindRequest, Interrupt, QueryError};
 use query_language::Context;
 use state_machine::{
-    Command, CommandError, IndexSelection, Namespace, ReadableState, SessionStamp,
-    check_index_specs,
+    Command, IndexSelection, Namespace, ReadableState, SessionStamp, check_index_specs,
 };
 
 use crate::replay::{Ddl, Image, Modify, Mutation, Read, Reply, Scope};
 use crate::workload::{Change, clustered_options, generated_namespace};
-
-/// MongoDB's number for the error of a statement that the deadline prevented.
-const MAX_TIME_EXPIRED: i32 = 50;
-
-/// Turns an error that the statement itself has caused into its reply.
-pub(super) fn reply_of(result: Result<Reply, Error>) -> Result<Reply, Error> {
-    result.or_else(|error| match error.kind() {
-        ErrorKind::Command(CommandError::DuplicateKey { .. }) => Ok(Reply::DuplicateKey),
-        ErrorKind::Command(CommandError::Document(it)) if it.kind.code() == MAX_TIME_EXPIRED => {
-            Err(ErrorKind::TimeLimitAfterProposal.into())
-        }
-        ErrorKind::Command(_) | ErrorKind::SourceDropped(_) => {
-            Ok(Reply::Rejected(error.to_string()))
-        }
-        _ => Err(error),
-    })
-}
 
 pub(super) fn read(
     state: &dyn ReadableState,

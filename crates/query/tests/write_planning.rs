@@ -509,3 +509,33 @@ fn a_write_that_is_given_up_tells_what_was_not_reached() {
         assert_eq!(outcome.statements.len(), failed);
     }
 }
+
+#[test]
+fn a_retry_is_answered_from_the_session_although_its_index_was_dropped() {
+    let mut database = Database::new();
+    // Forty long `_id`s do not fit in the session's record.
+    for (txn_number, count) in [(1, 1), (2, 40)] {
+        let write = |txn_number| {
+            let statements = (0..count).map(|n| UpdateStatement {
+                upsert: true,
+                hint: Some(query::Hint::Name("b".to_owned())),
+                ..update(
+                    doc! { "b": count + n },
+                    doc! { "$setOnInsert": { "_id": format!("{:1000}", count + n) } },
+                )
+            });
+            WritePlanner::update(retryable(txn_number), statements.collect())
+        };
+        let index = raw(&doc! { "key": { "b": 1 }, "name": "b" });
+        database.create_index(index).unwrap();
+        let first = database.write(write(txn_number)).unwrap();
+        assert_eq!(first.upserted().count(), count as usize);
+        database.apply(state_machine::Command::DropIndexes {
+            namespace: namespace(),
+            indexes: state_machine::IndexSelection::Names(vec!["b".to_owned()]),
+        });
+        assert_eq!(database.write(write(txn_number)).unwrap(), first);
+        let other = database.write(write(txn_number + 1)).unwrap();
+        assert_eq!(other.errors().count(), 1);
+    }
+}

@@ -32,7 +32,7 @@ mod tests;
 mod transaction;
 mod write_journal;
 
-pub use apply::ValidationWarning;
+pub use apply::{ValidationWarning, is_statement_recorded};
 pub use catalog::describe as describe_document;
 pub use catalog::{Cap, CappedWindow};
 pub use catalog::{

@@ -10,7 +10,7 @@ use query_language::filter::Filter;
 use state_machine::catalog::time_series::Candidate;
 use state_machine::{
     ClaimOrder, Claims, CommandError, IdKey, Operation, ReadableState, Statement, WriteCommand,
-    keyspace,
+    is_statement_recorded, keyspace,
 };
 
 use super::chunks::{CANDIDATE_ID_BYTES_MAX, REWRITTEN_BYTES_MAX, document_id, nothing_matched};
@@ -318,6 +318,10 @@ impl WritePlanner {
             self.first_matches(place, snapshot, request, SINGLE_CANDIDATES_MAX)
         };
         let mut found = match found {
+            // A retry is answered from the session's record, even if its index has been dropped.
+            Err(QueryError::Command(_)) if self.is_recorded(place, snapshot)? => {
+                collect(std::iter::empty(), 0)?
+            }
             Err(QueryError::Command(error)) => return Ok(self.refuse(place, draft, error)),
             found => found?,
         };
@@ -423,10 +427,26 @@ impl WritePlanner {
         Ok(true)
     }
 
-    pub(super) fn statement(&self, place: usize, operation: Operation) -> Statement {
+    /// Whether an earlier attempt of this retryable write has executed the statement.
+    fn is_recorded(&self, place: usize, state: &dyn ReadableState) -> Result<bool, QueryError> {
+        match &self.options.session {
+            Some(stamp) => Ok(is_statement_recorded(
+                state,
+                stamp,
+                self.statement_id(place),
+            )?),
+            None => Ok(false),
+        }
+    }
+
+    fn statement_id(&self, place: usize) -> i32 {
         let given = self.options.statement_ids.get(place).copied();
+        given.unwrap_or_else(|| i32::try_from(place).unwrap_or(i32::MAX))
+    }
+
+    pub(super) fn statement(&self, place: usize, operation: Operation) -> Statement {
         Statement {
-            statement_id: given.unwrap_or_else(|| i32::try_from(place).unwrap_or(i32::MAX)),
+            statement_id: self.statement_id(place),
             operation,
         }
     }

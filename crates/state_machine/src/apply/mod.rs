@@ -44,6 +44,7 @@ pub(crate) use ceilings::KeyCeilings;
 pub(crate) use reclaim::pending as reclaim_pending;
 pub(crate) use record_ids::next_record_id;
 pub(crate) use rules::{encode_next, read_next};
+pub use sessions::is_statement_recorded;
 pub(crate) use sessions::{SessionCache, latest_transaction};
 pub use validation_warning::ValidationWarning;
 

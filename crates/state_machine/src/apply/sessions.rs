@@ -212,6 +212,30 @@ pub(crate) fn latest_transaction(
     Ok(Some((record.txn_number, is_committed)))
 }
 
+/// Whether apply would answer this statement of a retryable write from the session's record.
+pub fn is_statement_recorded(
+    state: &dyn ReadableState,
+    stamp: &SessionStamp,
+    statement_id: i32,
+) -> Result<bool, StorageFault> {
+    let Some(bytes) = state.get_key(&keyspace::session_key(&stamp.lsid))? else {
+        return Ok(false);
+    };
+    let record = decode_record(&bytes).map_err(|error| damaged("reading a session", error))?;
+    if record.txn_number != stamp.txn_number {
+        return Ok(false);
+    }
+    for (sequence, (lowest, highest)) in (0..).zip(&record.details) {
+        if (*lowest..=*highest).contains(&statement_id) {
+            let bytes = state.get_key(&keyspace::session_detail_key(&stamp.lsid, sequence))?;
+            if find(&decode_detail(bytes.as_deref())?, statement_id).is_some() {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(find(&record.runs, statement_id).is_some())
+}
+
 /// Results without data of their own can share a run.
 fn is_plain(result: &StatementResult) -> bool {
     match result {
@@ -246,12 +270,14 @@ fn load_detail(
     lsid: &[u8],
     sequence: usize,
 ) -> Result<Vec<Run>, StorageFault> {
-    const ACTION: &str = "reading a session's details";
     let key = keyspace::session_detail_key(lsid, sequence as u32);
-    let bytes = overlay
-        .get(&key)?
-        .ok_or_else(|| damaged(ACTION, "a missing detail"))?;
-    decode_runs(&mut Input::new(&bytes)).map_err(|error| damaged(ACTION, error))
+    decode_detail(overlay.get(&key)?.as_deref())
+}
+
+fn decode_detail(bytes: Option<&[u8]>) -> Result<Vec<Run>, StorageFault> {
+    const ACTION: &str = "reading a session's details";
+    let bytes = bytes.ok_or_else(|| damaged(ACTION, "a missing detail"))?;
+    decode_runs(&mut Input::new(bytes)).map_err(|error| damaged(ACTION, error))
 }
 
 fn delete_details(overlay: &mut Overlay<'_>, lsid: &[u8], count: usize) {

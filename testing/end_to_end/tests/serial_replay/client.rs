@@ -24,8 +24,10 @@ use tokio::sync::watch;
 
 use super::events::position;
 
-/// The errors of a failover or timeout, after which a write may or may not have taken effect.
-const INTERRUPTIONS: [i32; 10] = [50, 64, 91, 189, 262, 10107, 11600, 11602, 13435, 13436];
+/// The errors of a failover, timeout or overload, after which a write may or may not have taken effect.
+const INTERRUPTIONS: [i32; 12] = [
+    50, 64, 91, 134, 189, 262, 462, 10107, 11600, 11602, 13435, 13436,
+];
 /// More than any result, so that no read depends on a cursor.
 const BATCH_DOCUMENTS: u32 = 100_000;
 

@@ -26,7 +26,7 @@ use client::Shared;
 const CLIENTS: usize = 8;
 const KILLS_PER_ROUND: usize = 2;
 /// Operations that end between two faults.
-const OPERATIONS_PER_STEP: usize = 150;
+const OPERATIONS_PER_STEP: usize = 100;
 /// The run goes on until it has reached each of these cases.
 const REQUIRED_CASES: [&str; 10] = [
     "commits",

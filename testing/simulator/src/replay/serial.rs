@@ -393,7 +393,7 @@ impl<'a> Replay<'a> {
 
     /// Whether the collection or one of its indexes went away in the window, which may interrupt a
     /// multi-document write.
-    fn is_replaced_during(&self, record: &Record, name: &String) -> bool {
+    fn is_replaced_during(&self, record: &Record, name: &str) -> bool {
         let events = self.history.events.iter();
         let mut during = events.filter(|it| may_take_effect(record, it.position));
         during.any(|event| match &event.kind {

@@ -113,7 +113,11 @@ pub(super) async fn ddl(
         }
         Ddl::Create { clustered } => Command::CreateCollection {
             namespace,
-            options: clustered.then(clustered_options).unwrap_or_default(),
+            options: if *clustered {
+                clustered_options()
+            } else {
+                RawDocumentBuf::new()
+            },
         },
         Ddl::DropIndex(name) => Command::DropIndexes {
             namespace,

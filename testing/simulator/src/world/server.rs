@@ -9,8 +9,10 @@ use database::{
 };
 use state_machine::{Command, CommandError, SessionStamp};
 
+use super::statements;
 use crate::history::Outcome;
-use crate::workload::{Answer, Call, Change, Request, find};
+use crate::replay::{Action, Reply, Statement};
+use crate::workload::{Answer, Call, Change, Request, find, generated_namespace};
 
 /// Longer than a client waits, so that a write may still take effect after its retry has begun.
 const WRITE_TIME_LIMIT: Duration = Duration::from_secs(1);
@@ -18,6 +20,8 @@ const WRITE_TIME_LIMIT: Duration = Duration::from_secs(1);
 const READ_TIME_LIMIT: Duration = Duration::from_millis(50);
 /// From this feature level on, sorted writes are linearizable.
 const CLAIMS_FEATURE_LEVEL: u32 = 7;
+/// MongoDB's number for the error of a statement that the deadline prevented.
+const MAX_TIME_EXPIRED: i32 = 50;
 
 /// What the client learns, or a finding.
 pub(super) type Response = Result<Outcome<Answer>, String>;
@@ -74,11 +78,6 @@ pub(super) async fn serve(
 /// What a driver concludes from an error. `None` if no workload can cause it.
 fn outcome_of(call: &Call, error: &Error) -> Option<Outcome<Answer>> {
     use ErrorKind::*;
-    let is_transient = error.is_state_change()
-        || matches!(
-            error.kind(),
-            NoQuorum | TimeLimit | Overloaded(_) | DiskFull(_)
-        );
     match error.kind() {
         WriteConflict | ReadConflict(_) | NoSuchTransaction(_) => {
             Some(Outcome::Done(Answer::Aborted))
@@ -86,8 +85,35 @@ fn outcome_of(call: &Call, error: &Error) -> Option<Outcome<Answer>> {
         Command(_) | FeatureLevel { .. } | DiskFull(_) if matches!(call, Call::Commit(_)) => {
             Some(Outcome::Done(Answer::Aborted))
         }
-        _ if error.nothing_written => is_transient.then_some(Outcome::Failed),
-        _ => is_transient.then_some(Outcome::Unknown),
+        _ if error.nothing_written => is_transient(error).then_some(Outcome::Failed),
+        _ => is_transient(error).then_some(Outcome::Unknown),
+    }
+}
+
+fn is_transient(error: &Error) -> bool {
+    use ErrorKind::*;
+    error.is_state_change()
+        || matches!(
+            error.kind(),
+            NoQuorum | TimeLimit | Overloaded(_) | DiskFull(_)
+        )
+}
+
+/// Turns the error of a generated statement into a reply, which the replay then has to explain.
+fn rejection(context: &OperationContext<'_>, error: Error) -> Result<Reply, Error> {
+    use ErrorKind::*;
+    match error.kind() {
+        Command(CommandError::DuplicateKey { .. }) => Ok(Reply::DuplicateKey),
+        Command(CommandError::Document(it)) if it.kind.code() == MAX_TIME_EXPIRED => {
+            Err(TimeLimit.into())
+        }
+        // A joining member knows no feature level yet. The server would not have run the statement.
+        FeatureLevel { .. } if !context.database.topology.view().is_primary() => {
+            Err(NotLeader.into())
+        }
+        WriteConflict | ReadConflict(_) | NoSuchTransaction(_) | Internal(_) => Err(error),
+        _ if is_transient(&error) => Err(error),
+        _ => Ok(Reply::Rejected(error.to_string())),
     }
 }
 
@@ -99,21 +125,13 @@ async fn run(
 ) -> Result<Answer, Error> {
     match request {
         Request::Read { namespace, filter } => {
-            let view = match early_read::begin(context) {
-                Some((snapshot, confirmation)) => {
-                    let holds = confirmation.holds(context.database).await;
-                    holds.then_some(read_point::ReadView::Applied(snapshot))
-                }
-                None => None,
-            };
-            let view = match view {
-                Some(view) => view,
-                None => read_point::view(context).await?,
-            };
-            if let read_point::ReadView::Applied(snapshot) = &view {
-                check_fresh("read", snapshot.as_of(), committed)?;
-            }
+            let view = read_view(context, committed).await?;
             Ok(Answer::Documents(find(&*view, namespace, filter)?))
+        }
+        Request::Generated(statement) => {
+            let result = run_generated(context, statement, session, committed).await;
+            let reply = result.or_else(|error| rejection(context, error));
+            reply.map(Answer::Replied)
         }
         Request::Write {
             change: Change::FindAndModify(claim),
@@ -141,6 +159,47 @@ async fn run(
         }
         Request::Transaction(_) => unreachable!("the client sends its statements one by one"),
     }
+}
+
+async fn run_generated(
+    context: &OperationContext<'_>,
+    statement: &Statement,
+    session: Option<SessionStamp>,
+    committed: u64,
+) -> Result<Reply, Error> {
+    let namespace = generated_namespace(&statement.collection);
+    match &statement.action {
+        Action::Read(filter, read) => {
+            let view = read_view(context, committed).await?;
+            Ok(statements::read(&*view, namespace, filter, read)?)
+        }
+        Action::Insert(documents) => {
+            statements::insert(context, namespace, documents, session).await
+        }
+        Action::Modify(modify) => statements::modify(context, namespace, modify, session).await,
+        Action::Ddl(ddl) => statements::ddl(context, namespace, ddl).await,
+    }
+}
+
+async fn read_view(
+    context: &OperationContext<'_>,
+    committed: u64,
+) -> Result<read_point::ReadView, Error> {
+    let view = match early_read::begin(context) {
+        Some((snapshot, confirmation)) => {
+            let holds = confirmation.holds(context.database).await;
+            holds.then_some(read_point::ReadView::Applied(snapshot))
+        }
+        None => None,
+    };
+    let view = match view {
+        Some(view) => view,
+        None => read_point::view(context).await?,
+    };
+    if let read_point::ReadView::Applied(snapshot) = &view {
+        check_fresh("read", snapshot.as_of(), committed)?;
+    }
+    Ok(view)
 }
 
 /// The feature level allows no options, or a delayed request finds the collection created by a
@@ -172,7 +231,8 @@ async fn statement(
 ) -> Result<Answer, Error> {
     context.transaction = Some(transaction.clone());
     let result = run(&context, request, None, 0).await;
-    if result.is_err() || context.write.is_refused() {
+    let is_rejected = matches!(&result, Ok(Answer::Replied(reply)) if reply.is_error());
+    if result.is_err() || is_rejected || context.write.is_refused() {
         transactions::abort_quietly(context.database, &transaction);
     }
     result

@@ -70,6 +70,8 @@ fn head(index: u64) -> BackupHead {
         index,
         term: TERM,
         taken_ms: NOW_MS,
+        // Both format versions occur among the seeds.
+        replica_set: index.is_multiple_of(2).then(|| "rs0".to_owned()),
     }
 }
 

@@ -22,10 +22,11 @@ pub fn skip(reason: impl Display) {
     writeln!(std::io::stderr(), "skipped: {test}: {reason}").ok();
 }
 
-/// The program under test, built by Cargo in the profile of the running executable.
+/// The program under test: `CSTORE_UNDER_TEST` if that is set, and otherwise built by Cargo in the
+/// profile of the running executable.
 pub fn cstore() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
-    PROGRAM.get_or_init(build)
+    PROGRAM.get_or_init(|| std::env::var_os("CSTORE_UNDER_TEST").map_or_else(build, PathBuf::from))
 }
 
 fn build() -> PathBuf {

@@ -108,7 +108,7 @@ pub(super) async fn ddl(
     let command = match ddl {
         Ddl::CreateIndex(spec) => {
             let specs = check_index_specs(&[&raw(spec)], false)?;
-            catalog::create_indexes(context, namespace, specs).await?;
+            database::index_build::create_indexes(context, namespace, specs).await?;
             return Ok(Reply::Done);
         }
         Ddl::Create { clustered } => Command::CreateCollection {

@@ -4,7 +4,23 @@ use simulator::checkers;
 use simulator::replay::Coverage;
 use simulator::scenario::{Report, Settings, Workload, run};
 
-const SEEDS: u64 = 6;
+/// About six seeds reach these counts. Any change to the product gives other runs, so more may be
+/// needed.
+const REQUIRED: [(&str, u64); 12] = [
+    ("commits", 75),
+    ("conflicts at commit", 40),
+    ("sorted writes", 30),
+    ("upserts", 20),
+    ("multi-document updates", 4),
+    ("deletions", 10),
+    ("duplicate keys", 20),
+    ("indexes built", 40),
+    ("indexes dropped", 4),
+    ("drops", 8),
+    ("renames", 1),
+    ("unknown outcomes with an effect", 1),
+];
+const SEEDS_MAX: u64 = 24;
 
 fn judge(seed: u64) -> Report {
     let settings = Settings {
@@ -19,30 +35,19 @@ fn judge(seed: u64) -> Report {
 #[test]
 fn generated_operations_equal_their_serial_replay_and_reach_every_case() {
     let mut coverage = Coverage::default();
-    for seed in 0..SEEDS {
+    for seed in 0..SEEDS_MAX {
         coverage += judge(seed).coverage;
+        if REQUIRED
+            .iter()
+            .all(|(case, least)| coverage.of(case) >= *least)
+        {
+            return;
+        }
     }
-    println!("{coverage:?}");
-    // About a third of the usual counts, since any change to the product gives other runs.
-    for (case, least) in [
-        ("commits", 40),
-        ("conflicts at commit", 10),
-        ("sorted writes", 3),
-        ("upserts", 3),
-        ("multi-document updates", 1),
-        ("deletions", 1),
-        ("duplicate keys", 5),
-        ("indexes built", 10),
-        ("indexes dropped", 1),
-        ("drops", 2),
-        ("renames", 1),
-        ("unknown outcomes", 1),
-    ] {
-        assert!(coverage.of(case) >= least, "{case}: {coverage:?}");
-    }
+    panic!("{SEEDS_MAX} seeds reach only {coverage:?}");
 }
 
 #[test]
 fn a_replay_seed_does_the_same_every_time() {
-    assert_eq!(judge(SEEDS), judge(SEEDS));
+    assert_eq!(judge(1), judge(1));
 }

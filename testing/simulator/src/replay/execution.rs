@@ -25,6 +25,8 @@ pub(super) struct Execution<'a> {
     /// Every index that was requested, with its collection. A unique one may reject writes while it
     /// is being built.
     pub requested: &'a [(String, Rc<Index>)],
+    /// The indexes that were built while the transaction was open. Only its result must satisfy them.
+    pub new_indexes: Vec<&'a str>,
     /// An upsert may insert although a document matches now.
     pub has_missed: bool,
 }
@@ -109,7 +111,7 @@ impl Execution<'_> {
         if collection.rows.insert(id, Rc::new(document)).is_some() {
             return Err(format!("{id:?} exists already"));
         }
-        collection.check_unique(id)?;
+        collection.check_unique(id, &self.new_indexes)?;
         self.consume(name, vec![EventKind::Insert(id.value())])
     }
 
@@ -215,7 +217,7 @@ impl Execution<'_> {
                 changes.push(EventKind::Update(id.value()));
             }
         }
-        (targets.iter()).try_for_each(|id| collection.check_unique(*id))?;
+        (targets.iter()).try_for_each(|id| collection.check_unique(*id, &self.new_indexes))?;
         let count = changes.len() as u64;
         self.consume(name, changes)?;
         Ok(count)

@@ -138,12 +138,16 @@ impl Collection {
         !keys.is_empty() && others.any(|(_, other)| index.unique_keys(other).iter().any(is_taken))
     }
 
-    /// Fails if a stored document violates a unique index that is ready.
-    pub fn check_unique(&self, id: Id) -> Result<(), String> {
+    /// Fails if a stored document violates a unique index that is ready, other than those in `except`.
+    pub fn check_unique(&self, id: Id, except: &[&str]) -> Result<(), String> {
         let Some(row) = self.rows.get(&id) else {
             return Ok(());
         };
-        match self.indexes.values().find(|it| self.collides(it, id, row)) {
+        let mut indexes = self
+            .indexes
+            .values()
+            .filter(|it| !except.contains(&it.name.as_str()));
+        match indexes.find(|it| self.collides(it, id, row)) {
             Some(index) => Err(format!(
                 "{} violates the unique index {}",
                 parsed(row),

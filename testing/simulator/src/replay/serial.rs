@@ -148,7 +148,20 @@ impl<'a> Replay<'a> {
             let name = &record.operation.statements[0].collection;
             (self.window(record)).any(|it| it.collection(name).matches(&query).is_empty())
         });
+        let all = &self.history.events;
+        let later = &all[all.partition_point(|it| it.position <= record.after)..];
+        let end = events
+            .and_then(<[Event]>::last)
+            .map_or(record.until, |it| it.position);
+        let during = later
+            .iter()
+            .take_while(|it| record.operation.is_transaction && it.position <= end);
+        let new_indexes = during.filter_map(|event| match &event.kind {
+            EventKind::CreateIndex(name) => Some(name.as_str()),
+            _ => None,
+        });
         Execution {
+            new_indexes: new_indexes.collect(),
             state: state.clone(),
             events,
             requested: &self.requested,
@@ -210,7 +223,14 @@ impl<'a> Replay<'a> {
             }
             _ => execution.run(&operation.statements, &record.replies),
         };
-        state.map_err(|why| format!("serial execution differs ({why})"))
+        let state = state.map_err(|why| format!("serial execution differs ({why})"))?;
+        for event in events.iter().filter(|_| operation.is_transaction) {
+            if let EventKind::Insert(id) | EventKind::Update(id) = &event.kind {
+                let collection = state.collection(&event.collection);
+                collection.check_unique(Id::new(id)?, &[])?;
+            }
+        }
+        Ok(state)
     }
 
     fn deletion(&mut self, event: &'a Event) -> Result<State, String> {
@@ -252,7 +272,7 @@ impl<'a> Replay<'a> {
                 let collection = state.collection_mut(name);
                 collection.indexes.insert(index.name.clone(), index.clone());
                 let mut ids = collection.rows.keys();
-                ids.try_for_each(|id| collection.check_unique(*id))?;
+                ids.try_for_each(|id| collection.check_unique(*id, &[]))?;
             }
             _ => return Err(format!("no operation causes {event:?}")),
         }

@@ -240,6 +240,39 @@ fn a_unique_index_is_enforced_and_explains_duplicate_keys() {
 }
 
 #[test]
+fn an_index_that_is_built_during_a_transaction_constrains_only_its_result() {
+    let history = |n| {
+        let mut history = seeded();
+        let spec = doc! { "name": "n", "key": { "n": 1 }, "unique": true };
+        let steps = vec![(on(Action::Ddl(Ddl::CreateIndex(spec))), Reply::Done)];
+        add(
+            &mut history,
+            [1, 2],
+            steps,
+            vec![(2, EventKind::CreateIndex("n".to_owned()))],
+        );
+        let steps = vec![
+            (on(Action::Insert(vec![stored(3, n, 2)])), Reply::Done),
+            (
+                write(doc! { "_id": 3 }, increment(2), Scope::One, None),
+                updated(1),
+            ),
+        ];
+        let events = vec![
+            (3, EventKind::Insert(3.into())),
+            (3, EventKind::Update(3.into())),
+        ];
+        add(&mut history, [1, 3], steps, events);
+        ending(
+            history,
+            vec![stored(1, 1, 0), stored(2, 2, 0), stored(3, n + 1, 2)],
+        )
+    };
+    assert_found(&history(2), |it| it.records[2].after.0 = 2, "violates");
+    assert_found(&history(2), |it| *it = history(1), "violates");
+}
+
+#[test]
 fn the_final_state_is_compared() {
     let documents = |it: &mut History| it.documents.get_mut(COLLECTION).unwrap().swap_remove(0);
     assert_found(&bookings(), |it| drop(documents(it)), "in the end c lacks");

@@ -100,16 +100,12 @@ fn is_transient(error: &Error) -> bool {
 }
 
 /// Turns the error of a generated statement into a reply, which the replay then has to explain.
-fn rejection(context: &OperationContext<'_>, error: Error) -> Result<Reply, Error> {
+fn rejection(error: Error) -> Result<Reply, Error> {
     use ErrorKind::*;
     match error.kind() {
         Command(CommandError::DuplicateKey { .. }) => Ok(Reply::DuplicateKey),
         Command(CommandError::Document(it)) if it.kind.code() == MAX_TIME_EXPIRED => {
             Err(TimeLimit.into())
-        }
-        // A joining member knows no feature level yet. The server would not have run the statement.
-        FeatureLevel { .. } if !context.database.topology.view().is_primary() => {
-            Err(NotLeader.into())
         }
         WriteConflict | ReadConflict(_) | NoSuchTransaction(_) | Internal(_) => Err(error),
         _ if is_transient(&error) => Err(error),
@@ -130,8 +126,7 @@ async fn run(
         }
         Request::Generated(statement) => {
             let result = run_generated(context, statement, session, committed).await;
-            let reply = result.or_else(|error| rejection(context, error));
-            reply.map(Answer::Replied)
+            result.or_else(rejection).map(Answer::Replied)
         }
         Request::Write {
             change: Change::FindAndModify(claim),
@@ -167,6 +162,10 @@ async fn run_generated(
     session: Option<SessionStamp>,
     committed: u64,
 ) -> Result<Reply, Error> {
+    // A member that is joining, or has just founded the cluster, does not know the level yet.
+    if context.database.node.status().feature_level < CLAIMS_FEATURE_LEVEL {
+        return Err(ErrorKind::NotLeader.into());
+    }
     let namespace = generated_namespace(&statement.collection);
     match &statement.action {
         Action::Read(filter, read) => {

@@ -17,7 +17,7 @@ const REQUIRED: [(&str, u64); 12] = [
     ("indexes built", 40),
     ("indexes dropped", 4),
     ("drops", 8),
-    ("renames", 1),
+    ("renames", 4),
     ("unknown outcomes with an effect", 1),
 ];
 const SEEDS_MAX: u64 = 24;

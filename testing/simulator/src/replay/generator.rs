@@ -127,7 +127,7 @@ impl Generator {
         self.epoch.operations_left -= 1;
         let search = self.search();
         let statement = match self.random.below(100) {
-            0..=4 if !self.epoch.is_queue => self.ddl(),
+            0..=6 if !self.epoch.is_queue => self.ddl(),
             0..=44 => self.statement(&search),
             _ => return self.transaction(search),
         };
@@ -337,9 +337,9 @@ impl Generator {
 
     fn ddl(&mut self) -> Statement {
         let (epoch, random) = (&mut self.epoch, &mut self.random);
-        let (role, ddl) = match random.below(8) {
+        let (role, ddl) = match random.below(10) {
             0 => (Role::Main, Ddl::Drop),
-            1 => (Role::Main, Ddl::Rename(name(epoch.number, Role::Side))),
+            1 | 5 | 6 => (Role::Main, Ddl::Rename(name(epoch.number, Role::Side))),
             2 => (Role::Side, Ddl::Rename(name(epoch.number, Role::Main))),
             3 | 4 if let Some(index) = random.choose(&epoch.indexes) => {
                 let rebuild = Action::Ddl(Ddl::CreateIndex(index.clone()));

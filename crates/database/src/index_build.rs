@@ -7,6 +7,10 @@
 //! From feature level 9 on, apply finishes or drops the indexes of a build together. Below it each
 //! index is a build of its own, and the request drops the others when one of them fails.
 
+mod reservations;
+
+pub(crate) use reservations::IndexReservations;
+
 use bson::RawDocumentBuf;
 use state_machine::limits::{INDEX_BUILD_CHUNK_MAX, SORTED_BUILD_CHUNK_MAX};
 use state_machine::{
@@ -35,6 +39,8 @@ pub async fn create_indexes(
     namespace: Namespace,
     specs: Vec<RawDocumentBuf>,
 ) -> Result<IndexesCreated, Error> {
+    let reservations = &context.database.index_reservations;
+    let _reserved = reservations.reserve(context, &namespace, &specs).await?;
     let command = {
         let (namespace, specs) = (namespace.clone(), specs.clone());
         // A transaction indexes only empty collections, which need no build.

@@ -14,6 +14,7 @@ use crate::change_streams::{self, ChangeFeed};
 use crate::cluster_time::ClockCheck;
 use crate::cursors::{Cursors, LargeReads};
 use crate::fsync_lock::FsyncLock;
+use crate::index_build::IndexReservations;
 use crate::overdraft::OverdraftQueue;
 use crate::queue::Queue;
 use crate::runtime::{BoxFuture, Runtime};
@@ -80,6 +81,7 @@ pub struct Database {
     pub(crate) catalog_gate: CatalogGate,
     pub(crate) claims: ClaimQueues,
     pub(crate) clock_check: ClockCheck,
+    pub(crate) index_reservations: IndexReservations,
     pub(crate) timestamps: Timestamps,
 }
 
@@ -105,6 +107,7 @@ impl Database {
             catalog_gate: CatalogGate::default(),
             claims: ClaimQueues::default(),
             clock_check: ClockCheck::default(),
+            index_reservations: IndexReservations::default(),
             timestamps: Timestamps::default(),
             overdraft: Arc::new(OverdraftQueue::new(query_memory.clone(), runtime.clone())),
             query_memory,

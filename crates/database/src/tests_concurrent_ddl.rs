@@ -487,6 +487,27 @@ fn a_request_that_waited_for_an_aborted_build_starts_its_own() {
 }
 
 #[test]
+fn a_failing_build_does_not_drop_an_index_that_another_request_has_reported() {
+    at_both_levels(|members, database| {
+        fill(members, "a", DOCUMENTS);
+        let mut build = pin!(create(database, &Uninterrupted, failing()));
+        advance(members, build.as_mut(), || {
+            indexes(database, "a").len() == 2
+        });
+        let mut other = pin!(create(database, &Uninterrupted, vec![spec("a", true)]));
+        // It gets as far as it can before the first request continues.
+        let early = members.drive(other.as_mut());
+        assert_duplicate(complete(members, build));
+        let created = match early {
+            Poll::Ready(created) => created,
+            Poll::Pending => complete(members, other),
+        };
+        created.expect("its index is valid");
+        assert_eq!(indexes(database, "a"), [("a".to_owned(), true)]);
+    });
+}
+
+#[test]
 fn a_build_is_aborted_at_its_deadline() {
     at_both_levels(|members, database| {
         fill(members, "a", DOCUMENTS);

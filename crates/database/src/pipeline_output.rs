@@ -10,7 +10,7 @@
 
 mod merge;
 
-use bson::raw::{RawDocument, RawDocumentBuf};
+use bson::raw::{RawDocument, RawDocumentBuf, cstr};
 use bson::rawdoc;
 use query::Row;
 use query::write::{BulkStatement, StatementOutcome, WriteOptions, WritePlanner};
@@ -405,9 +405,17 @@ async fn fill(
 ) -> Result<(), Error> {
     let created = temporary.create(context, options).await?;
     if !replaced.indexes.is_empty() {
+        let mut specs = replaced.indexes.clone();
+        for spec in &mut specs {
+            // A stored specification omits the simple collation, but in a request that means the
+            // collection's default.
+            if created.collation.is_some() && spec.get_document("collation").is_err() {
+                spec.append(cstr!("collation"), rawdoc! { "locale": "simple" });
+            }
+        }
         let create = Replicated::CreateIndexes {
             namespace: created.namespace.clone(),
-            specs: replaced.indexes.clone(),
+            specs,
         };
         catalog::change(context, &create).await?;
     }

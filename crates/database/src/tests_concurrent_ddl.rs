@@ -14,7 +14,8 @@ use query::write::{
 use query::{FindRequest, Row};
 use query_language::Context as Evaluation;
 use state_machine::{
-    Command, CommandError, FEATURE_LEVEL_IDENTITIES, IndexSelection, Namespace, Snapshot,
+    CollectionDefinition, Command, CommandError, FEATURE_LEVEL_IDENTITIES, IndexSelection,
+    Namespace, Snapshot,
 };
 
 use crate::cursors::Rows;
@@ -268,6 +269,34 @@ fn out_fails_when_its_target_gains_an_index_or_a_validator() {
             assert_eq!(temporary(database), None);
         }
         assert_eq!(indexes(database, "a").len(), 1);
+    });
+}
+
+#[test]
+fn out_keeps_the_collations_of_indexes_so_that_a_concurrent_one_succeeds() {
+    with_cluster_at(FEATURE_LEVEL_IDENTITIES, |members| {
+        let database = &members.all[0].database.clone();
+        let create = Command::CreateCollection {
+            namespace: named("a"),
+            options: rawdoc! { "collation": { "locale": "de" } },
+        };
+        let simple =
+            rawdoc! { "key": { "a": 1 }, "name": "a", "collation": { "locale": "simple" } };
+        let index = Command::CreateIndexes {
+            namespace: named("a"),
+            specs: vec![simple, spec("b", false)],
+        };
+        complete(members, change(database, &create));
+        complete(members, change(database, &index));
+        let definition =
+            || CollectionDefinition::of(&database.node.reader().catalog(), &named("a"));
+        let before = definition();
+
+        let mut first = pin!(output(database, rawdoc! { "$out": "a" }));
+        advance(members, first.as_mut(), || has_copied(database, 1));
+        complete(members, output(database, rawdoc! { "$out": "a" })).expect("it succeeds");
+        assert_eq!(definition(), before);
+        complete(members, first).expect("the target has the same definition");
     });
 }
 

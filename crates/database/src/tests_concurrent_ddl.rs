@@ -14,7 +14,8 @@ use query::write::{
 use query::{FindRequest, Row};
 use query_language::Context as Evaluation;
 use state_machine::{
-    Command, CommandError, FEATURE_LEVEL_IDENTITIES, IndexSelection, Namespace, Snapshot,
+    CollectionDefinition, Command, CommandError, FEATURE_LEVEL_IDENTITIES, IndexSelection,
+    Namespace, Snapshot,
 };
 
 use crate::cursors::Rows;
@@ -272,6 +273,34 @@ fn out_fails_when_its_target_gains_an_index_or_a_validator() {
 }
 
 #[test]
+fn out_keeps_the_collations_of_indexes_so_that_a_concurrent_one_succeeds() {
+    with_cluster_at(FEATURE_LEVEL_IDENTITIES, |members| {
+        let database = &members.all[0].database.clone();
+        let create = Command::CreateCollection {
+            namespace: named("a"),
+            options: rawdoc! { "collation": { "locale": "de" } },
+        };
+        let simple =
+            rawdoc! { "key": { "a": 1 }, "name": "a", "collation": { "locale": "simple" } };
+        let index = Command::CreateIndexes {
+            namespace: named("a"),
+            specs: vec![simple, spec("b", false)],
+        };
+        complete(members, change(database, &create));
+        complete(members, change(database, &index));
+        let definition =
+            || CollectionDefinition::of(&database.node.reader().catalog(), &named("a"));
+        let before = definition();
+
+        let mut first = pin!(output(database, rawdoc! { "$out": "a" }));
+        advance(members, first.as_mut(), || has_copied(database, 1));
+        complete(members, output(database, rawdoc! { "$out": "a" })).expect("it succeeds");
+        assert_eq!(definition(), before);
+        complete(members, first).expect("the target has the same definition");
+    });
+}
+
+#[test]
 fn out_fails_when_its_temporary_collection_or_database_is_dropped() {
     at_both_levels(|members, database| {
         for drops_database in [false, true] {
@@ -482,6 +511,27 @@ fn a_request_that_waited_for_an_aborted_build_starts_its_own() {
         assert!(built.is_err());
         let created = waited.expect("its index is valid");
         assert_eq!((created.before, created.after), (1, 2));
+        assert_eq!(indexes(database, "a"), [("a".to_owned(), true)]);
+    });
+}
+
+#[test]
+fn a_failing_build_does_not_drop_an_index_that_another_request_has_reported() {
+    at_both_levels(|members, database| {
+        fill(members, "a", DOCUMENTS);
+        let mut build = pin!(create(database, &Uninterrupted, failing()));
+        advance(members, build.as_mut(), || {
+            indexes(database, "a").len() == 2
+        });
+        let mut other = pin!(create(database, &Uninterrupted, vec![spec("a", true)]));
+        // It gets as far as it can before the first request continues.
+        let early = members.drive(other.as_mut());
+        assert_duplicate(complete(members, build));
+        let created = match early {
+            Poll::Ready(created) => created,
+            Poll::Pending => complete(members, other),
+        };
+        created.expect("its index is valid");
         assert_eq!(indexes(database, "a"), [("a".to_owned(), true)]);
     });
 }

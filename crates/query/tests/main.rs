@@ -15,6 +15,7 @@ mod intersection_model;
 mod long_keys;
 mod many_values;
 mod map_state;
+mod memory_refusals;
 mod owners;
 mod parallel_model;
 mod pipelines;

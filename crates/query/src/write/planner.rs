@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 
 use bson::{RawBson, RawDocumentBuf, Timestamp, oid::ObjectId};
 use document::{DocumentError, Edition, ErrorKind, work};
-use query_language::{filter::Filter, projection::Projection};
+use query_language::{filter::Filter, projection::Projection, resources::outside_operation};
 use state_machine::{CommandError, Namespace, ReadableState, Reply, StatementResult, WriteCommand};
 
 use super::claims::PreviousSearch;
@@ -555,8 +555,8 @@ impl WritePlanner {
         };
         let mut search = change.search(None, &self.options, now_ms);
         search.projection = Some(fields.clone());
-        // If this fails, so does the statement.
-        if let Ok(parsed) = parse_find(state, search) {
+        // If this fails, so does the statement. That would not hold for a lack of memory or time.
+        if let Ok(parsed) = outside_operation(|| parse_find(state, search)) {
             self.projection = parsed.projection;
             self.matched_by = Some(parsed.filter);
         }

@@ -10,6 +10,7 @@ use super::pipeline::Pipeline;
 use super::pushdown::add_needs;
 use crate::context::Context;
 use crate::filter::Filter;
+use crate::resources::outside_operation;
 
 /// The conditions that every document in the output of a pipeline satisfied in its input.
 #[derive(Debug)]
@@ -29,10 +30,11 @@ enum Node {
 impl Pipeline {
     /// The `$match` conditions that can run before all other stages.
     pub fn partial_filter(&self) -> PartialFilter {
-        PartialFilter(match self.split_leading() {
+        // A condition that does not parse stays unknown, so a busy pool must not be the reason.
+        PartialFilter(outside_operation(|| match self.split_leading() {
             Ok((leading, _)) => Node::of_filter(&leading.filter_document, &self.context),
             Err(_) => Node::Unknown,
-        })
+        }))
     }
 }
 

@@ -79,17 +79,17 @@ pub(crate) fn bytes_of(value: RawBsonRef<'_>) -> usize {
 pub(crate) const EXPRESSION_DEPTH_MAX: usize = 200;
 
 /// A computed value nests deeper than anything should.
-pub(crate) fn refuse_depth() -> DocumentError {
+pub(crate) fn refuse_depth(levels_max: usize) -> DocumentError {
     DocumentError::new(
         document::ErrorKind::Overflow,
-        format!("Exceeded maximum nested object depth: {EXPRESSION_DEPTH_MAX}"),
+        format!("Exceeded maximum nested object depth: {levels_max}"),
     )
 }
 
 /// Refuses a computed value that nests deeper than anything should.
 pub(crate) fn check_depth(value: RawBsonRef<'_>) -> Result<(), DocumentError> {
     match raw::depth(value) > EXPRESSION_DEPTH_MAX {
-        true => Err(refuse_depth()),
+        true => Err(refuse_depth(EXPRESSION_DEPTH_MAX)),
         false => Ok(()),
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn limit() -> Stage {
 pub(super) fn check_output(document: &RawDocument) -> Result<(), DocumentError> {
     let may_be_deep = document.as_bytes().len() > OUTPUT_LEVELS_MAX * LEVEL_BYTES_MIN;
     if may_be_deep && raw::depth(document.into()) > OUTPUT_LEVELS_MAX {
-        return Err(refuse_depth());
+        return Err(refuse_depth(OUTPUT_LEVELS_MAX));
     }
     Ok(())
 }

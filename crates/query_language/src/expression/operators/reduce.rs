@@ -79,7 +79,7 @@ impl Compute for Reduce {
             reduced = reduced.next(&self.body, environment.inside(&this))?;
             // Each round may wrap the last one in another level.
             if reduced.depth > EXPRESSION_DEPTH_MAX {
-                return Err(refuse_depth());
+                return Err(refuse_depth(EXPRESSION_DEPTH_MAX));
             }
         }
         Ok(reduced.settled().value)

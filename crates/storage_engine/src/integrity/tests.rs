@@ -223,3 +223,23 @@ fn a_table_that_cannot_be_opened_is_not_called_corrupt() {
     assert!(matches!(fault, StorageFault::Io { .. }), "{fault}");
     assert_eq!(locate(dir.path(), Duration::from_secs(60)), None);
 }
+
+#[test]
+fn a_table_under_the_name_of_another_is_reported_and_nothing_is_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path());
+    let manifest = read_list(dir.path(), &FaultContext::new(dir.path()));
+    let manifest = manifest.unwrap().unwrap();
+    let listed = &manifest.tables().next().unwrap().path;
+    let other = tempfile::tempdir().unwrap();
+    with_a_bad_block(other.path());
+    let foreign = files(&other.path().join("tables")).remove(0);
+    assert_ne!(foreign.file_name(), listed.file_name());
+    std::fs::copy(foreign, listed).unwrap();
+    let before = files(dir.path());
+    let fault = LsmEngine::open(dir.path(), options()).err().unwrap();
+    assert!(fault.is_damage(), "{fault}");
+    let expected = format!("{}: this file holds SSTable", listed.display());
+    assert!(fault.to_string().contains(&expected), "{fault}");
+    assert_eq!(files(dir.path()), before);
+}

@@ -30,9 +30,18 @@ pub(crate) fn read(dir: &Path, blocks: &BlockCache) -> Result<Option<TableList>,
     };
     for (level, runs) in levels.iter().enumerate() {
         for run in runs {
-            let tables = run.iter().map(|table| blocks.open_table(table, level == 0));
-            let tables: lsm_tree::Result<Vec<_>> = tables.collect();
-            let tables = tables.map_err(|error| opening(dir, &context, error))?;
+            let mut tables = Vec::new();
+            for listed in run {
+                let table = blocks.open_table(listed, level == 0);
+                let table = table.map_err(|error| opening(dir, &context, error))?;
+                // From here on, a table is known by the number that it stores.
+                if !listed.path.ends_with(table.id().to_string()) {
+                    let path = listed.path.display();
+                    let what = format!("{path}: this file holds SSTable {}", table.id());
+                    return Err(context.damaged("open", what));
+                }
+                tables.push(table);
+            }
             list.levels[level].push(Arc::new(tables));
         }
     }

@@ -501,3 +501,27 @@ fn with_an_allocator_beside_it_the_writer_only_ever_syncs_its_batches() {
     assert!(kept > 5 && log.stats().segments <= 5);
     assert!(!allocator.step().unwrap(), "it has nothing left to do");
 }
+
+/// As when a process is killed while it replaces a hard-linked segment with a copy.
+#[test]
+fn entries_survive_in_a_segment_whose_name_an_earlier_process_did_not_sync() {
+    for seed in 0..20 {
+        let disk = SimulatedDisk::new(seed);
+        append_synced(&mut open(&disk).0, 1, "one");
+        let temporary = Path::new(DIR).join("copy");
+        let create = OpenOptions {
+            create: true,
+            ..segment::READ_WRITE
+        };
+        let copy = disk.open(&temporary, create).unwrap();
+        copy.write_all_at(&bytes_of(&disk, &segment(1)), 0).unwrap();
+        copy.sync_all().unwrap();
+        disk.rename(&temporary, &segment(1)).unwrap();
+        disk.kill_process();
+
+        append_synced(&mut open(&disk).0, 2, "two");
+        disk.crash();
+        let entries = texts(&open(&disk).1.groups[&1].entries);
+        assert_eq!(entries, pairs(&[(1, "one"), (2, "two")]), "seed {seed}");
+    }
+}

@@ -95,6 +95,8 @@ impl<D: Disk> WriteAheadLog<D> {
             disk.sync_dir(parent)
                 .map_err(WalError::io("sync", parent))?;
         }
+        // A killed process may have renamed a segment into place without syncing its name.
+        disk.sync_dir(&dir).map_err(WalError::io("sync", &dir))?;
         let outcome = recovery::settle(found, held)?;
         let segments = SegmentAllocator::open(disk, &dir, &options, outcome.prepared)?;
         let mut log = Self {

@@ -305,8 +305,7 @@ impl<D: Disk> ChangeHistory<D> {
         if record.len() >= self.limits.block_bytes() {
             let writer = RecordWriter::new(index, time_ms, record.len())?;
             self.write_block(state)?;
-            self.writable(&mut state.segments, state.since)?
-                .write_fragment(writer, record)?;
+            self.newest(state)?.write_fragment(writer, record)?;
         } else if !record.is_empty() {
             state.block.push(index, time_ms, record);
         }
@@ -352,7 +351,11 @@ impl<D: Disk> ChangeHistory<D> {
         };
         // Outside the lock: the apply thread goes on.
         let synced = files.iter().try_for_each(|file| segment::sync::<D>(file));
-        let synced = synced.and_then(|()| self.disk.sync_dir(&self.directory));
+        let synced = synced.and_then(|()| match self.disk.sync_dir(&self.directory) {
+            // The next sync makes up for it. If a power failure loses a file first, `open` notices.
+            Err(error) if platform::is_descriptor_shortage(&error) => Ok(()),
+            synced => synced,
+        });
         if let Err(error) = synced {
             let mut state = self.state.lock();
             self.fail(&mut state, &error);
@@ -361,8 +364,19 @@ impl<D: Disk> ChangeHistory<D> {
 
     fn write_block(&self, state: &mut State<D>) -> io::Result<()> {
         let block = std::mem::take(&mut state.block);
-        self.writable(&mut state.segments, state.since)?
-            .write(&block, state.until)
+        let until = state.until;
+        self.newest(state)?.write(&block, until)
+    }
+
+    /// The segment for applied entries. While there is no descriptor for a new one, the last one
+    /// grows beyond its size.
+    fn newest<'a>(&self, state: &'a mut State<D>) -> io::Result<&'a mut Segment<D>> {
+        if let Err(error) = self.writable(&mut state.segments, state.since)
+            && (state.segments.is_empty() || !platform::is_descriptor_shortage(&error))
+        {
+            return Err(error);
+        }
+        Ok(state.segments.back_mut().expect("checked above"))
     }
 
     /// The last segment, or a new one if that is full. The first one starts after `since`.

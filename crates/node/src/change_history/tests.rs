@@ -1,4 +1,4 @@
-use platform::{SimulatedDisk, splitmix64};
+use platform::{DirEntry, OpenOptions, SimulatedDisk, splitmix64};
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn record(index: u64) -> Vec<u8> {
     vec![index as u8; length as usize]
 }
 
-fn apply(history: &ChangeHistory<SimulatedDisk>, entries: std::ops::RangeInclusive<u64>) {
+fn apply(history: &ChangeHistory<impl Disk>, entries: std::ops::RangeInclusive<u64>) {
     for index in entries.clone() {
         history.append(index, index as i64, &record(index));
     }
@@ -34,7 +34,7 @@ fn apply(history: &ChangeHistory<SimulatedDisk>, entries: std::ops::RangeInclusi
 
 /// All that came after `index`, read in batches of a size.
 fn read(
-    history: &ChangeHistory<SimulatedDisk>,
+    history: &ChangeHistory<impl Disk>,
     mut index: u64,
     end: u64,
     bytes_max: usize,
@@ -345,4 +345,69 @@ fn a_corrupt_block_header_does_not_hide_its_records() {
         open(&disk, 400).after(0, 1),
         Err(HistoryError::Lost { since: 400 })
     );
+}
+
+/// Fails with EMFILE while the flag is set.
+#[derive(Clone)]
+struct ShortOfDescriptors(SimulatedDisk, std::sync::Arc<AtomicBool>);
+
+impl ShortOfDescriptors {
+    fn with_descriptor(&self) -> io::Result<&SimulatedDisk> {
+        const EMFILE: i32 = 24;
+        if self.1.load(Ordering::Relaxed) {
+            return Err(io::Error::from_raw_os_error(EMFILE));
+        }
+        Ok(&self.0)
+    }
+}
+
+impl Disk for ShortOfDescriptors {
+    type File = <SimulatedDisk as Disk>::File;
+    type Lock = <SimulatedDisk as Disk>::Lock;
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.with_descriptor()?.create_dir_all(path)
+    }
+    fn open(&self, path: &Path, options: OpenOptions) -> io::Result<Self::File> {
+        self.with_descriptor()?.open(path, options)
+    }
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.with_descriptor()?.list(path)
+    }
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.0.remove_file(path)
+    }
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.with_descriptor()?.remove_dir_all(path)
+    }
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.with_descriptor()?.sync_dir(path)
+    }
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.0.exists(path)
+    }
+    fn lock(&self, path: &Path) -> io::Result<Self::Lock> {
+        self.with_descriptor()?.lock(path)
+    }
+}
+
+#[test]
+fn a_shortage_of_descriptors_loses_no_history() {
+    let disk = ShortOfDescriptors(SimulatedDisk::new(1), std::sync::Arc::default());
+    let (directory, notices) = (PathBuf::from("/member/changes"), Notices::default());
+    let history = ChangeHistory::open(disk.clone(), directory, CLUSTER, SMALL, notices, 0);
+    for (end, is_short) in [(100, false), (200, true), (300, false)] {
+        disk.1.store(is_short, Ordering::Relaxed);
+        let before = history.size().bytes;
+        apply(&history, end - 99..=end);
+        history.sync(end);
+        assert_eq!(read(&history, 0, end, 50_000), Ok(expected(0, end)));
+        assert!(history.size().bytes - before > SMALL.segment_bytes());
+    }
+    disk.0.crash();
+    let history = open(&disk.0, 300);
+    assert_eq!(read(&history, 0, 300, 50_000), Ok(expected(0, 300)));
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use document::{DocumentError, ErrorKind};
 use query_language::resources::{Records, SpillRun, SpillSpace};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The subdirectory of [`Spill::for_spool`].
 const SPOOL: &str = "spool";
@@ -28,6 +29,8 @@ pub struct Spill {
     dir: Arc<Path>,
     used: Arc<AtomicU64>,
     files: Arc<AtomicU64>,
+    /// The file descriptors that storage does not need, shared with client connections.
+    descriptors: Arc<Semaphore>,
     bytes_max: u64,
     left_free_bytes: u64,
     buffer_bytes: usize,
@@ -38,10 +41,12 @@ impl Spill {
     pub fn new(dir: PathBuf) -> Spill {
         remove_leftovers(&dir.join(SPOOL));
         remove_leftovers(&dir);
+        let descriptors = platform::DescriptorBudget::of_process().client_connections;
         Spill {
             dir: dir.into(),
             used: Arc::default(),
             files: Arc::default(),
+            descriptors: Arc::new(Semaphore::new(descriptors.min(Semaphore::MAX_PERMITS))),
             bytes_max: SPILLED_BYTES_MAX,
             left_free_bytes: LEFT_FREE_BYTES,
             buffer_bytes: BUFFER_BYTES,
@@ -62,6 +67,12 @@ impl Spill {
     /// What all runs have on disk now.
     pub fn used_bytes(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
+    }
+
+    /// Permits one spill file or client connection; `None` if storage needs the remaining
+    /// descriptors.
+    pub fn reserve_descriptor(&self) -> Option<OwnedSemaphorePermit> {
+        self.descriptors.clone().try_acquire_owned().ok()
     }
 
     /// A file that is gone from the directory as soon as it is there: its space comes back when it
@@ -125,6 +136,14 @@ fn no_space(why: String) -> DocumentError {
     )
 }
 
+fn no_descriptor() -> DocumentError {
+    DocumentError::new(
+        ErrorKind::OutOfDiskSpace,
+        "too many open connections and spill files to spill a sort or group. Close unused \
+         cursors and connections, or raise the open-files limit",
+    )
+}
+
 fn failed(error: std::io::Error) -> DocumentError {
     no_space(error.to_string())
 }
@@ -135,9 +154,10 @@ impl SpillSpace for Spill {
         if self.used_bytes() > self.bytes_max - self.bytes_max / 64 {
             return Err(self.quota_exceeded());
         }
+        let descriptor = self.reserve_descriptor().ok_or_else(no_descriptor)?;
         let file = self.file().map_err(failed)?;
         self.look_at_free_space()?;
-        Ok(Box::new(Run::new(self.clone(), file)))
+        Ok(Box::new(Run::new(self.clone(), file, descriptor)))
     }
 }
 
@@ -145,6 +165,7 @@ impl SpillSpace for Spill {
 struct DiskShare {
     spill: Spill,
     bytes: u64,
+    _descriptor: OwnedSemaphorePermit,
 }
 
 impl DiskShare {
@@ -174,10 +195,14 @@ struct Run {
 }
 
 impl Run {
-    fn new(spill: Spill, file: File) -> Run {
+    fn new(spill: Spill, file: File, descriptor: OwnedSemaphorePermit) -> Run {
         Run {
             file: BufWriter::with_capacity(spill.buffer_bytes, file),
-            share: DiskShare { spill, bytes: 0 },
+            share: DiskShare {
+                spill,
+                bytes: 0,
+                _descriptor: descriptor,
+            },
         }
     }
 }
@@ -337,6 +362,20 @@ mod tests {
     }
 
     #[test]
+    fn runs_spool_files_and_connections_share_the_descriptors() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let mut spill = Spill::new(dir.path().join("spill"));
+        spill.descriptors = Arc::new(Semaphore::new(3));
+        let _connection = spill.reserve_descriptor().expect("the first");
+        let _spooled = spill.for_spool().begin().expect("the second");
+        let records = spill.begin().expect("the third").read();
+        assert_eq!(code(spill.begin()), Some(14031));
+        assert!(spill.reserve_descriptor().is_none());
+        drop(records);
+        assert_eq!(code(spill.begin()), None);
+    }
+
+    #[test]
     fn what_is_left_for_writes_is_not_taken() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut spill = Spill::new(dir.path().join("spill"));
@@ -352,7 +391,8 @@ mod tests {
         };
         let dir = tempfile::tempdir().expect("a temporary directory");
         let spill = Spill::new(dir.path().join("spill"));
-        let mut run = Box::new(Run::new(spill.clone(), full));
+        let descriptor = spill.reserve_descriptor().expect("none is in use");
+        let mut run = Box::new(Run::new(spill.clone(), full, descriptor));
         let error = run.append(&vec![0; 2 * BUFFER_BYTES]).expect_err("full");
         assert_eq!(error.kind.code(), 14031);
         assert!(error.message.contains("No space left on device"), "{error}");

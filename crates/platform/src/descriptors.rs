@@ -27,7 +27,7 @@ pub struct DescriptorBudget {
     pub peer_connections: usize,
     /// Connections to the admin port.
     pub admin_connections: usize,
-    /// Client connections, which get what remains.
+    /// Client connections and spill files, which share what remains.
     pub client_connections: usize,
 }
 
@@ -42,7 +42,7 @@ impl DescriptorBudget {
         let deleted_tables = (limit / 64).min(1024);
         let peer_connections = (limit / 16).clamp(32, 256);
         let admin_connections = (limit / 32).clamp(4, 256);
-        // WAL and change history segments, compactions, spill files, logs and listeners.
+        // WAL and change history segments, compactions, logs and listeners.
         let other_files = (limit / 16 * 3).min(4096);
         let reserved = tables
             + deleted_tables

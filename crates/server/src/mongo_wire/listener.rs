@@ -53,7 +53,8 @@ async fn accept_connections(server: &Arc<Server>, mut listener: ClientListeners)
 }
 
 fn admit(server: Arc<Server>, stream: TcpStream, peer: SocketAddr) {
-    if !server.connection_limit.lock().admits(peer.ip()) {
+    let descriptor = server.database.spill.reserve_descriptor();
+    if descriptor.is_none() || !server.connection_limit.lock().admits(peer.ip()) {
         let reason = "too many open connections; close unused ones, or raise --connections-max \
                       and the open-files limit";
         server
@@ -82,6 +83,7 @@ fn admit(server: Arc<Server>, stream: TcpStream, peer: SocketAddr) {
     Counters::add(&server.diagnostics.counters.connections_created, 1);
     tokio::spawn(async move {
         connection::serve(&server, &stream, peer, id).await;
+        drop(descriptor);
         server.connections.lock().remove(&id);
         server.connection_limit.lock().closed(peer.ip());
         server

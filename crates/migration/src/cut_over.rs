@@ -93,6 +93,7 @@ impl CutOver<'_> {
             progress,
             ..
         } = self.context;
+        self.source.confirm_primary()?;
         let (since, started) = (source.now()?, Instant::now());
         follower.drain()?;
         let definitions = source.list(&Scope::All)?;
@@ -156,6 +157,8 @@ impl CutOver<'_> {
                 .map(|it| format!("{}: {it}", definition.namespace))
                 .collect::<Vec<_>>())
         })?;
+        // A successor that was elected meanwhile may have accepted writes.
+        self.source.confirm_primary()?;
         let mut writes = self.catalog_changes(&definitions)?;
         writes.extend(self.writes_since(since, &definitions)?);
         if outcome.fails(Verdict::SourceActive, writes)

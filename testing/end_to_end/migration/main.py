@@ -2,6 +2,7 @@
 
 import argparse
 import itertools
+import signal
 import socket
 import tempfile
 import time
@@ -23,7 +24,8 @@ class Scenario:
     def __init__(self, options: argparse.Namespace, directory: Path, cleanup: ExitStack) -> None:
         self.options, self.directory, self.cleanup = options, directory, cleanup
         self.started, self.runs = time.monotonic(), itertools.count()
-        ports = list(range(options.port, options.port + 4)) if options.port else _free_ports(4)
+        ports = list(range(options.port, options.port + 5)) if options.port else _free_ports(5)
+        self.second_port = ports.pop()
         self.source = processes.mongod(options.mongod, directory, ports[0])
         cleanup.callback(self.source.kill)
         self.target = processes.cstore(options.server or options.cstore, directory, ports[1:])
@@ -43,6 +45,7 @@ class Scenario:
         return run
 
     def run(self) -> None:
+        self.refuse_an_isolated_primary()
         workload.fill(self.old, self.options.documents)
         self.say(f"the source has {self.options.documents} orders")
         self.report_unsupported_features()
@@ -81,6 +84,43 @@ class Scenario:
         self.migrate(*_SELECTION).expect_exit(1, "already has data in kinds.")
         self.new.drop_database("kinds")
         self.say("a migration of one database left the source's oplog untouched")
+
+    def refuse_an_isolated_primary(self) -> None:
+        """While the only other voter is frozen, the source remains the primary until its election timeout."""
+        (self.directory / "second").mkdir()
+        second = processes.mongod(self.options.mongod, self.directory / "second", self.second_port)
+        self.cleanup.callback(second.kill)
+        second.wait_until("ok")
+        config = self.old.admin.command("replSetGetConfig")["config"]
+        config["settings"]["electionTimeoutMillis"] = 3_600_000
+        [first] = config["members"]
+
+        def reconfigure(*members: processes.Document) -> None:
+            def is_accepted() -> object:
+                version = self.old.admin.command("hello")["setVersion"] + 1
+                return self.old.admin.command("replSetReconfig", {**config, "version": version, "members": members})
+
+            wait_for("the reconfiguration", is_accepted, 120)
+
+        reconfigure(first, {"_id": 1, "host": f"127.0.0.1:{second.port}", "priority": 0})
+        self.old.isolated.command("insert", "items", documents=[{}], writeConcern={"w": 2})
+        voters = "votingMembersCount"
+        wait_for("the second vote", lambda: self.old.admin.command("replSetGetStatus")[voters] == 2, 120)
+        # An uncommitted no-op would make majority reads wait.
+        self.old.admin.command("setParameter", 1, writePeriodicNoops=False)
+        running = self.migrate("--ns-include", "isolated.*", "--quiet-period", "0", "--retry-for", "0")
+        running.wait_until_caught_up()
+        second.send(signal.SIGSTOP)
+        request = self.migrate("--cut-over", "--quiet-period", "0")
+        running.expect_exit(1, "the primary cannot reach a majority")
+        second.send(signal.SIGCONT)
+        request.expect_exit(0)
+        self.old.admin.command("setParameter", 1, writePeriodicNoops=True)
+        reconfigure(first)
+        second.kill()
+        for client in (self.old, self.new):
+            client.drop_database("isolated")
+        self.say("a cut-over waited for a primary without a majority")
 
     def name_a_malformed_document(self) -> None:
         def insert_malformed(document: processes.Document) -> None:
@@ -212,7 +252,7 @@ def main() -> None:
     parser.add_argument("--documents", type=int, default=20_000)
     parser.add_argument("--pause", type=float, default=0.02, help="seconds between a load thread's operations")
     parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--port", type=int, help="the first of four ports (default: any free ones)")
+    parser.add_argument("--port", type=int, help="the first of five ports (default: any free ones)")
     parser.add_argument("--keep", type=Path, help="a new directory in which data and logs stay")
     options = parser.parse_args()
     with ExitStack() as cleanup:

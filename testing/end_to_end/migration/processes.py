@@ -52,6 +52,9 @@ class Server:
         self._process.kill()
         self._process.wait()
 
+    def send(self, signal: int) -> None:
+        self._process.send_signal(signal)
+
     def crash_and_restart(self) -> None:
         self.kill()
         self._process = self._spawn()

@@ -30,6 +30,10 @@ const SNAPSHOT_CATALOG_WIRE_VERSION: i64 = 21;
 const NO_SNAPSHOT_CODES: [i32; 3] = [72, 239, 246];
 /// The collection was dropped, or replaced by a view.
 const GONE_CODES: [i32; 2] = [26, 166];
+/// How long the primary may take to reach a majority.
+const CONFIRMATION_MS: i32 = 10_000;
+/// `MaxTimeMSExpired` and `LinearizableReadConcernError`.
+const UNCONFIRMED_CODES: [i32; 2] = [50, 187];
 /// The checkpoint of a migration into the source, and the staging collections of a restore.
 const ADMIN_INTERNAL: [&str; 3] = [crate::target::STATE_COLLECTION, "temproles", "tempusers"];
 
@@ -111,6 +115,29 @@ impl Deployment {
             "source: {member} is no longer the primary; if --from has directConnection, remove \
              that or name the new primary"
         )))
+    }
+
+    /// A primary that is cut off from the majority still answers `hello` as the primary, while its
+    /// successor accepts writes. It cannot complete a linearizable read.
+    pub fn confirm_primary(&self) -> Result<()> {
+        if self.topology != Topology::ReplicaSet {
+            return Ok(());
+        }
+        self.require_primary()?;
+        // The collection need not exist. A user who can watch the database can read it.
+        let read = rawdoc! {
+            "find": "cstore_probe",
+            "filter": { "_id": 0 },
+            "readConcern": { "level": "linearizable" },
+            "maxTimeMS": CONFIRMATION_MS,
+        };
+        match self.driver.run(self.only_database().unwrap_or("admin"), read) {
+            Ok(_) => Ok(()),
+            Err(Failure { code: Some(code), .. }) if UNCONFIRMED_CODES.contains(&code) => Err(Error::Unavailable(
+                "source: the primary cannot reach a majority, so another member may have newer writes".to_owned(),
+            )),
+            Err(failure) => Err(failure.into()),
+        }
     }
 
     /// Watching only that database needs no privileges on others.

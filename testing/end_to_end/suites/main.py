@@ -62,6 +62,8 @@ def outcomes(name: str, cstore: Path, work: Path) -> dict[str, str]:
         tags = {child.tag for child in case}
         outcome = "failed" if tags & {"failure", "error"} else "skipped" if "skipped" in tags else "passed"
         found[f"{case.get('classname', '').removeprefix('test.')}.{case.get('name')}"] = outcome
+    if status == 1 and "failed" not in found.values():
+        raise RuntimeError(f"pytest failed outside any test; see {log.name}")
     return found
 
 
@@ -72,8 +74,9 @@ def differences(results: dict[str, str], expected: list[str]) -> Iterator[str]:
             yield f"unexpected failure: {test}"
         elif outcome == "passed" and is_listed:
             yield f"listed as a failure, but passes: {test}"
-    if "passed" not in results.values():
-        yield "no test passed"
+    counts = Counter(results.values())
+    if counts["passed"] <= counts["skipped"]:
+        yield "most tests did not run"
 
 
 def main() -> int:

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # Sourced by .ci/run and .ci/release, which define `steps` and `run_step`, and then call `run_steps`.
+# shellcheck disable=SC2034 # The sourcing scripts use it.
 target=${CARGO_TARGET_DIR:-$PWD/target}
 
 # Usage: require PROGRAM DEBIAN_PACKAGE

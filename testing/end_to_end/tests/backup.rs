@@ -220,9 +220,11 @@ async fn of_members(cluster: &Cluster, asked: usize, field: &str) -> Vec<i64> {
 /// Waits until every running member has archived what is applied now; up to which index.
 async fn archived(cluster: &Cluster) -> i64 {
     let deadline = Instant::now() + PATIENCE;
-    let asked = cluster.running()[0];
-    let applied = of_members(cluster, asked, "applied_index").await;
-    let wanted = applied.into_iter().max().expect("somebody runs");
+    let asked = cluster.leader().await;
+    // The status is published after a write is acknowledged, so its applied index can trail.
+    let hashed = cluster.command(asked, doc! { "cstoreHash": 1 }).await;
+    let wanted = hashed.expect("it answers").get_i64("index");
+    let wanted = wanted.expect("the index of the snapshot");
     loop {
         let archived = of_members(cluster, asked, "archived_index").await;
         if archived.iter().all(|index| *index >= wanted) {

@@ -11,7 +11,6 @@ use state_machine::{Catalog, CommandError};
 
 use super::outcome::StatementOutcome;
 use super::planner::{InFlight, Search, WritePlanner};
-use super::statement::Work;
 
 impl WritePlanner {
     /// Offers the latest catalog before a step, for statements that list their `_id`s and are
@@ -33,7 +32,7 @@ impl WritePlanner {
         if let Some(search) = &self.search {
             return search.collection_id;
         }
-        let has_multi = || places.iter().any(|place| is_multi(&self.work[*place]));
+        let has_multi = || places.iter().any(|place| self.work[*place].is_multi());
         self.collection_id.filter(|_| has_multi())
     }
 
@@ -57,8 +56,4 @@ impl WritePlanner {
         }
         Ok(())
     }
-}
-
-pub(super) fn is_multi(work: &Work) -> bool {
-    matches!(work, Work::Change(change) if change.multi)
 }

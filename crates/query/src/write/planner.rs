@@ -240,7 +240,7 @@ impl WritePlanner {
             first_open: 0,
             has_constants: work.iter().any(Work::has_constants),
             fixed_paths: fixed_paths(&work),
-            has_multi: work.iter().any(super::identity::is_multi),
+            has_multi: work.iter().any(Work::is_multi),
             collection_id: None,
             options,
             work,

@@ -34,6 +34,11 @@ pub(super) enum Work {
 }
 
 impl Work {
+    /// Whether it changes all of its matches.
+    pub(super) fn is_multi(&self) -> bool {
+        matches!(self, Work::Change(change) if change.multi)
+    }
+
     /// The collation it names; empty for none.
     pub(super) fn collation(&self) -> RawDocumentBuf {
         match self {

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 const BACKUP_HEADER_BYTES: usize = 64;
+/// The length of the replica set's name, which follows the header; zero in format 1.
+const NAME_LENGTH_AT: usize = 58;
 const CHUNK_HEADER_BYTES: usize = 28;
 const COMPRESSED: u8 = 1;
 const LAST_CHUNK: u8 = 2;
@@ -46,7 +48,8 @@ fn escaped(bytes: &[u8]) -> String {
 
 fn entries(backup: &Path) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let file = std::fs::read(backup).expect("readable");
-    let mut rest = &file[BACKUP_HEADER_BYTES..];
+    let name_bytes = u16::from_le_bytes([file[NAME_LENGTH_AT], file[NAME_LENGTH_AT + 1]]);
+    let mut rest = &file[BACKUP_HEADER_BYTES + usize::from(name_bytes)..];
     let mut entries = BTreeMap::new();
     loop {
         let header = take(&mut rest, CHUNK_HEADER_BYTES);

@@ -49,12 +49,13 @@ class Worker(threading.Thread):
 
     def __init__(self):
         super().__init__(daemon=True)
-        self.stopping, self.error = False, None
+        self.stopping, self.error, self.steps = False, None, 0
 
     def run(self):
         try:
             while not self.stopping:
                 self.step()
+                self.steps += 1
         except Exception as error:  # whatever it is, it reached the application
             self.error = error
 
@@ -71,7 +72,10 @@ def work_through_kills(client, workers, done, seconds):
         if pid is not None:
             os.kill(pid, signal.SIGKILL)
             kills += 1
+            interrupted = [(worker, worker.steps) for worker in workers]
             time.sleep(KILL_PERIOD_S)
+            # Drivers retry a write once, so an operation must not meet a second kill.
+            wait_for("the interrupted operations", lambda: all(it.steps > steps for it, steps in interrupted) or failed())
     before = done()
     wait_for("work goes on", lambda: done() > before + 50 or failed())
     for worker in workers:

@@ -140,11 +140,12 @@ mod tests {
                 // As one process generates them, at 500 a second.
                 let [_, counter @ ..] = number.to_be_bytes();
                 let unique = ObjectId::from_parts(number / 500, [1, 2, 3, 4, 5], counter);
-                let pipeline = Pipeline::parse(&stages, &query_context(0, unique)).unwrap();
+                let pipeline = Pipeline::parse(&stages, &query_context(0, unique)).expect("valid");
                 let input = document::raw::members(&documents);
-                let input = input.map(|it| Ok(it.as_document().unwrap().to_owned()));
+                let input = input.map(|it| Ok(it.as_document().expect("a document").to_owned()));
                 let rows = pipeline.run(Box::new(input.collect::<Vec<_>>().into_iter()));
-                rows.flat_map(|row| row.unwrap().into_bytes()).collect()
+                rows.flat_map(|row| row.expect("a row").into_bytes())
+                    .collect()
             };
             let results: BTreeSet<Vec<u8>> = (0..1_500).map(run).collect();
             assert_eq!(results.len(), 1_500, "{stages:?}");

@@ -1,5 +1,5 @@
 //! What one member reads and plans for itself: find, count, distinct, aggregate and explain, and
-//! how writes become commands that name their documents ([`write`]).
+//! how writes become commands that name their documents ([`mod@write`]).
 //!
 //! Everything reads through a [`ReadableState`], and sees exactly that state; nothing here knows
 //! who keeps it. Rows come out of pull iterators: only long collection scans read ahead, on idle

@@ -24,7 +24,7 @@
 //! the range later. Counters follow the documents: an import computes them from what it has
 //! received.
 //!
-//! The export matches on [`KeySpace`] and [`MetaKey`], so a new space or meta key does not compile
+//! The export matches on `KeySpace` and `MetaKey`, so a new space or meta key does not compile
 //! until snapshots and backups handle it.
 //!
 //! What scans, in another crate, call for every entry is marked for inlining.

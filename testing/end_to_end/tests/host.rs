@@ -207,7 +207,7 @@ async fn foreign_files_in_any_directory_are_ignored_and_kept() {
     compact(&client).await;
     assert_eq!(count(&cluster).await, 2);
     foreign.retain(|path| !path.exists());
-    assert_eq!(foreign, [Path::new(""); 0]);
+    assert!(foreign.is_empty(), "{foreign:?}");
     let log = cluster.log(0);
     assert!(
         !log.contains("corrupt") && !log.contains("discarding"),

@@ -51,7 +51,7 @@ pub struct Chunk {
     /// Where the following chunk starts.
     pub next: ChunkStart,
     entries: Vec<FedEntry>,
-    /// Whether it was decoded from a record larger than [`CHUNK_BYTES`].
+    /// Whether it was decoded from a record larger than `CHUNK_BYTES`.
     pub is_fragment: bool,
     /// Approximate memory use, including shared events.
     pub bytes: usize,

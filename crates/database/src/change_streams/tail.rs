@@ -180,7 +180,8 @@ mod tests {
                 client: Uninterrupted.client_id(),
                 connection: 1,
             };
-            let cursor = OpenCursor::open(String::new(), source, None, control, opener, 0).unwrap();
+            let cursor = OpenCursor::open(String::new(), source, None, control, opener, 0)
+                .expect("it opens");
             assert!(cursor.check_resumable(&context, 1).is_err_and(is_removal));
         });
     }

@@ -2,7 +2,7 @@
 //!
 //! `block_in_place` wakes another thread to take over the worker's tasks, which costs more than a
 //! typical indexed query. It also cannot begin in the middle of a call. So the query runs as a
-//! coroutine on the same thread: the first [`checkpoint`] after [`INLINE_TIME`] suspends it, and it
+//! coroutine on the same thread: the first [`checkpoint`] after `INLINE_TIME` suspends it, and it
 //! is resumed at once inside `block_in_place`.
 //!
 //! Work that blocks between checkpoints, such as a read from a slow disk, delays the worker's other

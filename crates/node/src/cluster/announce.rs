@@ -35,7 +35,7 @@ const IDLE_PERIOD: Duration = Duration::from_secs(1);
 pub struct Announcement {
     /// What to ask of them.
     pub request: JoinRequest,
-    /// Whom, one after the other until one decides; the answer goes to [`Node::announced`].
+    /// Whom, one after the other until one decides; the answer goes to `Node::announced`.
     pub to: Vec<PeerAddress>,
     /// No leader is known: worth saying only if that lasts.
     pub leaderless: bool,

@@ -40,7 +40,7 @@ pub struct MemberContext {
     /// The named write concerns that it defines.
     pub write_concern_modes: WriteConcernModes,
     /// It is never promoted automatically. Stays set after an operator promotes it; see
-    /// [`is_non_voting`].
+    /// `is_non_voting`.
     pub non_voting: bool,
     /// Its part of the replica set configuration, which decoding has applied to the fields above.
     pub configured: Option<Configured>,

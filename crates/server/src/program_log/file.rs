@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use bson::DateTime;
 use parking_lot::Mutex;
 
-/// What [`LogFile::rotate`] does with the current file.
+/// What `LogFile::rotate` does with the current file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rotation {
     /// Appends the UTC time to its name, as mongod does.

@@ -31,8 +31,6 @@ const OWNER_NEW: &str = "owner.new";
 const ASIDE_PREFIXES: [&str; 2] = ["damaged-", "former-"];
 /// Where the process that has a data directory open holds it.
 const LOCK: &str = "LOCK";
-/// Made by file systems: a directory may be the root of one.
-
 /// Why a log is not where it was asked for.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogDirError {

@@ -153,7 +153,7 @@ impl Buckets {
             }
             inner.feed(&last.document, &mut accumulators, &mut share)?;
         }
-        let greatest = inner.value(&last.document)?;
+        let mut greatest = inner.value(&last.document)?;
         let rounded = inner.granularity.map(|granularity| {
             let end = granularity.above(greatest.as_raw_bson_ref());
             (inner.order.key(end.as_raw_bson_ref()), end)
@@ -165,7 +165,10 @@ impl Buckets {
             (Err(_), _) => true,
         };
         while let Some(next) = self.rows.next_if(belongs) {
-            inner.feed(&next?.document, &mut accumulators, &mut share)?;
+            let document = next?.document;
+            inner.feed(&document, &mut accumulators, &mut share)?;
+            // Equal values can differ in type, and MongoDB reports the last of them.
+            greatest = inner.value(&document)?;
         }
         let next = match self.rows.peek() {
             Some(Ok(next)) => Some(inner.value(&next.document)?),

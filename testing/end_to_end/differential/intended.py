@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from decimal import Context
 from typing import Any
 
-from bson import Decimal128
+from bson import Decimal128, Int64
 from bson.datetime_ms import DatetimeMS
 
 from comparison import Difference
@@ -90,6 +90,12 @@ def _rounded_decimal(value: Any) -> Any:
 
 def _as_rounded_double(value: Any) -> Any:
     return f"{float(str(value)):.12g}" if isinstance(value, float | Decimal128) else value
+
+
+def _with_untyped_bounds(value: Any) -> Any:
+    if not isinstance(value, dict) or list(value) != ["min", "max"]:
+        return value
+    return {name: f"number {float(str(it))}" if type(it) in (int, Int64, float, Decimal128) else it for name, it in value.items()}
 
 
 def _moves_id(difference: Difference) -> bool:
@@ -187,6 +193,10 @@ RULES = [
     Rule(
         "A $sort by an array position sees the element. Between two other stages, MongoDB has already projected it away.",
         lambda it: it.family.name == "pipelines" and _sorts_by_array_position(it),
+    ),
+    Rule(
+        "Of equal numbers, a $bucketAuto bound has the type of the first or last. In larger inputs, MongoDB can pick another.",
+        lambda it: _uses(it, "$bucketAuto") and _equal_after(it, _with_untyped_bounds),
     ),
     Rule(
         "An empty array has no distinct values. With a hint, MongoDB returns null for its index key.",

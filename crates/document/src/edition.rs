@@ -15,6 +15,8 @@ pub enum Edition {
     /// Command formats 4 and 5.
     Second,
     /// Command format 6.
-    #[default]
     Third,
+    /// Command format 7, whose entries hold results. Its query language is the current one.
+    #[default]
+    Fourth,
 }

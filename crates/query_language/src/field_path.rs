@@ -20,7 +20,7 @@ pub fn check_path(path: &str) -> Result<(), DocumentError> {
 pub(crate) fn check_path_in(path: &str, edition: Edition) -> Result<(), DocumentError> {
     match edition {
         Edition::First => check_names(path),
-        Edition::Second | Edition::Third => check_path(path),
+        Edition::Second | Edition::Third | Edition::Fourth => check_path(path),
     }
 }
 

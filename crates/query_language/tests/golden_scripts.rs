@@ -87,7 +87,7 @@ impl Script {
         let document = &self.documents[0];
         let matched_element = match self.edition {
             Edition::First => matched_element_of_first_edition(&self.filter, document),
-            Edition::Second | Edition::Third => {
+            Edition::Second | Edition::Third | Edition::Fourth => {
                 let filter = Filter::parse_in(&self.filter, &self.rules()).expect("a valid filter");
                 filter.matched_element(document)
             }

@@ -147,7 +147,7 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
     let missing = || match context.edition() {
         // An argument that is missing was once taken for one that was not given.
         Edition::First => Node::NotGiven,
-        Edition::Second | Edition::Third => Node::Missing,
+        Edition::Second | Edition::Third | Edition::Fourth => Node::Missing,
     };
     let constant = |value: Option<Value<'_>>| {
         value.map_or_else(missing, |value| Node::Constant(value.into_owned()))

@@ -176,7 +176,7 @@ impl Filter {
     pub fn equality_fields_in(&self, edition: Edition) -> Vec<(&str, RawBsonRef<'_>)> {
         let value = match edition {
             Edition::First => Predicate::equality,
-            Edition::Second | Edition::Third => Predicate::only_value,
+            Edition::Second | Edition::Third | Edition::Fourth => Predicate::only_value,
         };
         self.tests()
             .filter_map(|(path, predicate)| Some((path.as_str(), value(predicate)?)))

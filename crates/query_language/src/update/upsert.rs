@@ -30,7 +30,7 @@ impl Update {
             Body::Replacement(replacement) => {
                 let filter_id = match self.edition {
                     Edition::First => equalities.iter().find(|(path, _)| *path == "_id").copied(),
-                    Edition::Second | Edition::Third => only_id(&equalities)?,
+                    Edition::Second | Edition::Third | Edition::Fourth => only_id(&equalities)?,
                 };
                 replacement_with_id(replacement, filter_id.map(|(_, id)| id))?
             }

@@ -80,7 +80,7 @@ impl Budget {
         match self.edition {
             Edition::First => false,
             Edition::Second => self.written_bytes >= COMMAND_DOCUMENT_BYTES_MAX,
-            Edition::Third => self.stops_documents(),
+            Edition::Third | Edition::Fourth => self.stops_documents(),
         }
     }
 

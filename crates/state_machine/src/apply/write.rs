@@ -353,7 +353,7 @@ impl Candidates {
             }
             // No document has an `_id` that is too long for a key: there is nothing to find, and
             // nothing wrong.
-            Edition::Second | Edition::Third => ids
+            Edition::Second | Edition::Third | Edition::Fourth => ids
                 .filter_map(|id| documents::id_key_if_any(collection, id, edition))
                 .collect(),
         };
@@ -580,7 +580,7 @@ impl UpdateStatement<'_> {
                     Edition::First => {
                         matched_element_of_first_edition(&self.selection.filter_document, document)
                     }
-                    Edition::Second | Edition::Third => {
+                    Edition::Second | Edition::Third | Edition::Fourth => {
                         self.selection.filter.matched_element(document)
                     }
                 });

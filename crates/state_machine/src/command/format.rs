@@ -64,12 +64,11 @@ pub(super) const FORMATS: &[Format] = &[
         feature_level: 7,
         edition: Edition::Third,
     },
-    // Collections and index builds by id. The rules are the same, so only commands that name one
-    // are written in it.
+    // Results instead of statements; collections and index builds by id.
     Format {
         version: VERSION_OF_IDENTITIES,
         feature_level: FEATURE_LEVEL_IDENTITIES,
-        edition: Edition::Third,
+        edition: Edition::Fourth,
     },
 ];
 

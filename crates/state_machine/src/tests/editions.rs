@@ -149,7 +149,7 @@ fn a_command_that_has_rewritten_much_leaves_the_rest_to_the_next() {
         let expected = match edition {
             Edition::First => count,
             Edition::Second => count / 2,
-            Edition::Third => crate::limits::ENTRY_BYTES_MAX / DOCUMENT_BYTES / 2,
+            Edition::Third | Edition::Fourth => crate::limits::ENTRY_BYTES_MAX / DOCUMENT_BYTES / 2,
         };
         assert_eq!(results, vec![updated(1, 1); expected]);
     }

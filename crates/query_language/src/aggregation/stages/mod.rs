@@ -143,7 +143,7 @@ pub(super) fn run_borrowed(
 fn bounded(output: DocumentStream, context: &Context) -> DocumentStream {
     let bytes_max = match context.edition() {
         Edition::First => DOCUMENT_BYTES_MAX,
-        Edition::Second | Edition::Third => BETWEEN_BYTES_MAX,
+        Edition::Second | Edition::Third | Edition::Fourth => BETWEEN_BYTES_MAX,
     };
     Box::new(output.map(move |document| {
         let document = document?;

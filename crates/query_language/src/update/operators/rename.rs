@@ -48,7 +48,7 @@ pub(super) fn parse(
     for (role, named) in [("source", path), ("destination", destination)] {
         let is_dynamic = match comparison.edition() {
             Edition::First => |part: &str| part.starts_with('$'),
-            Edition::Second | Edition::Third => is_placeholder,
+            Edition::Second | Edition::Third | Edition::Fourth => is_placeholder,
         };
         if named.split('.').any(is_dynamic) {
             return Err(DocumentError::bad_value(format!(

@@ -8,6 +8,7 @@ use std::time::Duration;
 use node::{MemoryBudget, Node, Notices};
 use query_language::Context;
 use query_language::resources::{MemoryPool, OperationMemory};
+use state_machine::PendingWrites;
 
 use crate::backups::Backups;
 use crate::change_streams::{self, ChangeFeed};
@@ -22,7 +23,7 @@ use crate::spill::Spill;
 use crate::topology::Topology;
 use crate::transactions::{self, Transactions};
 use crate::ttl::{self, TtlMonitor};
-use crate::write_path::{CatalogGate, ClaimQueues, Timestamps};
+use crate::write_path::{BlockedWriters, CatalogGate, ClaimQueues, RandomSeeds, Timestamps};
 
 /// How often expired cursors, transactions and backups are closed, and new indexes are dated.
 const SWEEP_PERIOD: Duration = Duration::from_secs(4);
@@ -78,10 +79,13 @@ pub struct Database {
     pub throttled_micros: AtomicU64,
     overdraft: Arc<OverdraftQueue>,
     pub(crate) config: Config,
+    pub(crate) blocked_writers: BlockedWriters,
     pub(crate) catalog_gate: CatalogGate,
     pub(crate) claims: ClaimQueues,
     pub(crate) clock_check: ClockCheck,
     pub(crate) index_reservations: IndexReservations,
+    pub(crate) pending_writes: PendingWrites,
+    pub(crate) random_seeds: RandomSeeds,
     pub(crate) timestamps: Timestamps,
 }
 
@@ -104,10 +108,13 @@ impl Database {
             spool: spill.for_spool(),
             spill: Arc::new(spill),
             throttled_micros: AtomicU64::new(0),
+            blocked_writers: BlockedWriters::default(),
             catalog_gate: CatalogGate::default(),
             claims: ClaimQueues::default(),
             clock_check: ClockCheck::default(),
             index_reservations: IndexReservations::default(),
+            pending_writes: PendingWrites::default(),
+            random_seeds: RandomSeeds::default(),
             timestamps: Timestamps::default(),
             overdraft: Arc::new(OverdraftQueue::new(query_memory.clone(), runtime.clone())),
             query_memory,

@@ -9,27 +9,35 @@
 //! Never reports a change of leadership that drivers cannot see: an answer that says "not primary"
 //! waits until `hello` says so too, or drivers would come straight back.
 
+mod blocked_writers;
 mod catalog_gate;
 mod claim_queue;
+mod claim_watch;
+mod evaluation;
 mod parts;
+mod proposal;
 mod steps;
 mod unconfirmed;
 
+pub(crate) use blocked_writers::BlockedWriters;
 pub(crate) use catalog_gate::CatalogGate;
 pub(crate) use claim_queue::ClaimQueues;
+pub(crate) use evaluation::{RandomSeeds, check_not_cut_short};
+pub(crate) use proposal::Proposal;
 pub use steps::{run, run_after};
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bson::{RawBson, RawDocumentBuf, Timestamp, rawdoc};
-use node::{BlockedWrite, ProposeOutcome, Term};
+use node::{BlockedWrite, ProposeOutcome, Term, TransactionId};
 use state_machine::{
-    Command, Image, Namespace, NoOp, Operation, Reply, Statement, StatementResult, Upsert,
-    WriteCommand, WriteSet, WriteTerms,
+    Command, FEATURE_LEVEL_RESULTS, Image, Namespace, NoOp, Operation, Reply, Statement,
+    StatementResult, Upsert, WriteCommand, WriteSet, WriteTerms,
 };
 
 use self::claim_queue::{Admission, ClaimTurn};
+use self::claim_watch::ClaimWatch;
 use crate::runtime::ask;
 use crate::{
     Acknowledgement, Database, Error, ErrorKind, OperationContext, Resource, Runtime, WriteConcern,
@@ -88,6 +96,7 @@ pub struct WriteProgress {
     /// The log index of its last entry; 0 if that is not known.
     last_index: AtomicU64,
     claim_turn: ClaimTurn,
+    claim_watch: ClaimWatch,
 }
 
 impl WriteProgress {
@@ -177,14 +186,15 @@ async fn try_propose_for(
         };
     }
     let on_lock = OnLock::Return { term };
-    propose_noting(context.database, command, Some(context), on_lock).await
+    let attempt = propose_noting(context.database, command, Some(context), on_lock).await?;
+    Ok(attempt.into_reply())
 }
 
 /// Proposes a command and returns the state machine's reply.
 pub async fn propose(database: &Database, command: &Command) -> Result<Reply, Error> {
     match propose_noting(database, command, None, OnLock::Return { term: None }).await? {
-        Some(reply) => Ok(reply),
-        None => propose_blocked(database, command, None).await,
+        Attempt::Applied(reply) => Ok(reply),
+        Attempt::Blocked(_) => propose_blocked(database, command, None).await,
     }
 }
 
@@ -196,14 +206,43 @@ async fn propose_blocked(
 ) -> Result<Reply, Error> {
     let _queued = database.queue.writer();
     let mut command = command.clone();
+    let mut waiter = database.blocked_writers.waiter();
     loop {
         if let Command::Write(write) = &mut command {
             parts::refresh_current_date(write, database.runtime.wall_ms());
         }
-        if let Some(reply) = propose_noting(database, &command, context, OnLock::Wait).await? {
-            return Ok(reply);
+        match propose_noting(database, &command, context, OnLock::Wait).await? {
+            Attempt::Applied(reply) => return Ok(reply),
+            Attempt::Blocked(None) => {}
+            // Its results are outdated once the lock is released, so it cannot wait in the core.
+            Attempt::Blocked(Some((holder, documents))) => {
+                let left = context.and_then(OperationContext::remaining);
+                let timeout = left.map_or(HOLDER_PATIENCE, |left| left.min(HOLDER_PATIENCE));
+                waiter.wait(database, holder, documents, timeout).await;
+            }
         }
     }
+}
+
+/// How a proposal ended, unless with an error.
+enum Attempt {
+    Applied(Reply),
+    /// By a transaction. With that transaction and the documents if the caller has to wait itself.
+    Blocked(Option<(TransactionId, Vec<u64>)>),
+}
+
+impl Attempt {
+    fn into_reply(self) -> Option<Reply> {
+        match self {
+            Attempt::Applied(reply) => Some(reply),
+            Attempt::Blocked(_) => None,
+        }
+    }
+}
+
+/// Whether the leader evaluates writes. Otherwise their statements go into the log.
+fn replicates_results(database: &Database) -> bool {
+    database.node.status().feature_level >= FEATURE_LEVEL_RESULTS
 }
 
 /// What a proposal does when it names a locked document.
@@ -257,26 +296,35 @@ pub fn replacement(id: &str, document: RawDocumentBuf) -> Operation {
     }
 }
 
-/// `None` if a transaction blocks the command.
 async fn propose_noting(
     database: &Database,
     command: &Command,
     context: Option<&OperationContext<'_>>,
     on_lock: OnLock,
-) -> Result<Option<Reply>, Error> {
+) -> Result<Attempt, Error> {
     await_announcements(database).await;
     let feature_level = database.node.status().feature_level;
-    let start = database.runtime.now();
-    let term = match on_lock {
+    let mut start = None;
+    let mut term = match on_lock {
         OnLock::Return { term } => term,
         OnLock::Wait => None,
     };
+    let mut evaluation = (feature_level >= FEATURE_LEVEL_RESULTS && command.needs_evaluation())
+        .then(|| evaluation::Attempts::new(database, command, context, on_lock));
+    term = term.or(evaluation.as_ref().and_then(|it| it.term()));
     loop {
-        let encoded = command.encode_for(feature_level)?;
+        let encoded = match (&evaluation, command) {
+            (Some(_), _) => Vec::new(),
+            (None, command) => command.encode_for(feature_level)?,
+        };
         if let Some(failure) = context.and_then(ended_before) {
             return Err(failure);
         }
-        take_turn(database, encoded.len()).await;
+        let bytes = match command {
+            Command::Write(write) if evaluation.is_some() => write.approximate_bytes(),
+            _ => encoded.len(),
+        };
+        take_turn(database, bytes).await;
         let unpaused = await_claims(database, command, context, on_lock).await;
         let ended = || context.and_then(ended_before);
         let admitted = database.fsync_lock.admit(database, ended).await?;
@@ -284,39 +332,33 @@ async fn propose_noting(
         if changes_catalog(command) {
             cluster_time::mark(database).await;
         }
-        let blocked = match on_lock {
-            OnLock::Return { .. } => None,
-            OnLock::Wait => {
-                let (snapshot, edition) = (
-                    database.node.reader().snapshot(),
-                    Command::edition(&encoded),
-                );
-                let left = context
-                    .and_then(OperationContext::remaining)
-                    .unwrap_or(Duration::MAX);
-                Some(BlockedWrite {
-                    written: WriteSet::of(command),
-                    no_op: database
-                        .runtime
-                        .blocking(true, || NoOp::prove(command, snapshot, edition))?,
-                    timeout: HOLDER_PATIENCE.min(left),
-                })
-            }
+        let (asked_in, outcome) = if let Some(evaluation) = &mut evaluation {
+            let proposed = evaluation.submit(term).await?;
+            let outcome = propose_in_time(context, proposed.outcome.wait()).await;
+            let Some(outcome) = evaluation.resolve(proposed.outcomes, outcome) else {
+                continue;
+            };
+            (proposed.asked_in, outcome)
+        } else {
+            let blocked = blocked_write(database, command, &encoded, context, on_lock)?;
+            let gate = &database.catalog_gate;
+            let _passage = match gate.enter(database, command, feature_level).await {
+                Ok(passage) => passage,
+                Err(error) => return Ok(Attempt::Applied(Reply::Failed(error))),
+            };
+            let asked_in = database.topology.view();
+            let proposing = propose_once(database, command, encoded, blocked, term);
+            (asked_in, propose_in_time(context, proposing).await)
         };
-        let gate = &database.catalog_gate;
-        let passage = match gate.enter(database, command, feature_level).await {
-            Ok(passage) => passage,
-            Err(error) => return Ok(Some(Reply::Failed(error))),
+        drop((admitted, unpaused));
+        // Measured from the first rejection, because evaluation may take any time.
+        let mut waited = || {
+            database
+                .runtime
+                .since(*start.get_or_insert_with(|| database.runtime.now()))
         };
-        let asked_in = database.topology.view();
-        let proposing = propose_once(database, command, encoded, blocked, term);
-        let outcome = match context {
-            Some(context) => propose_in_time(context, proposing).await,
-            None => proposing.await,
-        };
-        drop((admitted, unpaused, passage));
         match outcome {
-            ProposeOutcome::Applied { reply, .. } => return Ok(Some(reply)),
+            ProposeOutcome::Applied { reply, .. } => return Ok(Attempt::Applied(reply)),
             ProposeOutcome::Stopping => return Err(ErrorKind::ShuttingDown.into()),
             ProposeOutcome::Unknown => {
                 database.topology.settle(&asked_in).await;
@@ -327,19 +369,20 @@ async fn propose_noting(
             }
             ProposeOutcome::NotLeader { .. } => {
                 database.topology.settle(&asked_in).await;
-                if !database.topology.view().is_primary()
-                    || database.runtime.since(start) >= REFUSAL_TIMEOUT
-                {
+                if !database.topology.view().is_primary() || waited() >= REFUSAL_TIMEOUT {
                     return Err(ErrorKind::NotLeader.into());
                 }
             }
-            ProposeOutcome::HeldBy(_) => return Ok(None),
+            ProposeOutcome::HeldBy(holder) => {
+                let documents = evaluation.map(|it| (holder, it.into_documents()));
+                return Ok(Attempt::Blocked(documents));
+            }
             ProposeOutcome::TransactionOvertaken | ProposeOutcome::CheckAgain { .. } => {
                 return Err(unexpected_outcome());
             }
             ProposeOutcome::DiskFull { what } => return Err(ErrorKind::DiskFull(what).into()),
             ProposeOutcome::Overloaded => {
-                if database.runtime.since(start) >= OVERLOAD_TIMEOUT {
+                if waited() >= OVERLOAD_TIMEOUT {
                     return Err(Resource::Queue.into());
                 }
                 let _queued = database.queue.writer();
@@ -347,6 +390,27 @@ async fn propose_noting(
             }
         }
     }
+}
+
+/// What the core needs to queue a command that is proposed as it is, if that is to wait for locks.
+fn blocked_write(
+    database: &Database,
+    command: &Command,
+    encoded: &[u8],
+    context: Option<&OperationContext<'_>>,
+    on_lock: OnLock,
+) -> Result<Option<BlockedWrite>, Error> {
+    let OnLock::Wait = on_lock else {
+        return Ok(None);
+    };
+    let (snapshot, edition) = (database.node.reader().snapshot(), Command::edition(encoded));
+    let left = context.and_then(OperationContext::remaining);
+    let prove = || NoOp::prove(command, snapshot, edition);
+    Ok(Some(BlockedWrite {
+        written: WriteSet::of(command),
+        no_op: database.runtime.blocking(true, prove)?,
+        timeout: left.map_or(HOLDER_PATIENCE, |left| left.min(HOLDER_PATIENCE)),
+    }))
 }
 
 /// Waits while another request's claim has paused the collection. A write that waits for a lock
@@ -435,9 +499,12 @@ async fn await_announcements(database: &Database) {
 
 /// Proposes for a request, which owes its client an answer from then on.
 async fn propose_in_time(
-    context: &OperationContext<'_>,
+    context: Option<&OperationContext<'_>>,
     proposing: impl Future<Output = ProposeOutcome>,
 ) -> ProposeOutcome {
+    let Some(context) = context else {
+        return proposing.await;
+    };
     let (progress, runtime) = (&context.write, &context.database.runtime);
     let owed_before = progress.owes_answer.swap(true, Ordering::Relaxed);
     let asked = runtime.now();
@@ -471,6 +538,14 @@ async fn propose_once(
     term: Option<Term>,
 ) -> ProposeOutcome {
     let node = &database.node;
+    let _in_flight = match command {
+        Command::Write(write) => Some(
+            database
+                .pending_writes
+                .register_statements(&write.namespace),
+        ),
+        _ => None,
+    };
     let outcome = ask(|done| {
         if let Some(write) = blocked {
             return node.propose_blocked(encoded, write, done);

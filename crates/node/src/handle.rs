@@ -67,6 +67,24 @@ pub(crate) struct NodeParts {
     pub lock: Mutex<Option<Box<dyn Send>>>,
 }
 
+/// How the core admits a proposal of [`Node::enqueue`].
+pub enum ProposalKind {
+    /// A command outside transactions.
+    Write {
+        /// See [`Node::propose_in_term`].
+        term: Option<Term>,
+        /// See [`Node::propose_named`].
+        written: Option<WriteSet>,
+    },
+    /// See [`Node::propose_commit`].
+    Commit {
+        /// The transaction.
+        id: TransactionId,
+        /// What a strict transaction has read.
+        condition: Option<ReadCondition>,
+    },
+}
+
 /// A running replica. Clones are the same node.
 #[derive(Clone)]
 pub struct Node {
@@ -86,23 +104,19 @@ impl Node {
 
     /// Proposes an encoded [`state_machine::Command`]; `done` is called exactly once.
     pub fn propose(&self, command: Vec<u8>, done: ProposeDone) {
-        let payload = Payload::from(command);
-        let event = Event::Propose { payload, done };
-        if let Err(Event::Propose { done, .. }) = self.submit(event, Urgency::Patient) {
-            done(self.refusal(ProposeOutcome::Overloaded, ProposeOutcome::Stopping));
-        }
+        let (term, written) = (None, None);
+        self.propose_as(command, ProposalKind::Write { term, written }, done);
     }
 
     /// [`Node::propose`] of a command that was looked at: best while [`Node::has_open_transactions`].
     pub fn propose_named(&self, command: Vec<u8>, written: WriteSet, done: ProposeDone) {
-        let event = Event::ProposeNamed {
-            payload: Payload::from(command),
-            written,
-            done,
-        };
-        if let Err(Event::ProposeNamed { done, .. }) = self.submit(event, Urgency::Patient) {
-            done(self.refusal(ProposeOutcome::Overloaded, ProposeOutcome::Stopping));
-        }
+        let (term, written) = (None, Some(written));
+        self.propose_as(command, ProposalKind::Write { term, written }, done);
+    }
+
+    fn propose_as(&self, command: Vec<u8>, kind: ProposalKind, done: ProposeDone) {
+        self.enqueue(command.into(), kind, done);
+        self.process_enqueued();
     }
 
     /// The term and commit index of a member that takes itself for the leader. Nothing confirms
@@ -125,15 +139,54 @@ impl Node {
         written: Option<WriteSet>,
         done: ProposeDone,
     ) {
-        let event = Event::ProposeInTerm {
-            term,
-            payload: Payload::from(command),
-            written,
-            done,
+        let term = Some(term);
+        self.propose_as(command, ProposalKind::Write { term, written }, done);
+    }
+
+    /// Queues a proposal without processing it, so that a caller can order proposals under a lock of
+    /// its own: they get their log positions in the order of these calls. It may call `done`, but no
+    /// other callback. Must be followed by [`Node::process_enqueued`].
+    pub fn enqueue(&self, payload: Arc<[u8]>, kind: ProposalKind, done: ProposeDone) {
+        let event = match kind {
+            ProposalKind::Write {
+                term: Some(term),
+                written,
+            } => Event::ProposeInTerm {
+                term,
+                payload,
+                written,
+                done,
+            },
+            ProposalKind::Write {
+                written: Some(written),
+                ..
+            } => Event::ProposeNamed {
+                payload,
+                written,
+                done,
+            },
+            ProposalKind::Write { .. } => Event::Propose { payload, done },
+            ProposalKind::Commit { id, condition } => Event::ProposeCommit {
+                id,
+                payload,
+                condition,
+                done,
+            },
         };
-        if let Err(Event::ProposeInTerm { done, .. }) = self.submit(event, Urgency::Patient) {
+        if let Err(
+            Event::Propose { done, .. }
+            | Event::ProposeNamed { done, .. }
+            | Event::ProposeInTerm { done, .. }
+            | Event::ProposeCommit { done, .. },
+        ) = self.parts.inboxes.core.enqueue(event)
+        {
             done(self.refusal(ProposeOutcome::Overloaded, ProposeOutcome::Stopping));
         }
+    }
+
+    /// The core may run on this thread, and call the callbacks of any request.
+    pub fn process_enqueued(&self) {
+        self.parts.inboxes.core.process_enqueued();
     }
 
     /// [`Node::propose`] of a write that has met a lock. It gets its turn when the lock is
@@ -223,15 +276,7 @@ impl Node {
         condition: Option<ReadCondition>,
         done: ProposeDone,
     ) {
-        let event = Event::ProposeCommit {
-            id,
-            payload: Payload::from(command),
-            condition,
-            done,
-        };
-        if let Err(Event::ProposeCommit { done, .. }) = self.submit(event, Urgency::Patient) {
-            done(self.refusal(ProposeOutcome::Overloaded, ProposeOutcome::Stopping));
-        }
+        self.propose_as(command, ProposalKind::Commit { id, condition }, done);
     }
 
     /// Gives up a transaction that is open or has just been asked for.

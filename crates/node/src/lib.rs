@@ -72,7 +72,7 @@ pub use events::{
     TransactionId, TransactionStart,
 };
 pub use flow_control::memory::{MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MemoryBudget, QueueLimits};
-pub use handle::Node;
+pub use handle::{Node, ProposalKind};
 pub use monitoring::metrics::{
     BATCH_ENTRIES_BOUNDS, LogMetrics, Metrics, QueueBytes, REPLICATION_MICROS_BOUNDS,
     ReplicationMetrics,

@@ -5,6 +5,8 @@
 //!   and gives the same [`Reply`] and the same bytes on every member that applies the same log.
 //! - [`Reader`] hands out [`Snapshot`]s: the state as of one log index, at the side of ongoing
 //!   application.
+//! - A [`Writer`] evaluates statements on the leader, and [`PendingWrites`] holds their results until
+//!   they are applied.
 //! - [`Transaction`] is one client's snapshot with its own writes on top, on the leader.
 //! - [`ReadableState`] is what readers know of a state; planning and searching are theirs.
 //!
@@ -19,7 +21,9 @@ pub mod catalog;
 mod changes;
 mod cluster_time;
 pub mod command;
+mod document_rules;
 mod error;
+mod evaluation;
 mod expiry;
 pub mod keyspace;
 pub mod limits;
@@ -50,12 +54,15 @@ pub use cluster_time::{
 pub use command::{
     COMMAND_FEATURE_LEVEL, ClaimOrder, Claims, CollectionChanges, CollectionDefinition, Command,
     DecodeError, DocumentChange, DocumentVersion, EventOrder, FEATURE_LEVEL_IDENTITIES,
-    FormatTooNew, Image, IndexChange, IndexSelection, KnownCollection, Operation, SessionStamp,
-    Statement, StatementEvent, TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms,
-    claim_sort_key,
+    FEATURE_LEVEL_RESULTS, FormatTooNew, Image, IndexChange, IndexSelection, KnownCollection,
+    Operation, SessionStamp, Statement, StatementEvent, TransactionCommit, UpdateEvent, Upsert,
+    WriteCommand, WriteTerms, claim_sort_key,
 };
 pub use document::Edition;
 pub use error::CommandError;
+pub use evaluation::{
+    CommitWrites, Evaluated, Evaluation, InFlight, LatchKey, Outcomes, PendingWrites, Watch, Writer,
+};
 pub use expiry::ExpiredBatch;
 pub use machine::{AppliedPosition, StateMachine};
 pub use reader::{
@@ -63,7 +70,8 @@ pub use reader::{
     Reader, RetainedVersion, ScanProgress, Snapshot,
 };
 pub use reply::{
-    CatalogReply, IndexBefore, IndexBuildProgress, Reply, StatementResult, WriteReply,
+    CatalogReply, IndexBefore, IndexBuildProgress, Reply, ResultsReply, StatementProgress,
+    StatementResult, WriteReply,
 };
 pub use snapshot_transfer::{
     CHUNK_HEADER_BYTES, CHUNK_VERSION, ChunkError, CollectionSummary, Export, ImportError,

@@ -21,6 +21,14 @@ pub const COMMAND_DOCUMENT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of documents and index entries after which a log entry leaves its remaining documents to the
 /// next one, from the third edition on.
 pub const ENTRY_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Bytes of results after which the leader leaves the remaining documents to the next log entry.
+pub const RESULTS_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Bytes of new document versions in flight on the leader, above which writers wait.
+pub const PENDING_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Writes to its collection since its snapshot that a sorted write considers; with more, it is stale.
+pub const WATCHED_WRITES_MAX: usize = 16_384;
+/// Bytes of the documents of those writes.
+pub const WATCHED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of one document's entries in all indexes together, from the third edition on.
 pub const INDEX_BYTES_PER_DOCUMENT_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of index entries and change history at which a log entry that cannot be split fails.
@@ -45,7 +53,7 @@ pub const INDEX_BUILD_CHUNK_MAX: u32 = 1000;
 pub const SORTED_BUILD_CHUNK_MAX: u32 = 16_000;
 /// Keys that one `Reclaim` or `ExpireSessions` removes or looks at, at most.
 pub const RECLAIM_KEYS_MAX: u32 = 2_000;
-/// Writes to its collection between planning and apply that a claim is checked against.
+/// Writes to its collection between planning and apply that a claim of format 6 is checked against.
 pub const CLAIM_WRITES_MAX: u64 = 1024;
 /// Bytes of documents that this check reads.
 pub const CLAIM_EXAMINED_BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -9,6 +9,8 @@ use crate::CommandError;
 pub enum Reply {
     /// Of [`crate::Command::Write`].
     Write(WriteReply),
+    /// Of [`crate::Command::Results`].
+    Results(ResultsReply),
     /// Of commands on the catalog.
     Catalog(CatalogReply),
     /// Of [`crate::Command::ExpireSessions`].
@@ -47,6 +49,28 @@ pub enum Reply {
 pub struct WriteReply {
     /// Statement id and result.
     pub results: Vec<(i32, StatementResult)>,
+}
+
+/// How far apply got with the results of a write. [`crate::Outcomes`] turns it into a [`WriteReply`].
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct ResultsReply {
+    /// Of the first statements. [`StatementResult::Stale`] stands for any that the leader rejected.
+    pub results: Vec<(i32, StatementResult)>,
+    /// The statement after these, if apply began it.
+    pub partial: Option<StatementProgress>,
+    /// Every step was performed, so the documents are as the leader predicted.
+    pub is_complete: bool,
+}
+
+/// The steps of one statement that were performed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StatementProgress {
+    /// How many.
+    pub steps: usize,
+    /// The documents among them that matched.
+    pub matched: u64,
+    /// The documents that were updated or deleted.
+    pub changed: u64,
 }
 
 /// The result of one statement.

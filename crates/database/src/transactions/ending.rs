@@ -6,17 +6,16 @@
 
 use std::sync::Arc;
 
-use node::ProposeOutcome;
-use state_machine::{Command, Reply, SessionStamp};
+use node::{ProposalKind, ProposeOutcome};
+use state_machine::{Command, CommitWrites, Reply, SessionStamp};
 
 use super::session_transaction::{SessionTransaction, Stage, Work};
 use super::strict::Reads;
 use super::{
     Outcome, abort_quietly, committed, latest_on_leader, no_such, too_old, write_conflict,
 };
-use crate::runtime::ask;
 use crate::write_path::{
-    HOLDER_PATIENCE, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, take_turn, unexpected,
+    HOLDER_PATIENCE, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, Proposal, take_turn, unexpected,
 };
 use crate::{
     Database, Error, ErrorKind, OperationContext, Resource, Retry, cluster_time, read_point,
@@ -192,8 +191,13 @@ async fn write(
     let collections = written.collections.iter();
     let mut namespaces: Vec<_> = collections.map(|it| it.namespace.clone()).collect();
     namespaces.sort();
-    let encoded = Command::CommitTransaction(written).encode_for(feature_level);
+    let command = Command::CommitTransaction(written);
+    let encoded = command.encode_for(feature_level).map(Arc::<[u8]>::from);
     let encoded = encoded.inspect_err(|_| database.node.end_transaction(transaction.id))?;
+    let Command::CommitTransaction(written) = command else {
+        unreachable!("it was built as a commit");
+    };
+    let writes = CommitWrites::of(written);
     let mut reads = Reads::of(&work.transaction);
     let start = database.runtime.now();
     loop {
@@ -205,12 +209,11 @@ async fn write(
         let admitted = database.fsync_lock.admit(database, || None).await?;
         cluster_time::catch_up(database).await;
         let id = transaction.id;
-        let proposed = ask(|done| {
-            database
-                .node
-                .propose_commit(id, encoded.clone(), condition, done)
-        });
-        let outcome = proposed.await.unwrap_or(ProposeOutcome::Unknown);
+        let (proposal, proposed) =
+            Proposal::new(encoded.clone(), ProposalKind::Commit { id, condition });
+        let enqueue = |in_flight| proposal.enqueue(database, in_flight);
+        database.pending_writes.submit_commit(&writes, enqueue);
+        let outcome = proposed.start(database).wait().await;
         drop((admitted, unpaused));
         match outcome {
             ProposeOutcome::Applied { index, reply } => {

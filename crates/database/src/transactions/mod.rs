@@ -198,6 +198,15 @@ impl Transactions {
         }
     }
 
+    /// Whether it is certain to keep its locks until its client acts again.
+    pub(crate) fn keeps_locks(&self, id: TransactionId) -> bool {
+        let found = self.table.lock().by_id.get(&id).cloned();
+        match found {
+            Some(transaction) => matches!(transaction.stage(), Stage::Open),
+            None => self.is_collection_lock(id),
+        }
+    }
+
     fn is_collection_lock(&self, id: TransactionId) -> bool {
         self.table.lock().collection_locks.contains(&id)
     }

@@ -1,6 +1,6 @@
 //! What the commands of a transaction do: reads of its view, and writes that stay with it.
 //!
-//! A write is evaluated on the transaction's view by the code that applies commands, and kept once
+//! A write is evaluated and applied to the transaction's view like any other write, and kept once
 //! the leader has given the documents it changes to the transaction. If somebody else has them, the
 //! transaction is a matter of its client, which runs it again; but while no statement has a result,
 //! the first waits a moment for the other and is planned again on a newer snapshot. A transaction
@@ -56,7 +56,7 @@ pub async fn execute(
             if let Command::Write(write) = command {
                 draw_numbers(database, work, write).await?;
             }
-            write(database, transaction, work, command).await
+            write(context, transaction, work, command).await
         })
         .await?;
     match outcome {
@@ -85,18 +85,28 @@ enum Written {
 }
 
 async fn write(
-    database: &Database,
+    context: &OperationContext<'_>,
     transaction: &SessionTransaction,
     work: &mut Work,
     command: &Command,
 ) -> Result<Written, Error> {
+    let database = context.database;
     check_is_new(&work.transaction, command)?;
     check_time_series(&work.transaction, command)?;
     let restart = transaction.take_restart();
     let edition = Command::edition_for(database.node.status().feature_level);
-    let executed = database.runtime.blocking(!is_short(command), || {
-        work.transaction.execute(command.clone(), edition)
-    })?;
+    let execute = || {
+        let executed = work.transaction.execute(command.clone(), edition)?;
+        let latest = || database.node.reader().snapshot();
+        let is_overtaken = work.transaction.takes_newer_key(&executed, latest)?;
+        Ok::<_, Error>((executed, is_overtaken))
+    };
+    let (executed, is_overtaken) = if is_short(command) {
+        database.runtime.query(execute)
+    } else {
+        database.runtime.blocking(true, execute)
+    }?;
+    write_path::check_not_cut_short(context)?;
     check_indexes(&work.transaction, command, &executed.reply)?;
     let read_index = work.transaction.view().read_index();
     let written = executed.written.clone();
@@ -108,7 +118,11 @@ async fn write(
         check_size(database, transaction, work)?;
         return Ok(Written::Kept(reply));
     }
-    let outcome = hold(database, transaction.id, Some(read_index), &written).await;
+    let outcome = if is_overtaken {
+        HoldOutcome::Changed
+    } else {
+        hold(database, transaction.id, Some(read_index), &written).await
+    };
     match (outcome, restart) {
         (HoldOutcome::Held { .. }, _) => {
             if let Some(warning) = executed.validation_warning() {
@@ -181,6 +195,10 @@ pub(super) async fn hold(
     read_index: Option<u64>,
     written: &WriteSet,
 ) -> HoldOutcome {
+    database
+        .blocked_writers
+        .yield_to(database, id, written)
+        .await;
     loop {
         let outcome = ask(|done| {
             database

@@ -1,4 +1,4 @@
-//! Proposes one write command, in parts if transactions have locked some of its documents.
+//! Proposes one write command, in parts if some of its documents are locked or latched.
 //!
 //! As in MongoDB, such a write proceeds in order up to a locked document, waits for that one and
 //! continues. It never needs all of its documents unlocked at once. Without contention the command
@@ -50,7 +50,7 @@ impl Parts {
         let mut earlier = None;
         loop {
             let first_id = part.statements[0].statement_id;
-            let Some((statements, WriteReply { mut results })) =
+            let Some((mut proposed, WriteReply { mut results })) =
                 self.propose_prefix(context, planner, part).await?
             else {
                 // The planner would repeat a statement without a result, and this one has begun.
@@ -69,8 +69,10 @@ impl Parts {
             if let (Some(earlier), Some((_, result))) = (earlier.take(), results.first_mut()) {
                 add_counts(result, &earlier);
             }
+            let mut is_suspended = false;
             if let Some((_, StatementResult::Suspended { remaining, .. })) = results.last_mut() {
                 self.return_candidates(remaining);
+                is_suspended = true;
             }
             let failed = matches!(
                 results.last(),
@@ -80,9 +82,14 @@ impl Parts {
             while failed && continues(self.remaining.last()) {
                 self.remaining.pop();
             }
-            // The planner takes care of the statements that have no result.
-            if results.len() < statements || (failed && ordered) {
+            let is_short = results.len() < proposed.statements.len();
+            if (failed && ordered) || (is_short && context.transaction.is_some()) {
+                // The planner takes care of the statements that have no result.
                 self.remaining.clear();
+            } else if is_short && !is_suspended {
+                // Planning them again would repeat their searches at every busy latch.
+                let unreached = proposed.split_off(results.len());
+                self.remaining.push(Split::Statements(unreached));
             }
             if continues(self.remaining.last()) {
                 earlier = results.pop().map(|(_, result)| result);
@@ -92,8 +99,8 @@ impl Parts {
             else {
                 return Ok(());
             };
-            // The time also seeds `$rand`, which must not repeat its numbers in every part.
-            now_ms += 1;
+            // Below feature level 9 the time seeds `$rand`, which must not repeat in every part.
+            now_ms += i64::from(!super::replicates_results(context.database));
             part = WriteCommand { now_ms, ..next };
             refresh_current_date(&mut part, context.database.runtime.wall_ms());
             now_ms = part.now_ms;
@@ -120,15 +127,14 @@ impl Parts {
     }
 
     /// Halves `part` until it is not blocked or cannot be split, and applies that much. Returns
-    /// the number of statements proposed, and their results; `None` if the planner takes the
+    /// the statements that were proposed, and their results; `None` if the planner takes the
     /// rest of the command back, or the collection is gone.
     async fn propose_prefix(
         &mut self,
         context: &OperationContext<'_>,
         planner: &mut WritePlanner,
         part: WriteCommand,
-    ) -> Result<Option<(usize, WriteReply)>, Error> {
-        let mut statements = part.statements.len();
+    ) -> Result<Option<(WriteCommand, WriteReply)>, Error> {
         let mut command = Command::Write(part);
         let reply = loop {
             let mut unconfirmed = std::mem::take(&mut self.unconfirmed);
@@ -157,10 +163,12 @@ impl Parts {
                 Some(Split::Narrowed) => {}
                 Some(rest) => self.remaining.push(rest),
             }
-            statements = part.statements.len();
+        };
+        let Command::Write(part) = command else {
+            unreachable!("it was built as a write");
         };
         match reply {
-            Reply::Write(reply) => Ok(Some((statements, reply))),
+            Reply::Write(reply) => Ok(Some((part, reply))),
             Reply::Failed(error @ CommandError::CollectionGone { .. }) => {
                 self.gone = Some(error);
                 Ok(None)

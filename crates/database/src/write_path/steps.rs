@@ -35,7 +35,10 @@ pub async fn run_after(
     {
         planner.expect_time_series();
     }
+    let database = context.database;
+    planner.seed_random_numbers(database.random_seeds.next(&database.runtime));
     let outcome = run_steps(context, planner, anything_applied).await;
+    context.write.claim_watch.clear();
     context.write.claim_turn.release();
     outcome
 }
@@ -93,6 +96,10 @@ async fn run_steps(
                 searching = true;
                 if lasts {
                     claim_turn.wait(&database.claims, &mut planner).await;
+                    if planner.has_claims() {
+                        let watch = &context.write.claim_watch;
+                        watch.restart(database, planner.namespace());
+                    }
                 }
                 // After a part is applied, a timeout reports the results so far, with no time left
                 // to confirm them.

@@ -96,6 +96,24 @@ impl<T> Mailbox<T> {
         Ok(())
     }
 
+    /// The first half of a patient [`Mailbox::submit`], for a caller that holds a lock.
+    pub fn enqueue(&self, item: T) -> Result<(), T> {
+        let mut state = self.state.lock();
+        if state.closed || state.items.len() >= self.capacity {
+            return Err(item);
+        }
+        state.items.push(item);
+        Ok(())
+    }
+
+    /// The second half, for when the lock is released.
+    pub fn process_enqueued(&self) {
+        let state = self.state.lock();
+        if state.items.len() >= state.enough.max(1) {
+            self.substitute_or_wake(state);
+        }
+    }
+
     /// [`Mailbox::push`] that may process the queued items, as [`Mailbox::submit`] does.
     pub fn report(&self, item: T) {
         let mut state = self.state.lock();

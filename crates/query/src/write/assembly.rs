@@ -439,7 +439,7 @@ impl WritePlanner {
         }
     }
 
-    fn statement_id(&self, place: usize) -> i32 {
+    pub(super) fn statement_id(&self, place: usize) -> i32 {
         let given = self.options.statement_ids.get(place).copied();
         given.unwrap_or_else(|| i32::try_from(place).unwrap_or(i32::MAX))
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bson::{RawBson, RawDocumentBuf, Timestamp, oid::ObjectId};
-use document::{DocumentError, Edition, ErrorKind, work};
+use document::{DocumentError, Edition, ErrorKind};
 use query_language::{filter::Filter, projection::Projection, resources::outside_operation};
 use state_machine::{CommandError, Namespace, ReadableState, Reply, StatementResult, WriteCommand};
 
@@ -89,6 +89,8 @@ pub struct WritePlanner {
     pub(super) previous_search: Option<PreviousSearch>,
     /// Whether any statement changes all of its matches.
     pub(super) has_multi: bool,
+    /// Whether any statement has a sort order.
+    has_claims: bool,
     /// The collection on which the next command is planned, or the one in flight was.
     pub(super) collection_id: Option<u32>,
     projection: Option<Projection>,
@@ -164,14 +166,14 @@ impl WritePlanner {
     /// Plans an `update`.
     pub fn update(options: WriteOptions, statements: Vec<UpdateStatement>) -> WritePlanner {
         let terms = options.terms.clone();
-        let change = |statement| within_limits(|| Change::from_update(statement, &terms));
+        let change = |statement| Change::from_update(statement, &terms);
         Self::of_changes(options, statements.into_iter().map(change))
     }
 
     /// Plans a `delete`.
     pub fn delete(options: WriteOptions, statements: Vec<DeleteStatement>) -> WritePlanner {
         let terms = options.terms.clone();
-        let change = |statement| within_limits(|| Change::from_delete(statement, &terms));
+        let change = |statement| Change::from_delete(statement, &terms);
         Self::of_changes(options, statements.into_iter().map(change))
     }
 
@@ -183,11 +185,9 @@ impl WritePlanner {
             let change = match statement {
                 BulkStatement::Insert(document) => return Work::Insert(document),
                 BulkStatement::Update(update, constants) => {
-                    within_limits(|| Change::from_update_with(update, &terms, constants))
+                    Change::from_update_with(update, &terms, constants)
                 }
-                BulkStatement::Delete(delete) => {
-                    within_limits(|| Change::from_delete(delete, &terms))
-                }
+                BulkStatement::Delete(delete) => Change::from_delete(delete, &terms),
             };
             work_of(change, retryable)
         });
@@ -201,10 +201,7 @@ impl WritePlanner {
         let specification = request.projection.clone();
         // A projection may ask for the distance.
         if specification.is_some()
-            && let Ok(Ok(filter)) = work::metered(work::Limits::for_input(0), || {
-                Filter::parse_in(&request.filter, &context)
-            })
-            .0
+            && let Ok(filter) = Filter::parse_in(&request.filter, &checking(&options.terms))
             && filter.near().is_some()
         {
             context = context.scored_by(&filter);
@@ -215,7 +212,7 @@ impl WritePlanner {
             .map(|fields| Projection::parse_in(fields, &context))
             .transpose();
         let change = match &projection {
-            Ok(_) => within_limits(|| Change::from_find_and_modify(request, &options.terms)),
+            Ok(_) => Change::from_find_and_modify(request, &options.terms),
             Err(error) => Err(error.clone().into()),
         };
         let mut planner = Self::of_changes(options, std::iter::once(change));
@@ -235,12 +232,14 @@ impl WritePlanner {
     }
 
     fn new(options: WriteOptions, work: Vec<Work>) -> WritePlanner {
-        WritePlanner {
+        let seed = options.terms.random_seed;
+        let mut planner = WritePlanner {
             outcomes: vec![None; work.len()],
             first_open: 0,
             has_constants: work.iter().any(Work::has_constants),
             fixed_paths: fixed_paths(&work),
             has_multi: work.iter().any(Work::is_multi),
+            has_claims: work.iter().any(Work::is_sorted),
             collection_id: None,
             options,
             work,
@@ -259,7 +258,9 @@ impl WritePlanner {
             unbound_projection: None,
             matched_by: None,
             value: None,
-        }
+        };
+        planner.seed_random_numbers(seed);
+        planner
     }
 
     /// What to do next. An error ends the whole command: what was proposed before it stays done.
@@ -323,8 +324,24 @@ impl WritePlanner {
         self.competing_claims = count;
     }
 
-    /// Sets the edition in which the next command will be applied. A search with other math
-    /// functions could propose, again and again, a candidate that apply does not match.
+    /// Whether any statement changes the first match in a sort order.
+    pub fn has_claims(&self) -> bool {
+        self.has_claims
+    }
+
+    /// Seeds `$rand`. Call before the first step, with a number that other requests do not have.
+    pub fn seed_random_numbers(&mut self, seed: u64) {
+        self.options.terms.random_seed = seed;
+        for place in 0..self.work.len() {
+            let seed = self.options.terms.seed_of(self.statement_id(place));
+            if let Work::Change(change) = &mut self.work[place] {
+                change.random_seed = seed;
+            }
+        }
+    }
+
+    /// Sets the edition in which the next command will be evaluated. A search with other math
+    /// functions could propose, again and again, a candidate that then does not match.
     pub fn set_edition(&mut self, edition: Edition) {
         // Index scans do not implement the first edition, whose math is that of the second.
         self.options.edition = edition.max(Edition::Second);
@@ -576,13 +593,6 @@ impl WritePlanner {
             Err(error) => Some(error.into()),
         }
     }
-}
-
-/// Parses a statement within the limits of apply, so that one that exceeds them is never proposed.
-fn within_limits(
-    parse: impl FnOnce() -> Result<Change, CommandError>,
-) -> Result<Change, CommandError> {
-    work::metered(work::Limits::for_input(0), parse).0?
 }
 
 fn work_of(change: Result<Change, CommandError>, retryable: bool) -> Work {

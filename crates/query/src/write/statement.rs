@@ -4,7 +4,7 @@
 //! update never reaches the log.
 
 use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, Timestamp, oid::ObjectId};
-use document::{Collation, DocumentError, Edition, order, validate};
+use document::{Collation, DocumentError, Edition, order, validate, work};
 use query_language::Context;
 use query_language::filter::{Filter, PathBounds};
 use query_language::sort::SortSpec;
@@ -37,6 +37,11 @@ impl Work {
     /// Whether it changes all of its matches.
     pub(super) fn is_multi(&self) -> bool {
         matches!(self, Work::Change(change) if change.multi)
+    }
+
+    /// Whether it changes the first match in a sort order.
+    pub(super) fn is_sorted(&self) -> bool {
+        matches!(self, Work::Change(change) if change.sort.is_some())
     }
 
     /// The collation it names; empty for none.
@@ -72,6 +77,8 @@ pub(super) struct Change {
     /// Paths the filter fixes by equality; if there are none, those it fixes to one of several
     /// values.
     pub fixed_paths: Vec<String>,
+    /// Seeds `$rand` in the filter.
+    pub random_seed: u64,
     /// Upserts that found the same document put in by somebody else.
     pub races: u32,
     /// All matching documents instead of one.
@@ -126,7 +133,7 @@ impl Change {
             .into());
         }
         let (given, context) = collated(statement.collation, checking(terms))?;
-        let filter = Filter::parse_in(&statement.filter, &context.clone().without_random())?;
+        let filter = Filter::parse_in(&statement.filter, &context)?;
         if statement.upsert {
             check_upsert_filter(&statement.filter)?;
         }
@@ -147,6 +154,7 @@ impl Change {
             direct: is_direct(&filter, &statement.hint, statement.multi, &sort),
             listed_ids: listed_ids(&filter),
             fixed_paths: fixed_paths(&filter),
+            random_seed: 0,
             races: 0,
             filter: statement.filter,
             multi: statement.multi,
@@ -170,11 +178,12 @@ impl Change {
         terms: &WriteTerms,
     ) -> Result<Change, CommandError> {
         let (given, context) = collated(statement.collation, checking(terms))?;
-        let filter = Filter::parse_in(&statement.filter, &context.clone().without_random())?;
+        let filter = Filter::parse_in(&statement.filter, &context)?;
         Ok(Change {
             direct: is_direct(&filter, &statement.hint, statement.multi, &None),
             listed_ids: listed_ids(&filter),
             fixed_paths: fixed_paths(&filter),
+            random_seed: 0,
             races: 0,
             filter: statement.filter,
             multi: statement.multi,
@@ -195,13 +204,14 @@ impl Change {
         terms: &WriteTerms,
     ) -> Result<Change, CommandError> {
         let (given, context) = collated(request.collation, checking(terms))?;
-        let filter = Filter::parse_in(&request.filter, &context.clone().without_random())?;
+        let filter = Filter::parse_in(&request.filter, &context)?;
         check_sort(request.sort.as_deref())?;
         let sort = request.sort.filter(|sort| !sort.is_empty());
         let mut change = Change {
             direct: is_direct(&filter, &request.hint, false, &sort),
             listed_ids: listed_ids(&filter),
             fixed_paths: fixed_paths(&filter),
+            random_seed: 0,
             races: 0,
             filter: request.filter,
             multi: false,
@@ -255,7 +265,7 @@ impl Change {
         self.direct = false;
     }
 
-    /// Apply looks up listed `_id`s whatever the hint, so a search through a sparse or partial
+    /// Evaluation looks up listed `_id`s whatever the hint, so a search through a sparse or partial
     /// index could stay stale forever.
     pub(super) fn drop_hint_if_by_id(&mut self) {
         if self.listed_ids > 0 && !self.is_claim() {
@@ -263,11 +273,19 @@ impl Change {
         }
     }
 
-    /// Rejects syntax that is newer than the cluster's edition, which keeps it out of the log.
+    /// Below feature level 9, rejects what apply would not parse, which keeps it out of the log:
+    /// newer syntax, and statements that exceed the work limit.
     pub(super) fn check_edition(&self, options: &WriteOptions) -> Result<(), CommandError> {
-        if options.edition == Edition::default() {
+        if options.edition >= Edition::Fourth {
             return Ok(());
         }
+        work::metered(work::Limits::for_input(0), || {
+            self.parse_in_edition(options)
+        })
+        .0?
+    }
+
+    fn parse_in_edition(&self, options: &WriteOptions) -> Result<(), CommandError> {
         let context = self.context(options, 0, None);
         Filter::parse_in(&self.filter, &context)?;
         if let Action::Update {
@@ -306,7 +324,7 @@ impl Change {
     }
 
     /// Whether it is an upsert that may insert although it has candidates. If those are all the
-    /// `_id`s that the filter lists, apply takes a miss as final and does not report it as stale.
+    /// `_id`s that the filter lists, evaluation takes a miss as final and does not report it as stale.
     pub(super) fn upserts_by_id(&self) -> bool {
         self.upsert && self.listed_ids > 0 && !self.multi && !self.is_claim()
     }
@@ -453,14 +471,22 @@ impl Change {
         now_ms: i64,
         own: Option<&Collation>,
     ) -> Context {
-        let context = Context::at(now_ms, 0)
-            .in_edition(options.edition)
-            .with_constants(&options.terms.variables)
-            .without_random();
+        let context = self.uncollated_context(options, now_ms);
         // It was parsed when the statement came.
         match Collation::parse(&self.collation) {
             Ok(given) if !self.collation.is_empty() => context.with_collation(given),
             _ => context.with_collation(own.cloned()),
+        }
+    }
+
+    fn uncollated_context(&self, options: &WriteOptions, now_ms: i64) -> Context {
+        let context = Context::at(now_ms, 0)
+            .in_edition(options.edition)
+            .with_constants(&options.terms.variables);
+        if options.edition >= Edition::Fourth {
+            context.with_repeatable_random(self.random_seed)
+        } else {
+            context.without_random()
         }
     }
 
@@ -471,10 +497,7 @@ impl Change {
         options: &WriteOptions,
         now_ms: i64,
     ) -> FindRequest {
-        let mut context = Context::at(now_ms, 0)
-            .in_edition(options.edition)
-            .with_constants(&options.terms.variables)
-            .without_random();
+        let mut context = self.uncollated_context(options, now_ms);
         // It was parsed when the statement came.
         if let (false, Ok(collation)) =
             (self.collation.is_empty(), Collation::parse(&self.collation))
@@ -493,8 +516,7 @@ impl Change {
     }
 }
 
-/// What the expressions of a write may know. Its filters know no random numbers: they are evaluated
-/// again when they are applied.
+/// The context for checking the syntax of a write.
 pub(super) fn checking(terms: &WriteTerms) -> Context {
     Context::checking().with_constants(&terms.variables)
 }

@@ -25,6 +25,8 @@ pub(super) struct Constants {
 pub(crate) struct RandomSequence {
     seed: u64,
     drawn: AtomicU64,
+    /// See [`super::Context::with_repeatable_random`].
+    pub is_repeatable: bool,
 }
 
 impl Constants {
@@ -33,10 +35,7 @@ impl Constants {
         Constants {
             now: Some(DateTime::from_millis(now_ms)),
             cluster_time: None,
-            random_numbers: Some(Arc::new(RandomSequence {
-                seed: random_seed,
-                drawn: AtomicU64::new(0),
-            })),
+            random_numbers: Some(RandomSequence::new(random_seed, false)),
             variables: Arc::default(),
         }
     }
@@ -66,6 +65,19 @@ impl Constants {
 }
 
 impl RandomSequence {
+    pub fn new(seed: u64, is_repeatable: bool) -> Arc<RandomSequence> {
+        Arc::new(RandomSequence {
+            seed,
+            drawn: AtomicU64::new(0),
+            is_repeatable,
+        })
+    }
+
+    /// The same sequence from its start.
+    pub fn restarted(&self) -> Arc<RandomSequence> {
+        RandomSequence::new(self.seed, self.is_repeatable)
+    }
+
     /// The next 64 bits.
     pub fn next(&self) -> u64 {
         splitmix::number_at(self.seed, self.drawn.fetch_add(1, Ordering::Relaxed))
@@ -78,7 +90,12 @@ impl RandomSequence {
 
     /// The next number in [0, 1).
     pub fn next_fraction(&self) -> f64 {
-        (self.next() >> 11) as f64 / (1u64 << 53) as f64
+        RandomSequence::fraction(self.next())
+    }
+
+    /// Maps 64 bits to [0, 1).
+    pub fn fraction(bits: u64) -> f64 {
+        (bits >> 11) as f64 / (1u64 << 53) as f64
     }
 }
 

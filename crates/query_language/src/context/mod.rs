@@ -181,6 +181,21 @@ impl Context {
         self
     }
 
+    /// For the filter of a write, which is evaluated in the search and again before the change:
+    /// `$rand` gives the same numbers for the same document, in every filter parsed with this seed.
+    pub fn with_repeatable_random(mut self, seed: u64) -> Context {
+        self.constants.random_numbers = Some(RandomSequence::new(seed, true));
+        self
+    }
+
+    /// The context for parsing one filter, if its random numbers are repeatable.
+    pub(crate) fn with_restarted_random(&self) -> Option<Context> {
+        let numbers = self.random_numbers().filter(|it| it.is_repeatable)?;
+        let mut context = self.clone();
+        context.constants.random_numbers = Some(numbers.restarted());
+        Some(context)
+    }
+
     /// Adds the values of constants that were computed before: see [`Context::constants`].
     pub fn with_constants(self, constants: &RawDocument) -> Context {
         if constants.is_empty() {

@@ -23,6 +23,11 @@ pub(crate) fn begin() {
     ROUNDS.set(0);
 }
 
+/// The rounds of this evaluation so far.
+pub(crate) fn rounds() -> u64 {
+    ROUNDS.get()
+}
+
 /// One round of a loop.
 pub(crate) fn round() -> Result<(), DocumentError> {
     let rounds = ROUNDS.get() + 1;

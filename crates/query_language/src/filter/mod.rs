@@ -75,6 +75,8 @@ impl Filter {
     /// `context`.
     pub fn parse_in(query: &RawDocument, context: &Context) -> Result<Filter, DocumentError> {
         validate::well_formed(query, validate::REQUEST_NESTING_MAX)?;
+        let restarted = context.with_restarted_random();
+        let context = restarted.as_ref().unwrap_or(context);
         let root = parse::document(query, Place::document(context))?;
         Ok(Filter {
             has_text: text::check(&root)?,

@@ -17,7 +17,7 @@ use storage_engine::Slice;
 use super::commit_events::EventRecorder;
 use super::overlay::Overlay;
 use super::sessions::{Session, SessionCache};
-use super::{OrFault, Stop, ddl, documents, rules, shadow_entries};
+use super::{OrFault, Stop, ddl, documents, sequences, shadow_entries};
 use crate::catalog::{CollectionEntry, IdKey, Namespace, StoredDocument};
 use crate::changes::{DocumentWrite, UpdateForm};
 use crate::command::{
@@ -303,7 +303,7 @@ fn counted(
     document: RawDocumentBuf,
 ) -> Result<RawDocumentBuf, Stop> {
     match &collection.rules.sequence {
-        Some(sequence) => rules::numbered(overlay, collection.id, sequence, document),
+        Some(sequence) => sequences::numbered(overlay, collection.id, sequence, document),
         None => Ok(document),
     }
 }

@@ -44,30 +44,8 @@ pub(super) fn id_key_if_any(
     (bytes <= KEY_BYTES_MAX || collection.takes_long_keys(edition)).then_some(id)
 }
 
-/// The `_id` of the document whose `_id` differs from `id`, but equals it in the collation of
-/// `_id_`.
-pub(super) fn equivalent_id(
-    overlay: &Overlay<'_>,
-    collection: &CollectionEntry,
-    id: RawBsonRef<'_>,
-) -> Result<Option<IdKey>, Stop> {
-    let index = &collection.indexes[0];
-    let Some(collation) = &index.collation else {
-        return Ok(None);
-    };
-    let fields = key_encoding::id_key(collation.of(id).as_ref());
-    let entry = keyspace::index_entry_key(index.id, index.unique, &fields, &[]);
-    let Some(holder) = overlay.get(&entry).or_fault()? else {
-        return Ok(None);
-    };
-    let key = keyspace::document_key_from_id_part(collection.id, &holder);
-    let stored = overlay.get(&key).or_fault()?;
-    let other = stored.and_then(|stored| IdKey::of_document(&stored));
-    Ok(other.filter(|other| *other != IdKey::of(id)))
-}
-
 /// The `_id` of a document.
-pub(super) fn id_of(document: &RawDocument) -> Result<RawBsonRef<'_>, DocumentError> {
+pub(crate) fn id_of(document: &RawDocument) -> Result<RawBsonRef<'_>, DocumentError> {
     if let Some(id) = document::raw::field(document, "_id") {
         return Ok(id);
     }
@@ -196,7 +174,7 @@ pub(super) fn remove(
     Ok(())
 }
 
-fn check_size(document: &RawDocument) -> Result<(), DocumentError> {
+pub(crate) fn check_size(document: &RawDocument) -> Result<(), DocumentError> {
     let bytes = document.as_bytes().len();
     if bytes > DOCUMENT_BYTES_MAX {
         return Err(DocumentError::new(

@@ -1,4 +1,4 @@
-//! Evaluation of one command: reads as of the previous log index through an overlay of the
+//! Application of one command: reads as of the previous log index through an overlay of the
 //! command's own writes, and gives back one batch, one reply and, if it changed, the next catalog.
 //! Costs what the command names, never a scan.
 //!
@@ -7,7 +7,6 @@
 mod budget;
 mod capped;
 mod ceilings;
-mod claim;
 mod commit;
 mod commit_events;
 mod ddl;
@@ -15,17 +14,18 @@ mod documents;
 mod expire;
 mod index_build;
 mod index_keys;
+mod legacy;
 mod measurements;
 mod overlay;
 mod reclaim;
 mod record_ids;
-mod rules;
+mod results;
+mod sequences;
 mod sessions;
 mod shadow_entries;
 mod sorted_build;
 mod uniqueness;
 mod validation_warning;
-mod write;
 mod write_buffer;
 
 use std::collections::BTreeMap;
@@ -41,9 +41,10 @@ use crate::error::CommandError;
 use crate::reply::Reply;
 
 pub(crate) use ceilings::KeyCeilings;
+pub(crate) use documents::{check_size, id_of};
 pub(crate) use reclaim::pending as reclaim_pending;
 pub(crate) use record_ids::next_record_id;
-pub(crate) use rules::{encode_next, read_next};
+pub(crate) use sequences::{encode_next, read_next};
 pub use sessions::is_statement_recorded;
 pub(crate) use sessions::{SessionCache, latest_transaction};
 pub use validation_warning::ValidationWarning;
@@ -128,7 +129,7 @@ pub(crate) fn run_on(
     let outcome = evaluate(&mut overlay, sessions, command);
     match outcome {
         Ok(reply) => {
-            claim::record_writes(&mut overlay)?;
+            legacy::record_writes(&mut overlay)?;
             Ok(overlay.finish(reply))
         }
         Err(Stop::Refused(error)) => {
@@ -147,7 +148,10 @@ fn evaluate(
 ) -> Result<Reply, Stop> {
     command.check_expectations(overlay.catalog())?;
     let reply = match command {
-        Command::Write(write) => return write::run(overlay, sessions, write).map(Reply::Write),
+        Command::Results(entry) => {
+            return results::run(overlay, sessions, entry).map(Reply::Results);
+        }
+        Command::Write(write) => return legacy::run(overlay, sessions, write).map(Reply::Write),
         Command::CreateCollection { namespace, options } => {
             ddl::create_collection(overlay, namespace, options)?
         }
@@ -199,7 +203,7 @@ fn evaluate(
             least,
             count,
         } => {
-            return rules::draw_numbers(overlay, &namespace, least, count);
+            return sequences::draw_numbers(overlay, &namespace, least, count);
         }
     };
     Ok(Reply::Catalog(reply))

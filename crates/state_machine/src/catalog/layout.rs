@@ -105,6 +105,27 @@ impl CollectionEntry {
         Ok(read(&key)?.map(|bytes| StoredDocument { key, bytes }))
     }
 
+    /// The `_id` of the document whose `_id` differs from `id`, but equals it in the collation of
+    /// `_id_`.
+    pub(crate) fn equivalent_id(
+        &self,
+        id: RawBsonRef<'_>,
+        read: impl Fn(&[u8]) -> Result<Option<Slice>, StorageFault>,
+    ) -> Result<Option<IdKey>, StorageFault> {
+        let index = &self.indexes[0];
+        let Some(collation) = &index.collation else {
+            return Ok(None);
+        };
+        let fields = document::key_encoding::id_key(collation.of(id).as_ref());
+        let entry = keyspace::index_entry_key(index.id, index.unique, &fields, &[]);
+        let Some(holder) = read(&entry)? else {
+            return Ok(None);
+        };
+        let stored = read(&keyspace::document_key_from_id_part(self.id, &holder))?;
+        let other = stored.and_then(|stored| IdKey::of_document(&stored));
+        Ok(other.filter(|other| *other != IdKey::of(id)))
+    }
+
     /// See [`Layout::RecordId`].
     pub(crate) fn id_map(&self) -> Option<u32> {
         match self.layout {

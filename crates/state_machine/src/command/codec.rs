@@ -17,7 +17,7 @@ use super::fields::{DecodeError, Input, Output};
 use super::format::{NEWEST, VERSION_OF_IDENTITIES};
 use super::{
     CollectionDefinition, Command, Image, IndexChange, IndexSelection, NO_INDEX, Operation,
-    SessionStamp, Statement, Upsert, WriteCommand, WriteTerms, claims, transaction,
+    SessionStamp, Statement, Upsert, WriteCommand, WriteTerms, claims, results, transaction,
 };
 
 /// From here on a write may carry [`WriteTerms`].
@@ -30,6 +30,7 @@ const VERSION_OF_CLOCK: u8 = 6;
 pub(super) const VERSION_OF_UNIQUENESS: u8 = 6;
 
 mod kind {
+    /// Up to version 6.
     pub(super) const WRITE: u8 = 1;
     pub(super) const CREATE_COLLECTION: u8 = 2;
     pub(super) const DROP_COLLECTION: u8 = 3;
@@ -53,6 +54,7 @@ mod kind {
     pub(super) const PUBLISH_COLLECTION: u8 = 32;
     pub(super) const START_INDEX_BUILD: u8 = 33;
     pub(super) const ABORT_INDEX_BUILD: u8 = 34;
+    pub(super) const RESULTS: u8 = 35;
 }
 
 mod operation {
@@ -79,6 +81,10 @@ impl Command {
         output.u8(version);
         match self {
             Command::Write(write) => encode_write(&mut output, write, version),
+            Command::Results(entry) => {
+                output.u8(kind::RESULTS);
+                results::encode(&mut output, entry);
+            }
             Command::CreateCollection { namespace, options } => {
                 output.u8(kind::CREATE_COLLECTION);
                 output.namespace(namespace);
@@ -249,6 +255,7 @@ impl Command {
                 input.i64("time").ok()
             }
             kind::SET_CLOCK if version >= VERSION_OF_CLOCK => input.i64("time").ok(),
+            kind::RESULTS if version >= VERSION_OF_IDENTITIES => input.i64("time").ok(),
             kind::COMMIT_TRANSACTION => transaction::decode_time(&mut input).ok(),
             _ => None,
         }
@@ -305,7 +312,12 @@ fn decode_index_change(input: &mut Input<'_>, version: u8) -> Result<IndexChange
 
 fn decode_kind(input: &mut Input<'_>, kind: u8, version: u8) -> Result<Command, DecodeError> {
     Ok(match kind {
-        kind::WRITE => Command::Write(decode_write(input, version)?),
+        kind::WRITE if version < VERSION_OF_IDENTITIES => {
+            Command::Write(decode_write(input, version)?)
+        }
+        kind::RESULTS if version >= VERSION_OF_IDENTITIES => {
+            Command::Results(results::decode(input)?)
+        }
         kind::CREATE_COLLECTION => Command::CreateCollection {
             namespace: input.namespace()?,
             options: input.document("options")?.to_owned(),
@@ -420,9 +432,6 @@ fn encode_write(output: &mut Output, write: &WriteCommand, version: u8) {
         output.bool(write.terms.supplied);
         output.documents(&write.terms.collations);
     }
-    if version >= VERSION_OF_IDENTITIES {
-        output.optional(write.terms.collection_id, Output::u32);
-    }
     // `Command::restrict_to_named` relies on these coming last.
     if version >= VERSION_OF_CLAIMS {
         output.optional(write.terms.claims.as_ref(), claims::encode);
@@ -466,16 +475,11 @@ fn decode_write(input: &mut Input<'_>, version: u8) -> Result<WriteCommand, Deco
             constants: input.documents("constants")?,
             supplied: input.bool("supplied")?,
             collations: input.documents("collations")?,
-            collection_id: match version {
-                VERSION_OF_IDENTITIES.. => {
-                    input.optional("collection id", |input| input.u32("collection id"))?
-                }
-                _ => None,
-            },
             claims: match version {
                 VERSION_OF_CLAIMS.. => input.optional("claims", claims::decode)?,
                 _ => None,
             },
+            ..WriteTerms::default()
         },
         _ => WriteTerms::default(),
     };
@@ -601,7 +605,7 @@ fn decode_candidates(input: &mut Input<'_>) -> Result<Vec<RawBson>, DecodeError>
         .collect()
 }
 
-fn image_byte(image: Image) -> u8 {
+pub(super) fn image_byte(image: Image) -> u8 {
     match image {
         Image::None => 0,
         Image::Before => 1,
@@ -609,7 +613,7 @@ fn image_byte(image: Image) -> u8 {
     }
 }
 
-fn decode_image(input: &mut Input<'_>) -> Result<Image, DecodeError> {
+pub(super) fn decode_image(input: &mut Input<'_>) -> Result<Image, DecodeError> {
     match input.u8("image")? {
         0 => Ok(Image::None),
         1 => Ok(Image::Before),

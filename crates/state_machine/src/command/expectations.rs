@@ -53,6 +53,7 @@ impl Command {
     pub fn has_expectations(&self) -> bool {
         match self {
             Command::Write(write) => write.terms.collection_id.is_some(),
+            Command::Results(results) => results.collection_id.is_some(),
             Command::PublishCollection { .. } => true,
             _ => false,
         }
@@ -63,6 +64,10 @@ impl Command {
         match self {
             Command::Write(write) => match write.terms.collection_id {
                 Some(id) => catalog.check_identity(&write.namespace, id),
+                None => Ok(()),
+            },
+            Command::Results(results) => match results.collection_id {
+                Some(id) => catalog.check_identity(&results.namespace, id),
                 None => Ok(()),
             },
             Command::PublishCollection {

@@ -24,6 +24,8 @@ pub(super) struct Format {
 
 /// From this level on, apply checks a command's expectations, and index builds have ids.
 pub const FEATURE_LEVEL_IDENTITIES: u32 = 9;
+/// From this level on, the log carries the results of writes instead of their statements.
+pub const FEATURE_LEVEL_RESULTS: u32 = FEATURE_LEVEL_IDENTITIES;
 pub(super) const VERSION_OF_IDENTITIES: u8 = 7;
 
 /// All formats, oldest first.
@@ -149,18 +151,17 @@ impl Command {
 
     /// The version in which this is written for a cluster of this feature level.
     pub(super) fn version_for(&self, feature_level: u32) -> u8 {
-        let version = self.version_in(Command::edition_for(feature_level));
-        let has_identity =
-            self.has_expectations() || matches!(self, Command::StartIndexBuild { .. });
-        if has_identity && feature_level >= FEATURE_LEVEL_IDENTITIES {
-            return version.max(VERSION_OF_IDENTITIES);
-        }
-        version
+        self.version_in(Command::edition_for(feature_level))
     }
 
     /// The version in which this is written under the rules of `edition`: the oldest that has these
     /// rules and can hold it.
     pub(super) fn version_in(&self, edition: Edition) -> u8 {
+        // Apply evaluates statements only under frozen rules.
+        let edition = match self {
+            Command::Write(_) => edition.min(Edition::Third),
+            _ => edition,
+        };
         self.oldest_version()
             .max(self.version_of_options())
             .max(first_version_of(edition))

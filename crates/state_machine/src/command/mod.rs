@@ -1,27 +1,36 @@
-//! The replicated command: what the log carries. Logical (filters and updates, not resulting
-//! bytes), and complete: the time, generated ids and candidate documents were all chosen when it
-//! was planned.
+//! The commands that the log carries. Each is complete: the leader has chosen the time and generated
+//! the ids.
+//!
+//! The planner produces a [`WriteCommand`], which holds statements. The leader evaluates it into
+//! [`WriteResults`]; only below feature level 9 does it go into the log as it is.
 
 mod claims;
 mod codec;
+mod delta;
 mod expectations;
 mod fields;
 mod format;
+mod results;
 mod statements;
 #[cfg(test)]
 mod tests;
 mod transaction;
 
 use bson::{Bson, RawBson, RawDocumentBuf};
+use document::work::value_bytes;
 use query_language::Context;
 
 use crate::catalog::{Namespace, format_of};
 
 pub use claims::{ClaimOrder, Claims, claim_sort_key};
+pub use delta::Delta;
 pub use expectations::CollectionDefinition;
 pub use fields::DecodeError;
 pub(crate) use fields::{Input, Output};
-pub use format::{COMMAND_FEATURE_LEVEL, FEATURE_LEVEL_IDENTITIES, FormatTooNew};
+pub use format::{
+    COMMAND_FEATURE_LEVEL, FEATURE_LEVEL_IDENTITIES, FEATURE_LEVEL_RESULTS, FormatTooNew,
+};
+pub use results::{Digest, Ending, EvaluatedStatement, MatchChange, WriteResults, WriteStep};
 pub use statements::{DocumentVersion, EventOrder, StatementEvent, UpdateEvent};
 pub use transaction::{CollectionChanges, DocumentChange, KnownCollection, TransactionCommit};
 
@@ -59,6 +68,19 @@ impl WriteCommand {
             .without_random()
             .with_constants(&self.terms.variables)
     }
+
+    /// Roughly its size in the log.
+    pub fn approximate_bytes(&self) -> usize {
+        const FRAMING_BYTES: usize = 32;
+        let bytes = |statement: &Statement| match &statement.operation {
+            Operation::Insert { document } => document.as_bytes().len(),
+            Operation::Update {
+                update, candidates, ..
+            } => value_bytes(update.as_raw_bson_ref()) + FRAMING_BYTES * (1 + candidates.len()),
+            Operation::Delete { candidates, .. } => FRAMING_BYTES * (1 + candidates.len()),
+        };
+        self.statements.iter().map(bytes).sum()
+    }
 }
 
 /// What holds for all statements of a write command besides; the default for most. Read since
@@ -79,11 +101,18 @@ pub struct WriteTerms {
     pub supplied: bool,
     /// Set if a statement changes the first match in a sort order. (Version 6.)
     pub claims: Option<Claims>,
-    /// The whole command is rejected unless its collection has this id. (Version 7.)
+    /// The whole command is rejected unless its collection has this id. Only its results carry this.
     pub collection_id: Option<u32>,
+    /// Seeds `$rand` on the leader; differs between requests. Not in the log.
+    pub random_seed: u64,
 }
 
 impl WriteTerms {
+    /// The seed of `$rand` in one statement.
+    pub fn seed_of(&self, statement_id: i32) -> u64 {
+        self.random_seed ^ (u64::from(statement_id.cast_unsigned()) << 32)
+    }
+
     /// Whether a format without terms can hold the write.
     fn fit_first_version(&self) -> bool {
         let WriteTerms {
@@ -95,6 +124,7 @@ impl WriteTerms {
             // Older formats omit them.
             claims: _,
             collection_id: _,
+            random_seed: _,
         } = self;
         !bypass_validation
             && !supplied
@@ -202,8 +232,10 @@ pub struct IndexChange {
 /// Everything that can change the state.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Command {
-    /// Documents.
+    /// Statements on documents. (Up to version 6.)
     Write(WriteCommand),
+    /// The changes of documents that the leader has computed from statements. (Version 7.)
+    Results(WriteResults),
     /// Create a collection explicitly.
     CreateCollection {
         /// Its name.
@@ -372,6 +404,11 @@ impl Command {
                     write.statements.len()
                 )
             }
+            Command::Results(results) => format!(
+                "write on {}, {} statements",
+                results.namespace,
+                results.statements.len()
+            ),
             Command::CreateCollection { namespace, .. } => format!("create {namespace}"),
             Command::ModifyCollection { namespace, .. } => format!("collMod of {namespace}"),
             Command::DropCollection { namespace } => format!("drop {namespace}"),
@@ -407,6 +444,7 @@ impl Command {
     pub fn is_about_access(&self) -> bool {
         match self {
             Command::Write(write) => write.namespace.is_about_access(),
+            Command::Results(results) => results.namespace.is_about_access(),
             Command::CreateCollection { namespace, .. }
             | Command::ModifyCollection { namespace, .. }
             | Command::DropCollection { namespace }
@@ -425,6 +463,7 @@ impl Command {
     pub fn is_about_settings(&self) -> bool {
         match self {
             Command::Write(write) => write.namespace.is_about_settings(),
+            Command::Results(results) => results.namespace.is_about_settings(),
             Command::CreateCollection { namespace, .. } | Command::DropCollection { namespace } => {
                 namespace.is_about_settings()
             }
@@ -444,7 +483,7 @@ impl Command {
     /// The oldest version that can hold this.
     fn oldest_version(&self) -> u8 {
         match self {
-            Command::AbortIndexBuild { .. } => format::VERSION_OF_IDENTITIES,
+            Command::Results(_) | Command::AbortIndexBuild { .. } => format::VERSION_OF_IDENTITIES,
             Command::SetClock { .. } => 6,
             Command::CommitTransaction(TransactionCommit {
                 order: EventOrder::Statements(_),

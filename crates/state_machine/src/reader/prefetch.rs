@@ -7,7 +7,9 @@ use storage_engine::{Engine, StorageFault};
 
 use super::Shared;
 use crate::catalog::{CollectionEntry, IdKey};
-use crate::command::{Command, DocumentChange, KnownCollection, Operation, WriteCommand};
+use crate::command::{
+    Command, DocumentChange, KnownCollection, Operation, WriteCommand, WriteStep,
+};
 use crate::keyspace;
 
 /// The lookup of one `_id`.
@@ -44,6 +46,14 @@ pub(super) fn keys(shared: &Shared, command: &[u8]) -> Vec<PrefetchKey> {
     let catalog = shared.published.read().catalog.clone();
     // What cannot be read is refused when it is applied.
     match Command::decode(command) {
+        Ok(Command::Results(results)) => {
+            if let Some(collection) = catalog.collection(&results.namespace)
+                && collection.time_series().is_none()
+            {
+                let ids = results.steps().filter_map(WriteStep::document);
+                keys.extend(ids.map(|id| PrefetchKey::new(collection, &id)));
+            }
+        }
         Ok(Command::Write(write)) => {
             if let Some(collection) = catalog.collection(&write.namespace)
                 && collection.time_series().is_none()

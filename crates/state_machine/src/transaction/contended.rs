@@ -33,7 +33,8 @@ impl WriteCommand {
     /// Makes this command name fewer documents, if that is possible.
     pub fn split(&mut self) -> Option<Split> {
         if self.statements.len() > 1 {
-            return Some(Split::Statements(self.split_statements()));
+            let later = self.split_off(self.statements.len() / 2);
+            return Some(Split::Statements(later));
         }
         let context = self.filter_context();
         let operation = &mut self.statements.first_mut()?.operation;
@@ -89,11 +90,11 @@ impl WriteCommand {
         Some(Split::Documents(rest))
     }
 
-    fn split_statements(&mut self) -> WriteCommand {
+    /// Moves the statements from `at` on to a command of their own.
+    pub fn split_off(&mut self, at: usize) -> WriteCommand {
         fn tail<T>(per_statement: &mut Vec<T>, at: usize) -> Vec<T> {
             per_statement.split_off(at.min(per_statement.len()))
         }
-        let at = self.statements.len() / 2;
         let terms = &mut self.terms;
         WriteCommand {
             namespace: self.namespace.clone(),
@@ -108,6 +109,7 @@ impl WriteCommand {
                 supplied: terms.supplied,
                 claims: terms.claims.as_mut().map(|it| it.split_off(at)),
                 collection_id: terms.collection_id,
+                random_seed: terms.random_seed,
             },
             statements: tail(&mut self.statements, at),
         }

@@ -3,7 +3,7 @@
 //! ```text
 //! let mut transaction = Transaction::new(snapshot);
 //! query::find(transaction.view(), …)                    its reads, which see its own writes
-//! let executed = transaction.execute(command, edition)?; a write, judged by the code that applies it
+//! let executed = transaction.execute(command, edition)?; a write, evaluated and applied to the view
 //! transaction.keep(executed);                           once nobody else holds what it names
 //! transaction.commit(session, term, now_ms)?            what goes into the log
 //! ```
@@ -33,9 +33,9 @@ use crate::command::{
     CollectionChanges, Command, DocumentChange, KnownCollection, Operation, SessionStamp,
     TransactionCommit, WriteCommand,
 };
-use crate::keyspace;
 use crate::reader::{ReadableState, Snapshot};
 use crate::reply::Reply;
+use crate::{evaluation, keyspace};
 
 pub use contended::{NoOp, Split};
 pub use savepoint::Savepoint;
@@ -155,16 +155,31 @@ impl Transaction {
     /// `edition` is the cluster's ([`Command::edition_for`]), as for a write outside a transaction.
     pub fn execute(&self, command: Command, edition: Edition) -> Result<Executed, StorageFault> {
         let view = &self.view;
-        let position = (view.as_of() + 1, 0);
-        let effect = apply::run_on(
-            view,
-            view.catalog(),
-            &mut SessionCache::default(),
-            position,
-            edition,
-            command,
-            ChangeRecord::pending(),
-        )?;
+        let apply = |command| {
+            apply::run_on(
+                view,
+                view.catalog(),
+                &mut SessionCache::default(),
+                (view.as_of() + 1, 0),
+                edition,
+                command,
+                ChangeRecord::pending(),
+            )
+        };
+        let effect = match command {
+            Command::Write(write) if edition >= Edition::Fourth => {
+                let (results, mut outcomes) = evaluation::in_isolation(&write, view)?;
+                let effect = apply(results)?;
+                let validation_warning = outcomes.take_warning();
+                let reply = outcomes.resolve(effect.reply);
+                Effect {
+                    reply: reply.expect("a transaction's view does not change during a statement"),
+                    validation_warning,
+                    ..effect
+                }
+            }
+            command => apply(command)?,
+        };
         let catalog = effect.catalog.as_ref().unwrap_or(view.catalog());
         Ok(Executed {
             edition,
@@ -172,6 +187,40 @@ impl Transaction {
             written: WriteSet::of_batch(&effect.batch, catalog),
             effect,
         })
+    }
+
+    /// Whether a statement takes a unique key that another client has taken since the snapshot.
+    pub fn takes_newer_key(
+        &self,
+        executed: &Executed,
+        latest: impl FnOnce() -> Snapshot,
+    ) -> Result<bool, StorageFault> {
+        let latest = std::cell::LazyCell::new(latest);
+        let catalog = executed.effect.catalog.as_ref();
+        let catalog = catalog.unwrap_or(self.view.catalog());
+        let ids = executed.effect.counts.keys();
+        let written = ids.filter_map(|id| catalog.collection_by_id(*id));
+        let batch = &executed.effect.batch;
+        // The ids of a collection that the transaction has created are provisional.
+        for collection in written.filter(|it| self.view.is_of_snapshot(it)) {
+            let indexes = collection.indexes.iter();
+            // Locks cover the `_id`s.
+            let indexes = indexes.filter(|it| !it.is_id() && Some(it.id) != collection.id_map());
+            for index in indexes.filter(|it| it.unique && it.is_ready()) {
+                let prefix = keyspace::index_prefix(index.id);
+                let first = batch.partition_point(|(key, _)| key[..] < prefix[..]);
+                let entries = batch[first..].iter();
+                let entries = entries.take_while(|(key, _)| key.starts_with(&prefix));
+                for (key, _) in entries.filter(|(_, value)| value.is_some()) {
+                    if let Some(holder) = latest.get_key(key)?
+                        && self.view.before(key)?.is_none_or(|before| before != holder)
+                    {
+                        return Ok(true);
+                    }
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Makes what was executed last a part of the transaction.

@@ -10,7 +10,9 @@ use query_language::resources::outside_operation;
 use query_language::update::{Update, UpdateContext};
 
 use crate::catalog::{Catalog, IdKey, Namespace};
-use crate::command::{CollectionChanges, Command, DocumentChange, Operation, WriteCommand};
+use crate::command::{
+    CollectionChanges, Command, DocumentChange, Operation, WriteCommand, WriteStep,
+};
 use crate::keyspace;
 
 /// Hashes of what a command may write ([`WriteSet::of`]) or has written
@@ -83,6 +85,15 @@ impl WriteSet {
             ..at(WriteSet::CATALOG)
         };
         match command {
+            Command::Results(results) => {
+                let hashes = Hashes::of(&results.namespace);
+                let changes = results.steps().filter(|step| step.is_change());
+                let ids = changes.filter_map(WriteStep::document);
+                WriteSet {
+                    documents: ids.map(|id| hashes.document(id.as_bytes())).collect(),
+                    ..at(hashes.place())
+                }
+            }
             Command::Write(write) => WriteSet {
                 documents: documents(write),
                 ..at(Hashes::of(&write.namespace).place())

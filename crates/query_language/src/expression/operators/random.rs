@@ -1,16 +1,19 @@
 //! `$rand`: the next number of the context's sequence, in [0, 1).
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::{DocumentError, ErrorKind, raw};
 
 use crate::context::RandomSequence;
+use crate::expression::budget;
 use crate::expression::environment::Environment;
 use crate::expression::operands::fail;
 use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::Computation;
+use crate::interruption;
 
 #[derive(Debug)]
 struct Random(Arc<RandomSequence>);
@@ -29,6 +32,9 @@ pub(super) fn parse(
         return fail(3_040_501, "$rand does not currently accept arguments");
     }
     match scope.context().random_numbers() {
+        Some(draws) if draws.is_repeatable => {
+            Ok(Node::Prepared(Arc::new(RepeatableRandom(draws.next()))).into())
+        }
         Some(draws) => Ok(Node::Prepared(Arc::new(Random(Arc::clone(draws)))).into()),
         None => Err(DocumentError::new(
             ErrorKind::CommandNotSupported,
@@ -40,5 +46,20 @@ pub(super) fn parse(
 impl Compute for Random {
     fn compute(&self, _: Environment<'_>) -> Computation {
         Ok(Some(RawBson::Double(self.0.next_fraction())))
+    }
+}
+
+/// A function of the document, the loop iteration and a number drawn for this occurrence of `$rand`.
+#[derive(Debug)]
+struct RepeatableRandom(u64);
+
+impl Compute for RepeatableRandom {
+    fn compute(&self, environment: Environment<'_>) -> Computation {
+        let document = environment.root.as_bytes();
+        interruption::count(document.len() / 64)?;
+        let mut hasher = DefaultHasher::new();
+        (self.0, budget::rounds(), document).hash(&mut hasher);
+        let fraction = RandomSequence::fraction(hasher.finish());
+        Ok(Some(RawBson::Double(fraction)))
     }
 }

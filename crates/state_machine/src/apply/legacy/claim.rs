@@ -17,8 +17,8 @@ use query_language::filter::Filter;
 use query_language::sort::SortSpec;
 use storage_engine::StorageFault;
 
-use super::overlay::Overlay;
-use super::{OrFault, Stop, documents};
+use crate::apply::overlay::Overlay;
+use crate::apply::{OrFault, Stop, documents};
 use crate::catalog::{CollectionEntry, IdKey};
 use crate::command::{ClaimOrder, Claims, claim_sort_key};
 use crate::keyspace;
@@ -149,7 +149,7 @@ impl<'c> Claim<'c> {
 
 /// Appends the documents that a log entry has stored to the journals that are recording. It reads
 /// the entry's batch, so no kind of command can bypass it.
-pub(super) fn record_writes(overlay: &mut Overlay<'_>) -> Result<(), StorageFault> {
+pub(in crate::apply) fn record_writes(overlay: &mut Overlay<'_>) -> Result<(), StorageFault> {
     if overlay.is_isolated() || !overlay.written_collections().any(|it| it.has_write_journal) {
         return Ok(());
     }

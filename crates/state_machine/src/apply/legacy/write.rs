@@ -11,17 +11,18 @@ use query_language::filter::Filter;
 use query_language::update::{Update, UpdateContext, matched_element_of_first_edition};
 
 use super::claim::{Claim, Pick};
-use super::overlay::Overlay;
+use super::measurements;
 use super::rules::{self, RuleContext};
-use super::sessions::{Session, SessionCache};
-use super::{OrFault, Stop, ddl, documents, measurements};
+use crate::apply::overlay::Overlay;
+use crate::apply::sessions::{Session, SessionCache};
+use crate::apply::{OrFault, Stop, ddl, documents};
 use crate::catalog::{CollectionEntry, IdKey, Namespace, StoredDocument};
 use crate::changes::UpdateForm;
 use crate::command::{Image, Operation, Upsert, WriteCommand};
 use crate::error::CommandError;
 use crate::reply::{StatementResult, WriteReply};
 
-pub(super) fn run(
+pub(in crate::apply) fn run(
     overlay: &mut Overlay<'_>,
     sessions: &mut SessionCache,
     command: WriteCommand,
@@ -297,7 +298,8 @@ impl<'c> Selection<'c> {
                 plain = Filter::parse_in(&self.filter_document, &context.without_random())?;
                 let ids = plain.exact_ids();
                 for id in ids.iter().flatten() {
-                    if let Some(other) = documents::equivalent_id(overlay, collection, *id)?
+                    let other = collection.equivalent_id(*id, |key| overlay.get(key));
+                    if let Some(other) = other.or_fault()?
                         && matching(overlay, collection, &self.filter, &other)?.is_some()
                     {
                         return Ok(None);
@@ -534,7 +536,7 @@ impl UpdateStatement<'_> {
         if self.edition < Edition::Third && !self.update.is_replacement() {
             return UpdateForm::Compared;
         }
-        let generated = rules::generated_fields(collection);
+        let generated = collection.rules.generated_fields();
         let diff = self.update.diff(before, after, context, &generated);
         diff.map_or(UpdateForm::Replacement, UpdateForm::Diff)
     }

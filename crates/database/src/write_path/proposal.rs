@@ -1,0 +1,68 @@
+//! A proposal that is registered in the leader's pending writes until its outcome is known, whether
+//! or not its client still waits.
+
+use std::sync::Arc;
+
+use node::{ProposalKind, ProposeOutcome};
+use state_machine::InFlight;
+use tokio::sync::oneshot;
+
+use crate::Database;
+
+/// The registration travels with the outcome, so the apply thread does not pay for removing it.
+type Settled = (ProposeOutcome, InFlight);
+
+/// An encoded command that is not queued yet.
+pub(crate) struct Proposal {
+    payload: Arc<[u8]>,
+    kind: ProposalKind,
+    sender: oneshot::Sender<Settled>,
+}
+
+/// The other end of a [`Proposal`]. Must live until that is queued.
+pub(crate) struct Proposed(oneshot::Receiver<Settled>);
+
+impl Proposal {
+    pub(crate) fn new(payload: Arc<[u8]>, kind: ProposalKind) -> (Proposal, Proposed) {
+        let (sender, receiver) = oneshot::channel();
+        let proposal = Proposal {
+            payload,
+            kind,
+            sender,
+        };
+        (proposal, Proposed(receiver))
+    }
+
+    /// Safe under the lock of the pending writes.
+    pub(crate) fn enqueue(self, database: &Database, mut in_flight: InFlight) {
+        let done = move |outcome: ProposeOutcome| {
+            in_flight.settle(match &outcome {
+                ProposeOutcome::Applied { reply, .. } => Some(reply),
+                _ => None,
+            });
+            // The client may have stopped waiting.
+            drop(self.sender.send((outcome, in_flight)));
+        };
+        database
+            .node
+            .enqueue(self.payload, self.kind, Box::new(done));
+    }
+}
+
+impl Proposed {
+    /// Lets the core process the proposal. Call as soon as it is queued, holding no lock.
+    pub(crate) fn start(self, database: &Database) -> Outcome {
+        database.node.process_enqueued();
+        Outcome(self.0)
+    }
+}
+
+/// Completes when the proposal is applied or rejected.
+pub(crate) struct Outcome(oneshot::Receiver<Settled>);
+
+impl Outcome {
+    pub(crate) async fn wait(self) -> ProposeOutcome {
+        let settled = self.0.await;
+        settled.map_or(ProposeOutcome::Unknown, |(outcome, _)| outcome)
+    }
+}

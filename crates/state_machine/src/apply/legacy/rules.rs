@@ -1,0 +1,122 @@
+//! Generated fields and validators, for the documents that a statement writes.
+
+use bson::{RawDocument, RawDocumentBuf};
+use document::Edition;
+use query_language::Context;
+use query_language::filter::{Filter, why_not};
+
+use crate::apply::overlay::Overlay;
+use crate::apply::{Stop, ValidationWarning, sequences};
+use crate::catalog::{CollectionEntry, ValidationLevel, Validator};
+use crate::document_rules::validation_failure;
+
+/// What the command says besides its documents.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RuleContext {
+    pub(super) now_ms: i64,
+    pub(super) bypass_validation: bool,
+}
+
+/// The document to store for one that is inserted.
+pub(super) fn inserted(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    document: RawDocumentBuf,
+    circumstances: RuleContext,
+) -> Result<RawDocumentBuf, Stop> {
+    let rules = &collection.rules;
+    let document = rules.stamp_inserted(document, circumstances.now_ms)?;
+    complete(overlay, collection, document, None, circumstances)
+}
+
+/// The document to store in the place of `before`, for the result of an update.
+pub(super) fn replaced(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    before: &RawDocument,
+    document: RawDocumentBuf,
+    circumstances: RuleContext,
+) -> Result<RawDocumentBuf, Stop> {
+    let rules = &collection.rules;
+    let document = rules.stamp_replaced(before, document, circumstances.now_ms)?;
+    complete(overlay, collection, document, Some(before), circumstances)
+}
+
+fn complete(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    mut document: RawDocumentBuf,
+    before: Option<&RawDocument>,
+    circumstances: RuleContext,
+) -> Result<RawDocumentBuf, Stop> {
+    if let Some(sequence) = &collection.rules.sequence {
+        document = sequences::numbered(overlay, collection.id, sequence, document)?;
+    }
+    check(overlay, collection, &document, before, circumstances)?;
+    Ok(document)
+}
+
+/// Asks what documents must satisfy.
+fn check(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    document: &RawDocument,
+    before: Option<&RawDocument>,
+    circumstances: RuleContext,
+) -> Result<(), Stop> {
+    if circumstances.bypass_validation {
+        return Ok(());
+    }
+    let rules = &*collection.rules;
+    rules.check_required(document)?;
+    let Some(validator) = &rules.validator else {
+        return Ok(());
+    };
+    // Under the first edition strings are compared byte by byte.
+    let collation = collection.collation.clone();
+    let context = Context::at(circumstances.now_ms, 0)
+        .in_edition(overlay.edition)
+        .with_collation(collation.filter(|_| overlay.edition > Edition::First))
+        .without_random();
+    let filter = match &overlay.validator {
+        Some((id, filter)) if *id == collection.id => filter.clone(),
+        _ => {
+            let filter = Filter::parse_in(&validator.filter, &context)?;
+            overlay.validator = Some((collection.id, filter.clone()));
+            filter
+        }
+    };
+    let is_accepted = || Ok(filter.matches(document) || is_excused(validator, &filter, before));
+    let accepted = overlay
+        .budget
+        .evaluate(document.as_bytes().len(), is_accepted);
+    if !validator.refuses {
+        // In `warn` mode, not even exceeding the work limit fails the write.
+        if !matches!(accepted, Ok(true)) {
+            ValidationWarning::record(
+                &mut overlay.validation_warning,
+                &collection.namespace,
+                document,
+            );
+        }
+        return Ok(());
+    }
+    if accepted? {
+        return Ok(());
+    }
+    let mut details = RawDocumentBuf::new();
+    let explain = || {
+        details = why_not(&validator.filter, document, &context);
+        Ok(())
+    };
+    // A costly explanation ends the entry sooner, but does not change the error.
+    let validator_bytes = validator.filter.as_bytes().len();
+    overlay.budget.evaluate(validator_bytes, explain).ok();
+    Err(validation_failure(document, details).into())
+}
+
+/// A moderate validator leaves documents alone that did not satisfy it before.
+fn is_excused(validator: &Validator, filter: &Filter, before: Option<&RawDocument>) -> bool {
+    validator.level == ValidationLevel::Moderate
+        && before.is_some_and(|before| !filter.matches(before))
+}

@@ -1,0 +1,237 @@
+//! Applies the results of a write: checks each step's precondition, then changes the document and
+//! its index entries. Evaluates no filter, update or validator.
+//!
+//! A failed precondition ends the entry. The steps before it remain in effect, and the leader
+//! evaluates the rest again.
+
+use std::sync::Arc;
+
+use bson::{Bson, RawDocument, RawDocumentBuf};
+use document::DocumentError;
+
+use super::overlay::Overlay;
+use super::sessions::{Session, SessionCache};
+use super::{OrFault, Stop, ddl, documents, measurements, sequences};
+use crate::catalog::{CollectionEntry, IdKey, Namespace, StoredDocument};
+use crate::changes::UpdateForm;
+use crate::command::{Digest, Ending, Image, MatchChange, WriteResults, WriteStep};
+use crate::error::CommandError;
+use crate::reply::{ResultsReply, StatementProgress, StatementResult};
+
+pub(super) fn run(
+    overlay: &mut Overlay<'_>,
+    sessions: &mut SessionCache,
+    entry: WriteResults,
+) -> Result<ResultsReply, Stop> {
+    let mut reply = ResultsReply::default();
+    let collection = overlay.catalog().collection(&entry.namespace);
+    if collection.map(|it| Digest::of_definition(it)) != entry.definition {
+        return Ok(reply);
+    }
+    let mut session = match entry.session {
+        Some(stamp) => Some(Session::begin(overlay, sessions, stamp, entry.now_ms)?),
+        None => None,
+    };
+    let mut steps_left: usize = entry.statements.iter().map(|it| it.steps.len()).sum();
+    reply.results.reserve(entry.statements.len());
+    for statement in entry.statements {
+        if overlay.has_done_enough() {
+            break;
+        }
+        let id = statement.statement_id;
+        if let Some(session) = &mut session
+            && let Some(result) = session.recorded(overlay, id).or_fault()?
+        {
+            reply.results.push((id, result));
+            continue;
+        }
+        let mut execution = Execution {
+            namespace: &entry.namespace,
+            collection: overlay.collection(&entry.namespace),
+            now_ms: entry.now_ms,
+            ending: statement.ending,
+            progress: StatementProgress::default(),
+            upserted: None,
+            image: None,
+        };
+        let outcome = execution.run(overlay, statement.steps);
+        steps_left -= execution.progress.steps;
+        let result = match outcome {
+            Ok(Some(result)) => result,
+            Ok(None) => {
+                reply.partial = Some(execution.progress);
+                break;
+            }
+            Err(Stop::Refused(error)) => StatementResult::Failed(error),
+            Err(fault) => return Err(fault),
+        };
+        let failed = matches!(result, StatementResult::Failed(_) | StatementResult::Stale);
+        if let Some(session) = session.as_mut().filter(|_| !failed) {
+            session.record(id, &result);
+        }
+        reply.results.push((id, result));
+        if failed && entry.ordered {
+            break;
+        }
+    }
+    if let Some(session) = session {
+        session.finish(overlay, sessions);
+    }
+    reply.is_complete = steps_left == 0;
+    Ok(reply)
+}
+
+/// One statement in progress.
+struct Execution<'e> {
+    namespace: &'e Namespace,
+    collection: Option<Arc<CollectionEntry>>,
+    now_ms: i64,
+    ending: Ending,
+    progress: StatementProgress,
+    upserted: Option<Bson>,
+    image: Option<RawDocumentBuf>,
+}
+
+impl Execution<'_> {
+    /// `None` if the statement needs another entry.
+    fn run(
+        &mut self,
+        overlay: &mut Overlay<'_>,
+        steps: Vec<WriteStep>,
+    ) -> Result<Option<StatementResult>, Stop> {
+        for step in steps {
+            // Only a statement on many documents has steps after a match.
+            let is_spent = self.progress.matched > 0 && overlay.budget.stops_documents();
+            if is_spent || !self.perform(overlay, step)? {
+                return Ok(None);
+            }
+            self.progress.steps += 1;
+        }
+        Ok(match self.ending {
+            Ending::Inserted => Some(StatementResult::Inserted),
+            Ending::Updated(_) => Some(StatementResult::Updated {
+                matched: self.progress.matched,
+                modified: self.progress.changed,
+                upserted: self.upserted.take(),
+                image: self.image.take(),
+            }),
+            Ending::Deleted(_) => Some(StatementResult::Deleted {
+                n: self.progress.changed,
+                image: self.image.take(),
+            }),
+            Ending::Rejected => Some(StatementResult::Stale),
+            Ending::Unfinished => None,
+        })
+    }
+
+    /// False if the state is not what the leader predicted.
+    fn perform(&mut self, overlay: &mut Overlay<'_>, step: WriteStep) -> Result<bool, Stop> {
+        match step {
+            WriteStep::Insert(document) => self.insert(overlay, document).map(|()| true),
+            WriteStep::Skip { id, digest } => {
+                Ok(self.find(overlay, &id)?.map(|(_, found)| found) == digest)
+            }
+            WriteStep::Match { id, digest, change } => match self.find(overlay, &id)? {
+                Some((stored, found)) if found == digest => {
+                    self.change(overlay, &stored, change).map(|()| true)
+                }
+                _ => Ok(false),
+            },
+            WriteStep::Equivalent { id, found } => {
+                let Some(collection) = &self.collection else {
+                    return Ok(false);
+                };
+                let other = collection.equivalent_id(id.as_raw_bson_ref(), |key| overlay.get(key));
+                Ok(other.or_fault()? == found)
+            }
+            WriteStep::Sequence { from, to } => {
+                let Some(collection) = &self.collection else {
+                    return Ok(false);
+                };
+                match &collection.rules.sequence {
+                    Some(it) if sequences::next_number(overlay, collection.id, it)? == from => {
+                        sequences::advance(overlay, collection.id, to);
+                        Ok(true)
+                    }
+                    _ => Ok(false),
+                }
+            }
+        }
+    }
+
+    fn find(
+        &self,
+        overlay: &Overlay<'_>,
+        id: &IdKey,
+    ) -> Result<Option<(StoredDocument, Digest)>, Stop> {
+        let Some(collection) = &self.collection else {
+            return Ok(None);
+        };
+        let stored = overlay.find_by_id(collection, id).or_fault()?;
+        Ok(stored.map(|stored| {
+            overlay.budget.charge_input(stored.bytes.len());
+            let digest = Digest::of_document(&stored.bytes, self.now_ms);
+            (stored, digest)
+        }))
+    }
+
+    fn insert(&mut self, overlay: &mut Overlay<'_>, document: RawDocumentBuf) -> Result<(), Stop> {
+        let collection = match &mut self.collection {
+            Some(collection) => collection,
+            none => none.insert(ddl::ensure_collection(overlay, self.namespace)?),
+        };
+        if collection.is_view() {
+            let namespace = self.namespace.clone();
+            return Err(CommandError::NotOnView { namespace }.into());
+        }
+        if let Some(series) = collection.time_series() {
+            return measurements::insert(overlay, collection, series, &document);
+        }
+        if let Ending::Updated(image) = self.ending {
+            let id = Bson::try_from(documents::id_of(&document)?);
+            self.upserted = Some(id.map_err(DocumentError::from)?);
+            self.image = (image == Image::After).then(|| document.clone());
+        }
+        documents::insert(overlay, collection, document.into_bytes())
+    }
+
+    fn change(
+        &mut self,
+        overlay: &mut Overlay<'_>,
+        stored: &StoredDocument,
+        change: MatchChange,
+    ) -> Result<(), Stop> {
+        let collection = self.collection.as_ref().expect("it has the document");
+        let old = RawDocument::from_bytes(&stored.bytes).map_err(DocumentError::from)?;
+        let changed = u64::from(change != MatchChange::Keep);
+        match (self.ending, &change) {
+            (Ending::Updated(Image::Before) | Ending::Deleted(Image::Before), _)
+            | (Ending::Updated(Image::After), MatchChange::Keep) => {
+                self.image = Some(old.to_owned());
+            }
+            _ => {}
+        }
+        match change {
+            MatchChange::Keep => {}
+            MatchChange::Delete => documents::remove(overlay, collection, &stored.key, old)?,
+            MatchChange::Update { delta, diff } => {
+                let diff_bytes = diff.as_ref().map(|diff| diff.as_document().as_bytes());
+                let new = delta.apply(old.as_bytes(), diff_bytes.unwrap_or_default())?;
+                let new = RawDocumentBuf::from_bytes(new).map_err(DocumentError::from)?;
+                if self.ending == Ending::Updated(Image::After) {
+                    self.image = Some(new.clone());
+                }
+                let key = &stored.key;
+                if let Some(series) = collection.time_series() {
+                    measurements::replace(overlay, collection, series, key, old, new)?;
+                } else {
+                    let form = diff.map_or(UpdateForm::Replacement, UpdateForm::Diff);
+                    documents::replace(overlay, collection, key, old, new.into_bytes(), form)?;
+                }
+            }
+        }
+        self.progress.matched += 1;
+        self.progress.changed += changed;
+        Ok(())
+    }
+}

@@ -1,0 +1,82 @@
+//! The stored counter of a collection's auto-increment field.
+
+use bson::RawDocumentBuf;
+use storage_engine::StorageFault;
+
+use super::overlay::Overlay;
+use super::{OrFault, Stop};
+use crate::catalog::{Namespace, Sequence};
+use crate::command::{Input, Output};
+use crate::keyspace;
+use crate::reply::Reply;
+
+/// [`Sequence::number`] with the stored counter.
+pub(super) fn numbered(
+    overlay: &mut Overlay<'_>,
+    collection_id: u32,
+    sequence: &Sequence,
+    document: RawDocumentBuf,
+) -> Result<RawDocumentBuf, Stop> {
+    let next = next_number(overlay, collection_id, sequence)?;
+    let (document, advanced) = sequence.number(document, next)?;
+    if let Some(next) = advanced {
+        advance(overlay, collection_id, next);
+    }
+    Ok(document)
+}
+
+/// The number that the next document gets that has none.
+pub(super) fn next_number(
+    overlay: &Overlay<'_>,
+    collection_id: u32,
+    sequence: &Sequence,
+) -> Result<i64, Stop> {
+    let key = keyspace::sequence_key(collection_id);
+    match overlay.get(&key).or_fault()? {
+        Some(bytes) => read_next(&bytes).or_fault(),
+        None => Ok(sequence.start),
+    }
+}
+
+pub(super) fn advance(overlay: &mut Overlay<'_>, collection_id: u32, next: i64) {
+    overlay.put(keyspace::sequence_key(collection_id), encode_next(next));
+}
+
+/// Takes numbers for documents that a transaction puts in. A collection that counts nothing, or is
+/// gone, gives none.
+pub(super) fn draw_numbers(
+    overlay: &mut Overlay<'_>,
+    namespace: &Namespace,
+    least: i64,
+    count: u32,
+) -> Result<Reply, Stop> {
+    let Some(collection) = overlay.collection(namespace) else {
+        return Ok(Reply::NumbersDrawn { first: None });
+    };
+    let Some(sequence) = &collection.rules.sequence else {
+        return Ok(Reply::NumbersDrawn { first: None });
+    };
+    let first = next_number(overlay, collection.id, sequence)?.max(least);
+    advance(overlay, collection.id, sequence.after(first, count)?);
+    Ok(Reply::NumbersDrawn { first: Some(first) })
+}
+
+/// What stands at a sequence's key.
+pub(crate) fn encode_next(next: i64) -> Vec<u8> {
+    let mut record = Output::default();
+    record.u8(SEQUENCE_VERSION);
+    record.i64(next);
+    record.bytes
+}
+
+const SEQUENCE_VERSION: u8 = 1;
+
+/// The next number that stands there.
+pub(crate) fn read_next(record: &[u8]) -> Result<i64, StorageFault> {
+    let damaged = |error| crate::catalog::damaged("reading a sequence", error);
+    let mut input = Input::new(record);
+    match input.u8("version").map_err(damaged)? {
+        SEQUENCE_VERSION => input.i64("next number").map_err(damaged),
+        newer => Err(damaged(crate::command::DecodeError::Version(newer))),
+    }
+}

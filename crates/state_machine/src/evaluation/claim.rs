@@ -1,0 +1,286 @@
+//! Picks the document of a *claim*: the first match in a sort order, at the entry's log position.
+//!
+//! The candidates were the first matches in the planner's snapshot. Documents that have not been
+//! written since keep their order, so the first match is either the first such candidate that still
+//! exists, or a document in the [`Watch`]. An entry in flight may be applied in part or not at all,
+//! so any of a document's versions may be the one that the claim meets. The claim assumes the last,
+//! and states that as a precondition if another would change its choice.
+//!
+//! The planner puts a claim only behind statements that cannot reorder its matches.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bson::RawDocument;
+use document::DocumentError;
+use document::key_encoding::Direction;
+use query_language::filter::Filter;
+use query_language::sort::SortSpec;
+use storage_engine::{Slice, StorageFault};
+
+use super::Halt;
+use super::pending::{PendingEntry, Target, Watch};
+use super::view::{LatestState, Source, View, sequence_id};
+use crate::catalog::{CollectionEntry, IdKey, Layout};
+use crate::command::ClaimOrder;
+use crate::keyspace;
+
+/// A claim's choice, and what it rests on.
+pub(super) struct Pick {
+    /// `None` if no document matches.
+    pub first: Option<(IdKey, Slice)>,
+    /// Documents whose predicted versions the entry must check.
+    pub passed: Vec<(IdKey, Option<Slice>)>,
+    /// `None` in a transaction.
+    pub guard: Option<Guard>,
+}
+
+/// Decides whether writes that were proposed during the evaluation change a claim's choice.
+pub(super) struct Guard {
+    order: Order,
+    first: Option<Rank>,
+    /// The documents that the entry checks.
+    checked: BTreeSet<IdKey>,
+    /// How many entries of the watch were considered.
+    pub considered: usize,
+}
+
+/// A claim's filter and sort.
+pub(super) struct Order {
+    pub filter: Filter,
+    pub sort: SortSpec,
+    pub collection: Arc<CollectionEntry>,
+}
+
+/// Ties in the sort order go to the earlier candidate, then to the lower key.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    sort_key: Vec<u8>,
+    descending_key: Reverse<Vec<u8>>,
+    candidate: usize,
+    key: Vec<u8>,
+}
+
+/// One state in which a document may be.
+#[derive(Clone, Default)]
+struct Version {
+    key: Vec<u8>,
+    document: Option<Slice>,
+}
+
+/// The possible versions of each document; the predicted one is last.
+type Versions = BTreeMap<IdKey, Vec<Version>>;
+
+/// `None` if the claim is stale.
+pub(super) fn pick(
+    view: &mut View<'_>,
+    order: Order,
+    plan: &ClaimOrder,
+    candidates: &[IdKey],
+    may_pick_unnamed: bool,
+) -> Result<Option<Pick>, Halt> {
+    let target = view.writes.target;
+    let (mut written, considered) = match &mut view.source {
+        Source::Isolated(_) => (Versions::new(), None),
+        Source::Leader { watch, state, .. } => {
+            let watch = watch.filter(|watch| watch.target.id == target.id);
+            let Some(entries) = watch.and_then(|watch| watch.entries(0)) else {
+                return Ok(None);
+            };
+            let versions = order.versions(&entries, 0, target, state);
+            (versions.map_err(Halt::Fault)?, Some(entries.len()))
+        }
+    };
+    let (mut first, mut passed) = (None, Vec::new());
+    let unwritten = candidates.iter().enumerate();
+    for (place, id) in unwritten.filter(|(_, id)| !written.contains_key(id)) {
+        let state = view.applied();
+        let stored = order.collection.find_by_id(id, |key| state.get_key(key));
+        let Some(stored) = stored.map_err(Halt::Fault)? else {
+            continue;
+        };
+        let own = view.own(id);
+        let version = Version {
+            key: stored.key,
+            document: own.clone().unwrap_or(Some(stored.bytes)),
+        };
+        if let Some(rank) = order.rank(&version, place)? {
+            first = Some((rank, id.clone(), version.document));
+            break;
+        }
+        passed.push((id.clone(), version.document));
+    }
+    if first.is_none() && !plan.is_complete {
+        // The first match may be one that the planner left out.
+        return Ok(None);
+    }
+    let places: BTreeMap<&IdKey, usize> = candidates.iter().zip(0..).collect();
+    let place = |id: &IdKey| places.get(id).copied().unwrap_or(candidates.len());
+    for (id, versions) in &mut written {
+        if let Some(document) = view.own(id) {
+            order.push(versions, id, document, u64::MAX);
+        }
+        let predicted = versions.last().expect("it has the applied version");
+        // A search through an index might never evaluate a document on which the filter fails.
+        let Ok(rank) = order.rank(predicted, place(id)) else {
+            return Ok(None);
+        };
+        if let Some(rank) = rank.filter(|it| first.as_ref().is_none_or(|(first, ..)| it < first)) {
+            first = Some((rank, id.clone(), predicted.document.clone()));
+        }
+    }
+    let (rank, first) = match first {
+        None if plan.needs_match => return Ok(None),
+        None => (None, None),
+        Some((_, id, _)) if !may_pick_unnamed && !places.contains_key(&id) => return Ok(None),
+        Some((rank, id, document)) => (Some(rank), document.map(|document| (id, document))),
+    };
+    for (id, mut versions) in written {
+        let predicted = versions.pop().expect("it has the applied version");
+        let is_first = first.as_ref().is_some_and(|(first, _)| *first == id);
+        if !is_first && order.may_precede(&versions, place(&id), rank.as_ref()) {
+            passed.push((id, predicted.document));
+        }
+    }
+    let guard = considered.map(|considered| {
+        let passed = passed.iter().map(|(id, _)| id);
+        let checked = passed.chain(first.iter().map(|(id, _)| id));
+        Guard {
+            order,
+            first: rank,
+            checked: checked.cloned().collect(),
+            considered,
+        }
+    });
+    Ok(Some(Pick {
+        first,
+        passed,
+        guard,
+    }))
+}
+
+impl Guard {
+    /// Considers the watch's new entries. False if the claim has to be evaluated again.
+    pub(super) fn catch_up(
+        &mut self,
+        watch: &Watch,
+        state: &mut LatestState<'_>,
+    ) -> Result<bool, StorageFault> {
+        let Some(entries) = watch.entries(self.considered) else {
+            return Ok(false);
+        };
+        let written = (self.order).versions(&entries, self.considered, watch.target, state)?;
+        self.considered += entries.len();
+        Ok(!written.iter().any(|(id, versions)| {
+            self.checked.contains(id)
+                || (self.order).may_precede(versions, usize::MAX, self.first.as_ref())
+        }))
+    }
+}
+
+impl Order {
+    /// The versions that the documents which `entries` write may have afterwards. `start` is the
+    /// position of the first entry in the watch.
+    fn versions(
+        &self,
+        entries: &[Arc<PendingEntry>],
+        start: usize,
+        target: Target,
+        state: &mut LatestState<'_>,
+    ) -> Result<Versions, StorageFault> {
+        // Read before the state, which then shows every entry that counts as settled.
+        let settled: Vec<bool> = entries.iter().map(|entry| entry.is_settled()).collect();
+        let state = state.get();
+        let mut written = Versions::new();
+        for ((entry, is_settled), position) in entries.iter().zip(settled).zip(start as u64..) {
+            let mut arrival = position << 32;
+            for writes in entry.writes_to(target) {
+                let versions = writes.versions.iter().cloned();
+                let versions = versions.filter(|(id, _)| *id != sequence_id());
+                let inserted = writes.inserted.iter().filter_map(|document| {
+                    let id = IdKey::of_document(document.as_bytes())?;
+                    let copy = (!is_settled).then(|| Slice::from(document.as_bytes()));
+                    Some((id, copy, true))
+                });
+                let versions = versions.map(|(id, document)| (id, document, false));
+                for (id, document, is_insert) in versions.chain(inserted) {
+                    if !written.contains_key(&id) {
+                        let stored = self.collection.find_by_id(&id, |key| state.get_key(key))?;
+                        let applied = stored.map(|stored| Version {
+                            key: stored.key,
+                            document: Some(stored.bytes),
+                        });
+                        written.insert(id.clone(), vec![applied.unwrap_or_default()]);
+                    }
+                    if is_settled {
+                        continue;
+                    }
+                    let versions = written.get_mut(&id).expect("inserted above");
+                    arrival += 1;
+                    if is_insert && versions.last().is_some_and(|it| it.document.is_some()) {
+                        // Most likely a duplicate, or applied by now.
+                        let key = self.new_key(&id, arrival);
+                        versions.insert(0, Version { key, document });
+                    } else {
+                        self.push(versions, &id, document, arrival);
+                    }
+                }
+            }
+        }
+        Ok(written)
+    }
+
+    /// Makes `document` the predicted version.
+    fn push(&self, versions: &mut Vec<Version>, id: &IdKey, document: Option<Slice>, at: u64) {
+        let key = match versions.last() {
+            Some(last) if last.document.is_some() => last.key.clone(),
+            _ => self.new_key(id, at),
+        };
+        versions.push(Version { key, document });
+    }
+
+    /// A key in the order in which apply will store a document that is inserted in flight.
+    fn new_key(&self, id: &IdKey, arrival: u64) -> Vec<u8> {
+        match self.collection.layout {
+            Layout::RecordId { .. } => {
+                let last = keyspace::record_key(self.collection.id, u64::MAX);
+                [&last[..], &arrival.to_be_bytes()].concat()
+            }
+            Layout::Clustered | Layout::TimeSeries => self.collection.lookup_key(id),
+        }
+    }
+
+    /// Whether one of `versions` matches and could come before `first`.
+    fn may_precede(&self, versions: &[Version], place: usize, first: Option<&Rank>) -> bool {
+        versions
+            .iter()
+            .any(|version| match self.rank(version, place) {
+                Ok(None) => false,
+                Ok(Some(rank)) => first.is_none_or(|first| rank < *first),
+                Err(_) => true,
+            })
+    }
+
+    /// `None` unless the version matches.
+    fn rank(&self, version: &Version, candidate: usize) -> Result<Option<Rank>, DocumentError> {
+        let Some(document) = &version.document else {
+            return Ok(None);
+        };
+        let document = RawDocument::from_bytes(document)?;
+        if !self.filter.try_matches(document)? {
+            return Ok(None);
+        }
+        let (sort_key, descending_key) = match self.sort.natural() {
+            None => (self.sort.key(document)?, Vec::new()),
+            Some(Direction::Ascending) => (version.key.clone(), Vec::new()),
+            Some(Direction::Descending) => (Vec::new(), version.key.clone()),
+        };
+        Ok(Some(Rank {
+            sort_key,
+            descending_key: Reverse(descending_key),
+            candidate,
+            key: version.key.clone(),
+        }))
+    }
+}

@@ -1,0 +1,256 @@
+//! Evaluates a planner's statements on the leader, into the results that the log carries.
+//!
+//! ```text
+//! let mut writer = pending.writer();
+//! match writer.evaluate(&command, &reader, watch)? {
+//!     Evaluation::Busy(latch) => writer.await_latch(latch, wake),         then evaluate again
+//!     Evaluation::Ready(evaluated) => evaluated.submit(&mut writer, …)?,  None: evaluate again
+//! }
+//! drop(writer);                       the next writer of these documents may begin
+//! outcomes.resolve(apply's reply)     None: evaluate again
+//! ```
+//!
+//! Filters, updates and validators run here, on the caller's thread and without a work limit, so a
+//! slow one delays only writers of the same documents. Every reply comes from an applied entry, even
+//! one that changes nothing: none rests on a pending write that is then lost.
+//!
+//! An evaluation that was interrupted may have any result, and must be discarded.
+
+mod claim;
+mod outcomes;
+mod pending;
+mod rules;
+mod statement;
+#[cfg(test)]
+mod tests;
+mod view;
+
+use std::sync::Arc;
+
+use storage_engine::StorageFault;
+
+use crate::command::{
+    Command, Digest, Ending, EvaluatedStatement, WriteCommand, WriteResults, WriteStep,
+};
+use crate::error::CommandError;
+use crate::reader::{ReadableState, Reader};
+
+use claim::Guard;
+pub use outcomes::Outcomes;
+use pending::{CollectionWrites, NotSubmitted};
+pub use pending::{CommitWrites, InFlight, LatchKey, PendingWrites, Watch, Writer};
+use statement::Evaluator;
+use view::{LatestState, Source, View};
+
+/// How often a claim considers the writes that were proposed while it considered the ones before.
+const CATCH_UPS_MAX: usize = 8;
+
+/// The result of [`Writer::evaluate`].
+#[expect(
+    clippy::large_enum_variant,
+    reason = "returned once per entry and never stored"
+)]
+pub enum Evaluation {
+    /// At least the first statement has results.
+    Ready(Evaluated),
+    /// Another writer is evaluating a document that the first statement needs.
+    Busy(LatchKey),
+}
+
+/// An entry that is ready to be proposed.
+pub struct Evaluated {
+    command: Command,
+    outcomes: Outcomes,
+    writes: CollectionWrites,
+    /// For each insert, whether `writes` lacks its document.
+    unrecorded_inserts: Vec<bool>,
+    guards: Vec<Guard>,
+}
+
+/// Why the evaluation of a statement ends early.
+enum Halt {
+    Failed(CommandError),
+    Busy(LatchKey),
+    Fault(StorageFault),
+}
+
+impl<E: Into<CommandError>> From<E> for Halt {
+    fn from(error: E) -> Self {
+        Halt::Failed(error.into())
+    }
+}
+
+impl Command {
+    /// Whether it must pass [`Writer::evaluate`] at feature level 9.
+    pub fn needs_evaluation(&self) -> bool {
+        matches!(self, Command::Write(_) | Command::DrawNumbers { .. })
+    }
+}
+
+impl Writer {
+    /// Evaluates a command that [`Command::needs_evaluation`]. A claim is stale without a `watch`
+    /// from before its snapshot.
+    pub fn evaluate(
+        &mut self,
+        command: &Command,
+        reader: &Reader,
+        watch: Option<&Watch>,
+    ) -> Result<Evaluation, StorageFault> {
+        self.begin();
+        let source = Source::Leader {
+            writer: self,
+            state: LatestState::new(reader),
+            watch,
+        };
+        match command {
+            Command::Write(write) => evaluate(write, source),
+            Command::DrawNumbers {
+                namespace,
+                least,
+                count,
+            } => {
+                let mut view = View::new(source, namespace);
+                match predict_draw(&mut view, *least, *count) {
+                    Err(Halt::Busy(latch)) => Ok(Evaluation::Busy(latch)),
+                    Err(Halt::Fault(fault)) => Err(fault),
+                    // Apply reports the error.
+                    Ok(()) | Err(Halt::Failed(_)) => Ok(Evaluation::Ready(Evaluated {
+                        command: command.clone(),
+                        outcomes: Outcomes::default(),
+                        writes: view.writes,
+                        unrecorded_inserts: Vec::new(),
+                        guards: Vec::new(),
+                    })),
+                }
+            }
+            other => unreachable!("{} needs no evaluation", other.summary()),
+        }
+    }
+}
+
+impl Evaluated {
+    /// What goes into the log.
+    pub fn command(&self) -> &Command {
+        &self.command
+    }
+
+    /// Calls `enqueue` unless the evaluation is outdated. It runs under a lock, and must only queue
+    /// the proposal. The other arguments are those of [`Writer::evaluate`].
+    pub fn submit(
+        mut self,
+        writer: &mut Writer,
+        reader: &Reader,
+        watch: Option<&Watch>,
+        enqueue: impl FnOnce(InFlight),
+    ) -> Result<Option<Outcomes>, StorageFault> {
+        if let Command::Results(results) = self.command {
+            let steps = results.statements.into_iter().flat_map(|it| it.steps);
+            let inserted = steps.filter_map(|step| match step {
+                WriteStep::Insert(document) => Some(document),
+                _ => None,
+            });
+            let inserted = inserted.zip(self.unrecorded_inserts);
+            let inserted = inserted.filter_map(|(document, keep)| keep.then_some(document));
+            self.writes.inserted = inserted.collect();
+        }
+        let writes: Arc<[CollectionWrites]> = Arc::new([self.writes]);
+        let mut enqueue = Some(enqueue);
+        let mut enqueue = |in_flight| enqueue.take().expect("it is submitted once")(in_flight);
+        let mut state = LatestState::new(reader);
+        for _ in 0..CATCH_UPS_MAX {
+            let considered = self.guards.iter().map(|guard| guard.considered).min();
+            match writer.submit(&writes, watch.zip(considered), &mut enqueue) {
+                Ok(()) => return Ok(Some(self.outcomes)),
+                Err(NotSubmitted::Outdated) => break,
+                Err(NotSubmitted::Behind) => {}
+            }
+            let watch = watch.expect("only a watch leaves a writer behind");
+            for guard in &mut self.guards {
+                if !guard.catch_up(watch, &mut state)? {
+                    return Ok(None);
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Evaluates the statements of a transaction on its view.
+pub(crate) fn in_isolation(
+    write: &WriteCommand,
+    view: &dyn ReadableState,
+) -> Result<(Command, Outcomes), StorageFault> {
+    match evaluate(write, Source::Isolated(view))? {
+        Evaluation::Ready(evaluated) => Ok((evaluated.command, evaluated.outcomes)),
+        Evaluation::Busy(_) => unreachable!("a transaction takes no latches"),
+    }
+}
+
+fn evaluate<'a>(write: &'a WriteCommand, source: Source<'a>) -> Result<Evaluation, StorageFault> {
+    let mut evaluator = Evaluator::new(write, View::new(source, &write.namespace));
+    let mut outcomes = Outcomes::default();
+    let mut statements = Vec::with_capacity(write.statements.len());
+    for (position, statement) in write.statements.iter().enumerate() {
+        if evaluator.is_full() {
+            break;
+        }
+        let (versions, guards) = (evaluator.view.writes.versions.len(), evaluator.guards.len());
+        evaluator.steps.reserve_exact(1);
+        let ending = match evaluator.evaluate(position) {
+            Ok(ending) => ending,
+            Err(Halt::Failed(error)) => {
+                outcomes.errors.insert(position, error);
+                Ending::Rejected
+            }
+            Err(Halt::Busy(latch)) if position == 0 => return Ok(Evaluation::Busy(latch)),
+            // A writer never waits while it holds latches: the earlier statements go ahead.
+            Err(Halt::Busy(_)) => {
+                evaluator.view.writes.versions.truncate(versions);
+                evaluator.guards.truncate(guards);
+                break;
+            }
+            Err(Halt::Fault(fault)) => return Err(fault),
+        };
+        let statement_id = statement.statement_id;
+        if let Some(continuation) = evaluator.continuation.take() {
+            let continuation = (statement_id, continuation);
+            outcomes.continuations.insert(position, continuation);
+        }
+        statements.push(EvaluatedStatement {
+            statement_id,
+            steps: std::mem::take(&mut evaluator.steps),
+            ending,
+        });
+        if ending == Ending::Unfinished || (ending == Ending::Rejected && write.ordered) {
+            break;
+        }
+    }
+    outcomes.warning = evaluator.warning;
+    let collection = evaluator.view.collection.as_deref();
+    Ok(Evaluation::Ready(Evaluated {
+        command: Command::Results(WriteResults {
+            now_ms: write.now_ms,
+            namespace: write.namespace.clone(),
+            collection_id: write.terms.collection_id,
+            definition: collection.map(Digest::of_definition),
+            session: write.session.clone(),
+            ordered: write.ordered,
+            statements,
+        }),
+        outcomes,
+        writes: evaluator.view.writes,
+        unrecorded_inserts: evaluator.unrecorded_inserts,
+        guards: evaluator.guards,
+    }))
+}
+
+/// Lets inserts continue from the numbers that a transaction reserves.
+fn predict_draw(view: &mut View<'_>, least: i64, count: u32) -> Result<(), Halt> {
+    if let Some(collection) = view.collection.clone()
+        && let Some(sequence) = &collection.rules.sequence
+    {
+        let first = view.next_number(collection.id, sequence)?.max(least);
+        view.advance_sequence(sequence.after(first, count)?);
+    }
+    Ok(())
+}

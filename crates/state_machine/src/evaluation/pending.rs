@@ -1,0 +1,525 @@
+//! The leader's record of the writes that are proposed and not yet applied.
+//!
+//! It serves three purposes:
+//!
+//! - *Latches* let one writer at a time evaluate a document. A latch is released when the entry has
+//!   its place in the queue of proposals, not at commit, so a hot document stays pipelined.
+//! - The *latest version* of each document in flight lets the next writer continue from it.
+//! - A [`Watch`] lists the entries that a sorted write must consider besides its snapshot.
+//!
+//! Apply checks what a writer has read, so the first two affect only progress. A watch must be
+//! complete: every proposal that stores a document registers here, in log order, and stays until its
+//! outcome is known. That also empties the record when leadership is lost.
+
+use std::collections::btree_map::Entry as Slot;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bson::RawDocumentBuf;
+use parking_lot::Mutex;
+use storage_engine::Slice;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::catalog::{Catalog, IdKey, Namespace};
+use crate::command::{DocumentChange, KnownCollection, TransactionCommit};
+use crate::limits::{PENDING_BYTES_MAX, WATCHED_BYTES_MAX, WATCHED_WRITES_MAX};
+use crate::reply::Reply;
+use crate::transaction::WriteSet;
+
+/// Shared by all writers of one member.
+#[derive(Clone, Default)]
+pub struct PendingWrites(Arc<Mutex<State>>);
+
+/// Names a document or a sequence. A hash collision causes a needless wait or a second attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LatchKey(u64);
+
+/// Identifies an entry, a writer or a watch. Those of entries ascend in log order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Ticket(u64);
+
+#[derive(Default)]
+struct State {
+    last_ticket: Ticket,
+    latches: BTreeMap<LatchKey, Latch>,
+    latest: BTreeMap<LatchKey, Latest>,
+    in_flight: BTreeMap<Ticket, Arc<PendingEntry>>,
+    /// Of the versions in `in_flight`.
+    bytes: usize,
+    watches: BTreeMap<Ticket, Watched>,
+}
+
+struct Latch {
+    owner: Ticket,
+    /// The version that the owner has read will not be applied.
+    is_outdated: bool,
+    /// At most one per connection.
+    waiters: VecDeque<(Ticket, Wake)>,
+}
+
+type Wake = Box<dyn FnOnce() + Send>;
+
+/// The end of a chain of versions, each computed from the one before it.
+struct Latest {
+    first: Ticket,
+    last: Ticket,
+    document: Option<Slice>,
+}
+
+struct Watched {
+    target: Target,
+    /// `None` once there were too many.
+    entries: Option<Vec<Arc<PendingEntry>>>,
+    writes: usize,
+    bytes: usize,
+}
+
+/// A collection by name and, if it exists, by id. Either can change under a proposal.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Target {
+    name: u64,
+    pub id: Option<u32>,
+}
+
+/// One proposal.
+pub(super) struct PendingEntry {
+    writes: Arc<[CollectionWrites]>,
+    is_settled: AtomicBool,
+}
+
+/// What a proposal writes to one collection, if it is applied whole.
+pub(super) struct CollectionWrites {
+    pub target: Target,
+    /// In order; `None` for a deletion.
+    pub versions: Vec<(IdKey, Option<Slice>)>,
+    /// Inserted without a lookup, so each may turn out to be a duplicate.
+    pub inserted: Vec<RawDocumentBuf>,
+    /// The writes are not known.
+    pub is_opaque: bool,
+}
+
+/// The writes of a transaction, for [`PendingWrites::submit_commit`].
+pub struct CommitWrites(Arc<[CollectionWrites]>);
+
+/// A proposal's place in the record. Must be kept until its outcome is known, and must not be
+/// dropped by the callback that enqueues the proposal.
+pub struct InFlight {
+    pending: PendingWrites,
+    ticket: Ticket,
+    entry: Arc<PendingEntry>,
+    keys: Vec<LatchKey>,
+    is_as_predicted: bool,
+}
+
+/// Collects the proposals on one collection that a later snapshot may not show.
+pub struct Watch {
+    pending: PendingWrites,
+    ticket: Ticket,
+    pub(super) target: Target,
+}
+
+/// The latches of one attempt to write; released when it is dropped.
+pub struct Writer {
+    pending: PendingWrites,
+    ticket: Ticket,
+    /// Held or waited for.
+    keys: Vec<LatchKey>,
+}
+
+/// The result of [`Writer::latch`].
+pub(super) enum Latched {
+    /// No write of it is in flight: read the applied state as it is from now on.
+    Applied,
+    Pending(Option<Slice>),
+    Busy,
+}
+
+/// Why [`Writer::submit`] did nothing.
+pub(super) enum NotSubmitted {
+    /// A version that the writer has read will not be applied.
+    Outdated,
+    /// The watch has entries that the writer has not considered.
+    Behind,
+}
+
+impl Target {
+    pub(super) fn new(namespace: &Namespace, id: Option<u32>) -> Target {
+        Target {
+            name: WriteSet::place(namespace),
+            id,
+        }
+    }
+
+    pub(super) fn key(self, id: &IdKey) -> LatchKey {
+        LatchKey(xxh3_64_with_seed(id.as_bytes(), self.name))
+    }
+
+    fn overlaps(self, other: Target) -> bool {
+        self.name == other.name || (self.id.is_some() && self.id == other.id)
+    }
+}
+
+impl CollectionWrites {
+    pub(super) fn new(target: Target) -> CollectionWrites {
+        CollectionWrites {
+            target,
+            versions: Vec::new(),
+            inserted: Vec::new(),
+            is_opaque: false,
+        }
+    }
+
+    fn version_bytes(&self) -> usize {
+        let documents = self.versions.iter().flat_map(|(_, document)| document);
+        documents.map(|document| document.len()).sum()
+    }
+}
+
+impl PendingEntry {
+    /// Whether the applied state shows all that it will ever write.
+    pub(super) fn is_settled(&self) -> bool {
+        self.is_settled.load(Ordering::Acquire)
+    }
+
+    pub(super) fn writes_to(&self, target: Target) -> impl Iterator<Item = &CollectionWrites> {
+        let writes = self.writes.iter();
+        writes.filter(move |writes| writes.target.overlaps(target))
+    }
+
+    fn version_bytes(&self) -> usize {
+        let writes = self.writes.iter();
+        writes.map(CollectionWrites::version_bytes).sum()
+    }
+}
+
+impl CommitWrites {
+    /// Call once the commit is encoded.
+    pub fn of(commit: TransactionCommit) -> CommitWrites {
+        let collections = commit.collections.into_iter().map(|changes| {
+            let id = match changes.collection {
+                KnownCollection::Present(id) => Some(id),
+                KnownCollection::Created { .. } => None,
+            };
+            let mut writes = CollectionWrites::new(Target::new(&changes.namespace, id));
+            for change in changes.documents {
+                match change {
+                    DocumentChange::Insert(document) => writes.inserted.push(document),
+                    DocumentChange::Replace(document) => {
+                        let bytes = document.as_bytes();
+                        let version = |id| (id, Some(Slice::from(bytes)));
+                        writes
+                            .versions
+                            .extend(IdKey::of_document(bytes).map(version));
+                    }
+                    DocumentChange::Delete(id) => {
+                        writes.versions.push((IdKey::from_bytes(id), None));
+                    }
+                }
+            }
+            writes
+        });
+        CommitWrites(collections.collect())
+    }
+}
+
+impl PendingWrites {
+    /// Starts an attempt to write.
+    pub fn writer(&self) -> Writer {
+        Writer {
+            pending: self.clone(),
+            ticket: self.0.lock().next_ticket(),
+            keys: Vec::new(),
+        }
+    }
+
+    /// Whether writers must wait for entries to be applied before they evaluate.
+    pub fn is_full(&self) -> bool {
+        self.0.lock().bytes > PENDING_BYTES_MAX
+    }
+
+    /// Call before taking the snapshot of a sorted write, and propose that write only in the term of
+    /// this call: the watch knows nothing of other leaders.
+    pub fn watch(&self, namespace: &Namespace, catalog: &Catalog) -> Watch {
+        let target = Target::new(namespace, catalog.collection(namespace).map(|it| it.id));
+        let mut watched = Watched {
+            target,
+            entries: Some(Vec::new()),
+            writes: 0,
+            bytes: 0,
+        };
+        let mut state = self.0.lock();
+        for entry in state.in_flight.values().filter(|it| !it.is_settled()) {
+            watched.add(entry);
+        }
+        let ticket = state.next_ticket();
+        state.watches.insert(ticket, watched);
+        Watch {
+            pending: self.clone(),
+            ticket,
+            target,
+        }
+    }
+
+    /// Registers a commit. `enqueue` runs under a lock, and must only queue the proposal.
+    pub fn submit_commit(&self, writes: &CommitWrites, enqueue: impl FnOnce(InFlight)) {
+        let mut state = self.0.lock();
+        enqueue(self.register(&mut state, writes.0.clone(), Vec::new()));
+    }
+
+    /// Registers statements that are proposed as they are, which may overlap the change of the
+    /// feature level. Sorted writes are stale beside them.
+    pub fn register_statements(&self, namespace: &Namespace) -> InFlight {
+        let writes = CollectionWrites {
+            is_opaque: true,
+            ..CollectionWrites::new(Target::new(namespace, None))
+        };
+        self.register(&mut self.0.lock(), Arc::new([writes]), Vec::new())
+    }
+
+    fn register(
+        &self,
+        state: &mut State,
+        writes: Arc<[CollectionWrites]>,
+        keys: Vec<LatchKey>,
+    ) -> InFlight {
+        let entry = Arc::new(PendingEntry {
+            writes,
+            is_settled: AtomicBool::new(false),
+        });
+        for watched in state.watches.values_mut() {
+            watched.add(&entry);
+        }
+        let ticket = state.next_ticket();
+        state.bytes += entry.version_bytes();
+        state.in_flight.insert(ticket, entry.clone());
+        InFlight {
+            pending: self.clone(),
+            ticket,
+            entry,
+            keys,
+            is_as_predicted: false,
+        }
+    }
+
+    /// Whether nothing is latched, in flight or watched.
+    pub fn is_idle(&self) -> bool {
+        let state = self.0.lock();
+        state.latches.is_empty() && state.in_flight.is_empty() && state.watches.is_empty()
+    }
+}
+
+impl State {
+    fn next_ticket(&mut self) -> Ticket {
+        self.last_ticket.0 += 1;
+        self.last_ticket
+    }
+}
+
+impl Watched {
+    fn add(&mut self, entry: &Arc<PendingEntry>) {
+        let Some(entries) = &mut self.entries else {
+            return;
+        };
+        let (mut is_relevant, mut is_opaque) = (false, false);
+        for writes in entry.writes_to(self.target) {
+            let count = writes.versions.len() + writes.inserted.len();
+            let inserted = writes.inserted.iter().map(|it| it.as_bytes().len());
+            self.writes += count;
+            self.bytes += writes.version_bytes() + inserted.sum::<usize>();
+            is_relevant |= count > 0;
+            is_opaque |= writes.is_opaque;
+        }
+        if is_opaque || self.writes > WATCHED_WRITES_MAX || self.bytes > WATCHED_BYTES_MAX {
+            self.entries = None;
+        } else if is_relevant {
+            entries.push(entry.clone());
+        }
+    }
+}
+
+impl Watch {
+    /// Its entries from position `from` on, in log order; `None` if it has lost some.
+    pub(super) fn entries(&self, from: usize) -> Option<Vec<Arc<PendingEntry>>> {
+        let state = self.pending.0.lock();
+        Some(state.watches[&self.ticket].entries.as_ref()?[from..].to_vec())
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        // Freed after the lock is released.
+        let _watched = self.pending.0.lock().watches.remove(&self.ticket);
+    }
+}
+
+impl InFlight {
+    /// Reports the outcome: the reply, or `None` if this member has not applied the entry.
+    pub fn settle(&mut self, reply: Option<&Reply>) {
+        self.entry.is_settled.store(true, Ordering::Release);
+        self.is_as_predicted = match reply {
+            Some(Reply::Results(reply)) => reply.is_complete,
+            Some(Reply::Failed(_)) | None => false,
+            Some(_) => true,
+        };
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        self.entry.is_settled.store(true, Ordering::Release);
+        let bytes = self.entry.version_bytes();
+        let state = &mut *self.pending.0.lock();
+        let registered = state.in_flight.remove(&self.ticket);
+        assert!(registered.is_some(), "an entry is removed once");
+        state.bytes -= bytes;
+        for key in &self.keys {
+            let Slot::Occupied(latest) = state.latest.entry(*key) else {
+                continue;
+            };
+            let Latest { first, last, .. } = *latest.get();
+            if !self.is_as_predicted && (first..=last).contains(&self.ticket) {
+                // The later versions will fail their preconditions. No writer may extend them.
+                latest.remove();
+                if let Some(latch) = state.latches.get_mut(key) {
+                    latch.is_outdated = true;
+                }
+            } else if last == self.ticket {
+                latest.remove();
+            }
+        }
+        assert!(
+            !state.in_flight.is_empty() || (state.latest.is_empty() && state.bytes == 0),
+            "every pending version belongs to an entry in flight"
+        );
+    }
+}
+
+impl Writer {
+    /// Takes a latch if it is free. Never waits, so writers cannot deadlock.
+    pub(super) fn latch(&mut self, key: LatchKey) -> Latched {
+        let state = &mut *self.pending.0.lock();
+        match state.latches.entry(key) {
+            Slot::Occupied(latch) if latch.get().owner != self.ticket => return Latched::Busy,
+            Slot::Occupied(_) => {}
+            Slot::Vacant(free) => {
+                free.insert(Latch::new(self.ticket));
+                self.keys.push(key);
+            }
+        }
+        match state.latest.get(&key) {
+            Some(latest) => Latched::Pending(latest.document.clone()),
+            None => Latched::Applied,
+        }
+    }
+
+    /// Releases all latches, and queues for one. Calls `wake` once the writer holds it.
+    pub fn await_latch(&mut self, key: LatchKey, wake: Box<dyn FnOnce() + Send>) {
+        self.release();
+        self.keys.push(key);
+        let mut state = self.pending.0.lock();
+        if let Some(latch) = state.latches.get_mut(&key) {
+            return latch.waiters.push_back((self.ticket, wake));
+        }
+        state.latches.insert(key, Latch::new(self.ticket));
+        drop(state);
+        wake();
+    }
+
+    /// Forgets that earlier reads were outdated. Call before evaluating.
+    pub(super) fn begin(&mut self) {
+        if self.keys.is_empty() {
+            return;
+        }
+        let mut state = self.pending.0.lock();
+        for key in &self.keys {
+            let latch = state.latches.get_mut(key).expect("the writer holds it");
+            assert_eq!(latch.owner, self.ticket, "a waiting writer must not read");
+            latch.is_outdated = false;
+        }
+    }
+
+    /// Registers an entry and enqueues its proposal in one step, so that both have the same order.
+    /// `watched` is a watch and the number of its entries that the writer has considered.
+    pub(super) fn submit(
+        &mut self,
+        writes: &Arc<[CollectionWrites]>,
+        watched: Option<(&Watch, usize)>,
+        enqueue: &mut dyn FnMut(InFlight),
+    ) -> Result<(), NotSubmitted> {
+        let [
+            CollectionWrites {
+                target, versions, ..
+            },
+        ] = &**writes
+        else {
+            unreachable!("a write has one collection");
+        };
+        let keys: Vec<LatchKey> = versions.iter().map(|(id, _)| target.key(id)).collect();
+        let state = &mut *self.pending.0.lock();
+        if self.keys.iter().any(|key| state.latches[key].is_outdated) {
+            return Err(NotSubmitted::Outdated);
+        }
+        if let Some((watch, considered)) = watched {
+            let entries = state.watches[&watch.ticket].entries.as_ref();
+            if entries.is_none_or(|entries| entries.len() > considered) {
+                return Err(NotSubmitted::Behind);
+            }
+        }
+        let is_held = |key| state.latches.get(key).map(|it| it.owner) == Some(self.ticket);
+        assert!(keys.iter().all(is_held), "a write holds its latches");
+        let in_flight = self.pending.register(state, writes.clone(), keys);
+        let ticket = in_flight.ticket;
+        for (key, (_, document)) in in_flight.keys.iter().zip(versions) {
+            let latest = state.latest.entry(*key).or_insert(Latest {
+                first: ticket,
+                last: ticket,
+                document: None,
+            });
+            (latest.last, latest.document) = (ticket, document.clone());
+        }
+        enqueue(in_flight);
+        Ok(())
+    }
+
+    /// Passes each latch to its first waiter.
+    fn release(&mut self) {
+        if self.keys.is_empty() {
+            return;
+        }
+        let mut woken = Vec::new();
+        let mut state = self.pending.0.lock();
+        for key in self.keys.drain(..) {
+            let Slot::Occupied(mut slot) = state.latches.entry(key) else {
+                unreachable!("a latch exists while it is held or waited for");
+            };
+            let latch = slot.get_mut();
+            if latch.owner != self.ticket {
+                latch.waiters.retain(|(waiter, _)| *waiter != self.ticket);
+            } else if let Some((next, wake)) = latch.waiters.pop_front() {
+                latch.owner = next;
+                woken.push(wake);
+            } else {
+                slot.remove();
+            }
+        }
+        drop(state);
+        woken.into_iter().for_each(|wake| wake());
+    }
+}
+
+impl Latch {
+    fn new(owner: Ticket) -> Latch {
+        Latch {
+            owner,
+            is_outdated: false,
+            waiters: VecDeque::new(),
+        }
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.release();
+    }
+}

@@ -1,0 +1,82 @@
+//! Generated fields and the validator, for the documents that a statement writes.
+
+use bson::{RawDocument, RawDocumentBuf};
+use query_language::Context;
+use query_language::filter::{Filter, why_not};
+
+use super::Halt;
+use super::statement::Evaluator;
+use crate::apply::ValidationWarning;
+use crate::catalog::{CollectionEntry, ValidationLevel};
+use crate::command::WriteStep;
+use crate::document_rules::validation_failure;
+
+impl Evaluator<'_> {
+    /// The document to store for one that is inserted, or that replaces `before`.
+    pub(super) fn complete(
+        &mut self,
+        document: RawDocumentBuf,
+        before: Option<&RawDocument>,
+    ) -> Result<RawDocumentBuf, Halt> {
+        let collection = self.view.collection.as_ref();
+        let collection = collection.filter(|it| it.rules.touch_documents());
+        let Some(collection) = collection.filter(|it| it.time_series().is_none()).cloned() else {
+            return Ok(document);
+        };
+        let (rules, now_ms) = (&collection.rules, self.write.now_ms);
+        let mut document = match before {
+            Some(before) => rules.stamp_replaced(before, document, now_ms)?,
+            None => rules.stamp_inserted(document, now_ms)?,
+        };
+        // An update that keeps its number cannot move the sequence, and need not wait for it.
+        if let Some(sequence) = &rules.sequence
+            && !before.is_some_and(|before| sequence.is_kept(before, &document))
+        {
+            let from = self.view.next_number(collection.id, sequence)?;
+            let advanced;
+            (document, advanced) = sequence.number(document, from)?;
+            let to = advanced.unwrap_or(from);
+            self.steps.push(WriteStep::Sequence { from, to });
+            self.view.advance_sequence(to);
+        }
+        if !self.write.terms.bypass_validation {
+            rules.check_required(&document)?;
+            self.validate(&collection, &document, before)?;
+        }
+        Ok(document)
+    }
+
+    fn validate(
+        &mut self,
+        collection: &CollectionEntry,
+        document: &RawDocument,
+        before: Option<&RawDocument>,
+    ) -> Result<(), Halt> {
+        let Some(validator) = &collection.rules.validator else {
+            return Ok(());
+        };
+        let context = || {
+            Context::at(self.write.now_ms, 0)
+                .with_collation(collection.collation.clone())
+                .without_random()
+        };
+        let filter = match &mut self.validator {
+            Some(filter) => filter,
+            none => none.insert(Filter::parse_in(&validator.filter, &context())?),
+        };
+        // A moderate validator does not apply to documents that failed it before.
+        let is_exempt = || {
+            validator.level == ValidationLevel::Moderate
+                && before.is_some_and(|before| !filter.matches(before))
+        };
+        if filter.matches(document) || is_exempt() {
+            return Ok(());
+        }
+        if validator.refuses {
+            let details = why_not(&validator.filter, document, &context());
+            return Err(validation_failure(document, details).into());
+        }
+        ValidationWarning::record(&mut self.warning, &collection.namespace, document);
+        Ok(())
+    }
+}

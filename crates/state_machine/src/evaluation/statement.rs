@@ -1,0 +1,505 @@
+//! Evaluates one statement on its candidates, into the steps that apply performs.
+
+use std::collections::BTreeSet;
+
+use bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
+use document::{Collation, DocumentError};
+use query_language::Context;
+use query_language::filter::Filter;
+use query_language::sort::SortSpec;
+use query_language::update::{Update, UpdateContext};
+use storage_engine::Slice;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::Halt;
+use super::claim::{self, Guard, Order};
+use super::outcomes::Continuation;
+use super::view::View;
+use crate::apply::{ValidationWarning, check_size, id_of};
+use crate::catalog::IdKey;
+use crate::catalog::time_series::{Candidate, MeasurementKey, TimeSeries};
+use crate::command::{
+    Delta, Digest, Ending, MatchChange, Operation, Statement, Upsert, WriteCommand, WriteStep,
+};
+use crate::error::CommandError;
+use crate::limits::{ENTRY_BYTES_MAX, RESULTS_BYTES_MAX};
+
+/// Roughly the size of a step in the log, besides its `_id` and contents.
+const STEP_BYTES: usize = 32;
+
+/// The state of one command's evaluation.
+pub(super) struct Evaluator<'a> {
+    pub write: &'a WriteCommand,
+    pub view: View<'a>,
+    /// Of the current statement.
+    pub steps: Vec<WriteStep>,
+    /// Of the current statement, if it changes all of its matches.
+    pub continuation: Option<Continuation>,
+    pub guards: Vec<Guard>,
+    /// For each insert, whether the view lacks its document.
+    pub unrecorded_inserts: Vec<bool>,
+    pub validator: Option<Filter>,
+    pub warning: Option<ValidationWarning>,
+    /// The size of all steps so far.
+    entry_bytes: usize,
+    /// The position of the last statement that reads documents.
+    last_read: Option<usize>,
+}
+
+/// An update or a delete, parsed.
+struct Change {
+    filter: Filter,
+    /// `None` for a delete.
+    update: Option<Update>,
+    multi: bool,
+    is_upsert: bool,
+}
+
+/// The documents that a statement may change.
+#[derive(Default)]
+struct Candidates {
+    keys: Vec<IdKey>,
+    /// The same as the planner names them. Empty unless the statement changes all of its matches.
+    names: Vec<RawBson>,
+    /// The version of the only key, if a claim has predicted it.
+    picked: Option<Slice>,
+    /// The filter can match other documents, so the planner must search again if none of these does.
+    may_be_stale: bool,
+}
+
+impl<'a> Evaluator<'a> {
+    pub(super) fn new(write: &'a WriteCommand, view: View<'a>) -> Self {
+        let reads = |it: &Statement| !matches!(it.operation, Operation::Insert { .. });
+        Evaluator {
+            last_read: write.statements.iter().rposition(reads),
+            write,
+            view,
+            steps: Vec::new(),
+            continuation: None,
+            guards: Vec::new(),
+            unrecorded_inserts: Vec::new(),
+            validator: None,
+            warning: None,
+            entry_bytes: 0,
+        }
+    }
+
+    /// Whether further documents belong in another entry.
+    pub(super) fn is_full(&self) -> bool {
+        self.view.bytes >= ENTRY_BYTES_MAX || self.entry_bytes >= RESULTS_BYTES_MAX
+    }
+
+    pub(super) fn evaluate(&mut self, position: usize) -> Result<Ending, Halt> {
+        let write = self.write;
+        if self.view.collection.as_ref().is_some_and(|it| it.is_view()) {
+            let namespace = write.namespace.clone();
+            return Err(CommandError::NotOnView { namespace }.into());
+        }
+        let has_later_reads = self.last_read.is_some_and(|last| last > position);
+        let operation = &write.statements[position].operation;
+        let (filter, named, multi, upsert, ending) = match operation {
+            Operation::Insert { document } => {
+                self.insert(document.clone(), has_later_reads)?;
+                return Ok(Ending::Inserted);
+            }
+            Operation::Update {
+                filter,
+                candidates,
+                multi,
+                upsert,
+                image,
+                ..
+            } => {
+                let ending = Ending::Updated(*image);
+                (filter, candidates, *multi, upsert.as_ref(), ending)
+            }
+            Operation::Delete {
+                filter,
+                candidates,
+                multi,
+                image,
+            } => (filter, candidates, *multi, None, Ending::Deleted(*image)),
+        };
+        let context = self.context(position, named)?;
+        let seed = write.terms.seed_of(write.statements[position].statement_id);
+        // The search has drawn the same numbers for each document.
+        let filter_context = context.clone().with_repeatable_random(seed);
+        let change = Change {
+            filter: Filter::parse_in(filter, &filter_context)?,
+            update: self.parse_update(position, context)?,
+            multi,
+            is_upsert: upsert.is_some(),
+        };
+        let candidates = self.candidates(position, &change, filter, named, &filter_context)?;
+        let Some(candidates) = candidates else {
+            return Ok(Ending::Rejected);
+        };
+        let (is_by_id, may_be_stale) = (!candidates.keys.is_empty(), candidates.may_be_stale);
+        let Some(matched) = self.change_matches(&change, candidates)? else {
+            return Ok(Ending::Unfinished);
+        };
+        if matched == 0 && may_be_stale && (change.is_upsert || !multi) {
+            return Ok(Ending::Rejected);
+        }
+        if let (0, Some(upsert), Some(update)) = (matched, upsert, &change.update) {
+            let document = self.upserted(position, &change.filter, update, upsert)?;
+            self.insert(document, is_by_id || has_later_reads)?;
+        }
+        Ok(ending)
+    }
+
+    /// What the statement's expressions may know.
+    fn context(&self, position: usize, named: &[RawBson]) -> Result<Context, DocumentError> {
+        let (write, collection) = (self.write, self.view.collection.as_deref());
+        let collation = match write.terms.collations.get(position) {
+            Some(given) if !given.is_empty() => Collation::parse(given)?,
+            _ => collection.and_then(|collection| collection.collation.clone()),
+        };
+        // The parts of one statement must not repeat each other's random numbers.
+        let first = named.first().map(|id| IdKey::of(id.as_raw_bson_ref()));
+        let seed = write.terms.seed_of(write.statements[position].statement_id);
+        let seed = xxh3_64_with_seed(first.as_ref().map_or(&[], IdKey::as_bytes), seed);
+        Ok(Context::at(write.now_ms, seed)
+            .with_constants(&write.terms.variables)
+            .with_collation(collation)
+            .with_text(collection.and_then(|collection| collection.text_rules())))
+    }
+
+    fn parse_update(
+        &self,
+        position: usize,
+        mut context: Context,
+    ) -> Result<Option<Update>, DocumentError> {
+        let Operation::Update {
+            filter,
+            update,
+            array_filters,
+            multi,
+            upsert,
+            ..
+        } = &self.write.statements[position].operation
+        else {
+            return Ok(None);
+        };
+        let update = update.as_raw_bson_ref();
+        if let Some(series) = self.series() {
+            series.check_update(filter, update, *multi, upsert.is_some())?;
+        }
+        if let Some(constants) = self.write.terms.constants.get(position) {
+            context = context.with_constants(constants);
+        }
+        Update::parse_in(update, array_filters, &context).map(Some)
+    }
+
+    fn series(&self) -> Option<&TimeSeries> {
+        self.view.collection.as_ref()?.time_series()
+    }
+
+    /// `None` if the statement is stale.
+    fn candidates(
+        &mut self,
+        position: usize,
+        change: &Change,
+        filter: &RawDocument,
+        named: &[RawBson],
+        context: &Context,
+    ) -> Result<Option<Candidates>, Halt> {
+        if self.series().is_some() {
+            // Without candidates, the planner took the filter's `_id`s for keys.
+            let is_searched = !named.is_empty() || change.update.is_some();
+            return Ok(is_searched.then(|| Candidates::of_measurements(named)));
+        }
+        let keys: Vec<IdKey> = named
+            .iter()
+            .map(|id| IdKey::of(id.as_raw_bson_ref()))
+            .collect();
+        let collection = self.view.collection.clone();
+        if let (Some(claims), Some(collection)) = (&self.write.terms.claims, &collection)
+            && let Some(Some(plan)) = claims.orders.get(position)
+        {
+            let order = Order {
+                filter: change.filter.clone(),
+                sort: SortSpec::parse(&plan.sort)?.with_collation(context.collation()),
+                collection: collection.clone(),
+            };
+            // Later statements were planned on the assumption that this one takes a candidate.
+            let may_pick_unnamed = claims.may_pick_unnamed && position + 1 == claims.orders.len();
+            let pick = claim::pick(&mut self.view, order, plan, &keys, may_pick_unnamed)?;
+            return Ok(pick.map(|pick| self.take(pick)));
+        }
+        let uncollated;
+        let mut listed = change.filter.exact_ids();
+        if listed.is_none()
+            && named.is_empty()
+            && collection.is_some_and(|it| it.collation.is_some())
+        {
+            // The planner of a statement that lists its `_id`s does not know the collection's
+            // collation, and has not searched.
+            uncollated = Filter::parse_in(filter, &context.clone().with_collation(None))?;
+            listed = uncollated.exact_ids();
+            for id in listed.iter().flatten() {
+                if self.matches_other_spelling(*id, &change.filter)? {
+                    return Ok(None);
+                }
+            }
+        }
+        Ok(Some(Candidates::new(keys, named, listed, change.multi)))
+    }
+
+    fn take(&mut self, pick: claim::Pick) -> Candidates {
+        for (id, document) in pick.passed {
+            self.skip(id, document.as_deref());
+        }
+        self.guards.extend(pick.guard);
+        let (key, picked) = pick.first.unzip();
+        Candidates {
+            keys: key.into_iter().collect(),
+            picked,
+            ..Candidates::default()
+        }
+    }
+
+    /// Whether the filter matches a document whose `_id` equals `id` only in the collation.
+    fn matches_other_spelling(
+        &mut self,
+        id: RawBsonRef<'_>,
+        filter: &Filter,
+    ) -> Result<bool, Halt> {
+        let collection = self.view.collection.clone().expect("it has a collation");
+        let state = self.view.applied();
+        let found = collection.equivalent_id(id, |key| state.get_key(key));
+        let found = found.map_err(Halt::Fault)?;
+        self.steps.push(WriteStep::Equivalent {
+            id: id.into(),
+            found: found.clone(),
+        });
+        let Some(other) = found else {
+            return Ok(false);
+        };
+        let document = self.view.read(&other)?;
+        self.skip(other, document.as_deref());
+        Ok(document.map_or(Ok(false), |it| filter.try_matches(raw(&it)?))?)
+    }
+
+    /// Returns the number of matches; `None` if the later candidates need another entry.
+    fn change_matches(
+        &mut self,
+        change: &Change,
+        mut candidates: Candidates,
+    ) -> Result<Option<u64>, Halt> {
+        let is_series = self.series().is_some();
+        self.continuation = change.multi.then(|| Continuation {
+            names: candidates.names,
+            is_delete: change.update.is_none(),
+            is_upsert: change.is_upsert,
+            ..Continuation::default()
+        });
+        let mut matched = 0;
+        for (place, id) in candidates.keys.into_iter().enumerate() {
+            // Whether an upsert inserts is decided within one entry.
+            let may_stop = change.multi && place > 0 && (matched > 0 || !change.is_upsert);
+            if may_stop && self.is_full() {
+                return Ok(None);
+            }
+            let read = match candidates.picked.take() {
+                Some(picked) => self.view.latch(&id).map(|_| Some(picked)),
+                None => self.view.read(&id),
+            };
+            let outcome = read.and_then(|document| {
+                if let Some(continuation) = &mut self.continuation
+                    && document.is_none()
+                    && is_series
+                {
+                    continuation.vanished.push(place);
+                }
+                self.change_if_match(change, id, document)
+            });
+            match outcome {
+                // What is done so far goes into the log, and so releases its latches.
+                Err(Halt::Busy(_)) if may_stop => return Ok(None),
+                outcome => matched += u64::from(outcome?),
+            }
+            match &mut self.continuation {
+                Some(continuation) => continuation.ends.push(self.steps.len()),
+                None if matched > 0 => break,
+                None => {}
+            }
+        }
+        Ok(Some(matched))
+    }
+
+    fn change_if_match(
+        &mut self,
+        change: &Change,
+        id: IdKey,
+        document: Option<Slice>,
+    ) -> Result<bool, Halt> {
+        let Some(before) = document else {
+            self.skip(id, None);
+            return Ok(false);
+        };
+        let steps_before = self.steps.len();
+        match self.change_of(change, &id, raw(&before)?) {
+            Ok(Some(change)) => {
+                let digest = Digest::of_document(&before, self.write.now_ms);
+                if self.steps.len() > steps_before {
+                    // The sequence must not advance unless the document is as predicted.
+                    let (id, digest) = (id.clone(), Some(digest));
+                    self.steps
+                        .insert(steps_before, WriteStep::Skip { id, digest });
+                }
+                self.entry_bytes += STEP_BYTES + id.as_bytes().len();
+                self.steps.push(WriteStep::Match { id, digest, change });
+                Ok(true)
+            }
+            Err(busy @ Halt::Busy(_)) => Err(busy),
+            // An error, too, holds only for this version of the document.
+            outcome => {
+                self.skip(id, Some(&before));
+                outcome.map(|_| false)
+            }
+        }
+    }
+
+    /// `None` unless the document matches.
+    fn change_of(
+        &mut self,
+        change: &Change,
+        id: &IdKey,
+        before: &RawDocument,
+    ) -> Result<Option<MatchChange>, Halt> {
+        if !change.filter.try_matches(before)? {
+            return Ok(None);
+        }
+        let Some(update) = &change.update else {
+            self.view.write(id.clone(), None);
+            return Ok(Some(MatchChange::Delete));
+        };
+        let positional = update.is_positional().then_some(before);
+        let context = UpdateContext {
+            now_ms: self.write.now_ms,
+            inserting: false,
+            matched_element: positional.and_then(|it| change.filter.matched_element(it)),
+        };
+        let after = match update.apply(before, &context)? {
+            Some(after) => after,
+            None if self.series().is_none() && update.rewrites(before, &context) => {
+                before.to_owned()
+            }
+            None => return Ok(Some(MatchChange::Keep)),
+        };
+        let after = self.complete(after, Some(before))?;
+        check_size(&after)?;
+        let (diff, is_moved) = match (self.series(), MeasurementKey::parse(id.as_bytes())) {
+            (Some(series), Some(key)) => (
+                None,
+                series.id_part(&after, key.record_id)? != id.as_bytes(),
+            ),
+            _ => {
+                let rules = self.view.collection.as_ref().map(|it| &it.rules);
+                let generated = rules.map(|it| it.generated_fields()).unwrap_or_default();
+                (update.diff(before, &after, &context, &generated), false)
+            }
+        };
+        let diff_bytes = diff
+            .as_ref()
+            .map_or(&[][..], |it| it.as_document().as_bytes());
+        let delta = Delta::between(before.as_bytes(), diff_bytes, after.as_bytes());
+        self.entry_bytes += delta.bytes() + diff_bytes.len();
+        self.view
+            .write(id.clone(), (!is_moved).then(|| after.as_bytes()));
+        Ok(Some(MatchChange::Update { delta, diff }))
+    }
+
+    fn skip(&mut self, id: IdKey, document: Option<&[u8]>) {
+        let digest = document.map(|it| Digest::of_document(it, self.write.now_ms));
+        self.entry_bytes += STEP_BYTES + id.as_bytes().len();
+        self.steps.push(WriteStep::Skip { id, digest });
+    }
+
+    /// The document that an upsert inserts.
+    fn upserted(
+        &self,
+        position: usize,
+        filter: &Filter,
+        update: &Update,
+        upsert: &Upsert,
+    ) -> Result<RawDocumentBuf, DocumentError> {
+        let terms = &self.write.terms;
+        let constants = terms.constants.get(position).filter(|_| terms.supplied);
+        if let Some(Ok(supplied)) = constants.map(|it| it.get_document("new")) {
+            document::validate::document(supplied)?;
+            return Ok(supplied.to_owned());
+        }
+        let context = UpdateContext {
+            now_ms: self.write.now_ms,
+            inserting: true,
+            matched_element: None,
+        };
+        update.upsert(filter, upsert.generated_id.clone(), &context)
+    }
+
+    /// Apply checks uniqueness, so an insert needs no lookup unless others are to read its result.
+    fn insert(&mut self, document: RawDocumentBuf, is_read: bool) -> Result<(), Halt> {
+        let document = self.complete(document, None)?;
+        check_size(&document)?;
+        let mut is_recorded = false;
+        if is_read && self.series().is_none() {
+            let id = IdKey::of(id_of(&document)?);
+            if self.view.read(&id)?.is_none() {
+                self.view.write(id, Some(document.as_bytes()));
+                is_recorded = true;
+            }
+        }
+        self.entry_bytes += STEP_BYTES + document.as_bytes().len();
+        self.unrecorded_inserts.push(!is_recorded);
+        self.steps.push(WriteStep::Insert(document));
+        Ok(())
+    }
+}
+
+impl Candidates {
+    /// From the planner's candidates or, without any, from the `_id`s that the filter lists.
+    fn new(
+        keys: Vec<IdKey>,
+        named: &[RawBson],
+        listed: Option<Vec<RawBsonRef<'_>>>,
+        multi: bool,
+    ) -> Candidates {
+        if keys.is_empty() {
+            let listed = listed.unwrap_or_default();
+            let names = listed.iter().filter(|_| multi);
+            return Candidates {
+                keys: listed.iter().copied().map(IdKey::of).collect(),
+                names: names.copied().map(RawBson::from).collect(),
+                ..Candidates::default()
+            };
+        }
+        let is_exhaustive = listed.is_some_and(|listed| {
+            let keys: BTreeSet<&IdKey> = keys.iter().collect();
+            listed.into_iter().all(|id| keys.contains(&IdKey::of(id)))
+        });
+        Candidates {
+            keys,
+            names: if multi { named.to_vec() } else { Vec::new() },
+            picked: None,
+            may_be_stale: !is_exhaustive,
+        }
+    }
+
+    fn of_measurements(named: &[RawBson]) -> Candidates {
+        let mut candidates = Candidates::default();
+        for name in named {
+            if let Candidate::At(key) = Candidate::parse(name.as_raw_bson_ref()) {
+                candidates.keys.push(IdKey::from_bytes(key.encode()));
+                candidates.names.push(name.clone());
+                candidates.may_be_stale = true;
+            }
+        }
+        candidates
+    }
+}
+
+fn raw(stored: &[u8]) -> Result<&RawDocument, DocumentError> {
+    Ok(RawDocument::from_bytes(stored)?)
+}

@@ -1,0 +1,158 @@
+//! The documents of one collection as a writer predicts them: applied state, then the entries in
+//! flight, then its own changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use query_language::interruption;
+use storage_engine::Slice;
+
+use super::Halt;
+use super::pending::{CollectionWrites, Latched, Target, Watch, Writer};
+use crate::apply::{encode_next, read_next};
+use crate::catalog::{CollectionEntry, IdKey, Namespace, Sequence};
+use crate::keyspace;
+use crate::reader::{ReadableState, Reader, Snapshot};
+
+/// Interruption steps for each document, besides one for every 64 bytes.
+const STEPS_PER_DOCUMENT: usize = 64;
+
+/// What lies below a writer's own changes.
+pub(super) enum Source<'a> {
+    /// A transaction's view, which no other writer changes.
+    Isolated(&'a dyn ReadableState),
+    Leader {
+        writer: &'a mut Writer,
+        state: LatestState<'a>,
+        watch: Option<&'a Watch>,
+    },
+}
+
+/// The applied state, at least as new as the call that asks for it.
+pub(super) struct LatestState<'a> {
+    reader: &'a Reader,
+    snapshot: Option<Snapshot>,
+}
+
+impl<'a> LatestState<'a> {
+    pub(super) fn new(reader: &'a Reader) -> Self {
+        LatestState {
+            reader,
+            snapshot: None,
+        }
+    }
+
+    pub(super) fn get(&mut self) -> &Snapshot {
+        let reader = self.reader;
+        self.snapshot
+            .take_if(|snapshot| snapshot.as_of() < reader.applied_index());
+        self.snapshot.get_or_insert_with(|| reader.snapshot())
+    }
+}
+
+pub(super) struct View<'a> {
+    pub source: Source<'a>,
+    /// As it was when evaluation began. The entry states that as a precondition.
+    pub collection: Option<Arc<CollectionEntry>>,
+    pub writes: CollectionWrites,
+    /// The position of each changed document's last version in `writes`.
+    own: BTreeMap<IdKey, usize>,
+    /// Of the documents that were read and written.
+    pub bytes: usize,
+}
+
+/// Stands for the auto-increment counter. No `_id` has an empty encoding.
+pub(super) fn sequence_id() -> IdKey {
+    IdKey::from_bytes(Vec::new())
+}
+
+impl<'a> View<'a> {
+    pub(super) fn new(source: Source<'a>, namespace: &Namespace) -> Self {
+        let collection = match &source {
+            Source::Isolated(state) => state.catalog().collection(namespace).cloned(),
+            Source::Leader { state, .. } => state.reader.catalog().collection(namespace).cloned(),
+        };
+        let target = Target::new(namespace, collection.as_ref().map(|it| it.id));
+        View {
+            source,
+            collection,
+            writes: CollectionWrites::new(target),
+            own: BTreeMap::new(),
+            bytes: 0,
+        }
+    }
+
+    /// The state without pending or own changes.
+    pub(super) fn applied(&mut self) -> &dyn ReadableState {
+        match &mut self.source {
+            Source::Isolated(state) => *state,
+            Source::Leader { state, .. } => state.get(),
+        }
+    }
+
+    /// Latches a document and reads it.
+    pub(super) fn read(&mut self, id: &IdKey) -> Result<Option<Slice>, Halt> {
+        let document = match self.latch(id)? {
+            Some(predicted) => predicted,
+            None => self.read_applied(id)?,
+        };
+        let bytes = document.as_ref().map_or(0, |it| it.len());
+        self.bytes += bytes;
+        interruption::count(STEPS_PER_DOCUMENT + bytes / 64)?;
+        Ok(document)
+    }
+
+    pub(super) fn read_applied(&mut self, id: &IdKey) -> Result<Option<Slice>, Halt> {
+        let Some(collection) = self.collection.clone() else {
+            return Ok(None);
+        };
+        let state = self.applied();
+        let stored = collection.find_by_id(id, |key| state.get_key(key));
+        Ok(stored.map_err(Halt::Fault)?.map(|stored| stored.bytes))
+    }
+
+    /// The writer's own version of a document, if it has changed it.
+    pub(super) fn own(&self, id: &IdKey) -> Option<Option<Slice>> {
+        Some(self.writes.versions[*self.own.get(id)?].1.clone())
+    }
+
+    /// Returns the predicted version, unless that is the applied one.
+    pub(super) fn latch(&mut self, id: &IdKey) -> Result<Option<Option<Slice>>, Halt> {
+        if let Some(own) = self.own(id) {
+            return Ok(Some(own));
+        }
+        let Source::Leader { writer, .. } = &mut self.source else {
+            return Ok(None);
+        };
+        let key = self.writes.target.key(id);
+        match writer.latch(key) {
+            Latched::Applied => Ok(None),
+            Latched::Pending(document) => Ok(Some(document)),
+            Latched::Busy => Err(Halt::Busy(key)),
+        }
+    }
+
+    /// Records a new version of a latched document.
+    pub(super) fn write(&mut self, id: IdKey, document: Option<&[u8]>) {
+        self.bytes += document.map_or(0, <[u8]>::len);
+        self.own.insert(id.clone(), self.writes.versions.len());
+        self.writes.versions.push((id, document.map(Slice::from)));
+    }
+
+    /// Latches the auto-increment counter and reads it.
+    pub(super) fn next_number(&mut self, id: u32, sequence: &Sequence) -> Result<i64, Halt> {
+        let record = match self.latch(&sequence_id())? {
+            Some(predicted) => predicted,
+            None => {
+                let stored = self.applied().get_key(&keyspace::sequence_key(id));
+                stored.map_err(Halt::Fault)?
+            }
+        };
+        let next = record.map_or(Ok(sequence.start), |record| read_next(&record));
+        next.map_err(Halt::Fault)
+    }
+
+    pub(super) fn advance_sequence(&mut self, next: i64) {
+        self.write(sequence_id(), Some(&encode_next(next)));
+    }
+}

@@ -18,6 +18,7 @@ mod kinds;
 mod layouts;
 mod long_keys;
 mod model;
+mod pending_writes;
 mod prefetch;
 mod recovery;
 mod rules;

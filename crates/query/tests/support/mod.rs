@@ -11,11 +11,17 @@ use query::write::{
     WritePlanner,
 };
 use query::{AggregateRequest, FindCursor, Interrupt, QueryError};
-use state_machine::{Command, CommandError, Namespace, Reader, Reply, StateMachine, WriteCommand};
+use state_machine::{
+    Command, CommandError, Evaluation, FEATURE_LEVEL_RESULTS, Namespace, PendingWrites, Reader,
+    Reply, StateMachine, Watch, WriteCommand,
+};
 use storage_engine::MemoryEngine;
 
 pub struct Database {
     machine: StateMachine,
+    pending: PendingWrites,
+    /// Of the write that took the last snapshot.
+    watch: Option<Arc<Watch>>,
     next_object_id: u64,
     next_increment: u32,
     /// What was proposed, in order.
@@ -34,6 +40,8 @@ impl Database {
     pub fn new() -> Database {
         Database {
             machine: StateMachine::open(Arc::new(MemoryEngine::new())).unwrap(),
+            pending: PendingWrites::default(),
+            watch: None,
             next_object_id: 1,
             next_increment: 1,
             commands: Vec::new(),
@@ -47,6 +55,36 @@ impl Database {
     }
 
     pub fn apply(&mut self, command: Command) -> Reply {
+        if matches!(command, Command::Write(_)) && self.feature_level >= FEATURE_LEVEL_RESULTS {
+            return self.evaluate_and_apply(&command);
+        }
+        self.apply_entry(&command)
+    }
+
+    fn evaluate_and_apply(&mut self, command: &Command) -> Reply {
+        let (reader, watch) = (self.reader(), self.watch.clone());
+        let mut writer = self.pending.writer();
+        let Ok(Evaluation::Ready(evaluated)) = writer.evaluate(command, &reader, watch.as_deref())
+        else {
+            panic!("there is no other writer");
+        };
+        let (results, mut in_flight) = (evaluated.command().clone(), None);
+        let enqueue = |it| in_flight = Some(it);
+        let outcomes = evaluated.submit(&mut writer, &reader, watch.as_deref(), enqueue);
+        let reply = self.apply_entry(&results);
+        outcomes.unwrap().unwrap().resolve(reply).unwrap()
+    }
+
+    /// Hands a planner the latest snapshot.
+    pub fn give_snapshot(&mut self, planner: &mut WritePlanner) {
+        let watch = self
+            .pending
+            .watch(planner.namespace(), &self.reader().catalog());
+        self.watch = Some(Arc::new(watch));
+        planner.snapshot(&self.reader().snapshot());
+    }
+
+    fn apply_entry(&mut self, command: &Command) -> Reply {
         let index = self.machine.applied().index + 1;
         let reply = self
             .machine
@@ -76,14 +114,19 @@ impl Database {
         mut planner: WritePlanner,
         mut answer: impl FnMut(&mut Database, WriteCommand) -> Reply,
     ) -> Result<WriteOutcome, QueryError> {
+        // This write may interfere with another.
+        let outer_watch = self.watch.take();
         loop {
             match self.next_step(&mut planner)? {
-                Step::NeedSnapshot => planner.snapshot(&self.machine.reader().snapshot()),
+                Step::NeedSnapshot => self.give_snapshot(&mut planner),
                 Step::Propose(command) => {
                     self.commands.push(command.clone());
                     planner.applied(answer(self, command))?;
                 }
-                Step::Finished => return Ok(planner.outcome()),
+                Step::Finished => {
+                    self.watch = outer_watch;
+                    return Ok(planner.outcome());
+                }
             }
         }
     }

@@ -7,12 +7,13 @@ use proptest::prelude::*;
 
 use super::format::{FORMATS, NEWEST};
 use super::{
-    COMMAND_FEATURE_LEVEL, CollectionChanges, CollectionDefinition, Command, DecodeError,
-    DocumentChange, DocumentVersion, EventOrder, FormatTooNew, Image, IndexChange, IndexSelection,
-    KnownCollection, Operation, SessionStamp, Statement, StatementEvent, TransactionCommit,
-    UpdateEvent, Upsert, WriteCommand, WriteTerms,
+    COMMAND_FEATURE_LEVEL, CollectionChanges, CollectionDefinition, Command, DecodeError, Delta,
+    Digest, DocumentChange, DocumentVersion, Ending, EvaluatedStatement, EventOrder, FormatTooNew,
+    Image, IndexChange, IndexSelection, KnownCollection, MatchChange, Operation, SessionStamp,
+    Statement, StatementEvent, TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteResults,
+    WriteStep, WriteTerms,
 };
-use crate::catalog::Namespace;
+use crate::catalog::{IdKey, Namespace};
 
 fn value() -> impl Strategy<Value = Bson> {
     prop_oneof![
@@ -123,6 +124,7 @@ fn write() -> impl Strategy<Value = Command> {
                 ordered,
                 now_ms,
                 terms: WriteTerms {
+                    random_seed: 0,
                     bypass_validation: terms.0,
                     variables: terms.1,
                     constants: terms.2,
@@ -252,18 +254,74 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
+fn step() -> impl Strategy<Value = WriteStep> {
+    let bytes = || prop::collection::vec(any::<u8>(), 0..9);
+    let id = || bytes().prop_map(IdKey::from_bytes);
+    let digest = || bytes().prop_map(|bytes| Digest::of_document(&bytes, 0));
+    let change = prop_oneof![
+        Just(MatchChange::Keep),
+        Just(MatchChange::Delete),
+        (bytes(), prop::option::of(document())).prop_map(|(delta, diff)| MatchChange::Update {
+            delta: Delta(delta),
+            diff: diff.map(query_language::update::Diff::from_document),
+        }),
+    ];
+    prop_oneof![
+        document().prop_map(WriteStep::Insert),
+        (id(), prop::option::of(digest())).prop_map(|(id, digest)| WriteStep::Skip { id, digest }),
+        (id(), digest(), change).prop_map(|(id, digest, change)| WriteStep::Match {
+            id,
+            digest,
+            change
+        }),
+        (raw_value(), prop::option::of(id()))
+            .prop_map(|(id, found)| WriteStep::Equivalent { id, found }),
+        any::<(i64, i64)>().prop_map(|(from, to)| WriteStep::Sequence { from, to }),
+    ]
+}
+
+fn results() -> impl Strategy<Value = Command> {
+    let ending = prop_oneof![
+        Just(Ending::Inserted),
+        image().prop_map(Ending::Updated),
+        image().prop_map(Ending::Deleted),
+        Just(Ending::Rejected),
+        Just(Ending::Unfinished),
+    ];
+    let statement = (any::<i32>(), prop::collection::vec(step(), 0..3), ending);
+    let statement = statement.prop_map(|(statement_id, steps, ending)| EvaluatedStatement {
+        statement_id,
+        steps,
+        ending,
+    });
+    (
+        namespace(),
+        prop::option::of(session()),
+        any::<(i64, Option<u32>, bool, bool)>(),
+        prop::collection::vec(statement, 0..4),
+    )
+        .prop_map(
+            |(namespace, session, (now_ms, collection_id, exists, ordered), statements)| {
+                Command::Results(WriteResults {
+                    now_ms,
+                    namespace,
+                    collection_id,
+                    definition: exists.then(|| Digest::of_document(&[], now_ms)),
+                    session,
+                    ordered,
+                    statements,
+                })
+            },
+        )
+}
+
 /// What only format 7 holds in full.
 fn command_with_identity() -> impl Strategy<Value = Command> {
     let specs = || prop::collection::vec(document(), 0..3);
     let definition = (document(), specs())
         .prop_map(|(options, indexes)| CollectionDefinition { options, indexes });
     prop_oneof![
-        (write(), any::<u32>()).prop_map(|(mut command, id)| {
-            if let Command::Write(write) = &mut command {
-                write.terms.collection_id = Some(id);
-            }
-            command
-        }),
+        results(),
         (
             namespace(),
             any::<u32>(),
@@ -305,9 +363,10 @@ proptest! {
     }
 
     #[test]
-    fn the_planned_time_is_read_without_the_rest(command in command()) {
+    fn the_planned_time_is_read_without_the_rest(command in prop_oneof![command(), results()]) {
         let planned = match &command {
             Command::Write(write) => Some(write.now_ms),
+            Command::Results(results) => Some(results.now_ms),
             Command::ExpireDocuments { now_ms, .. } => Some(*now_ms),
             Command::CommitTransaction(commit) => Some(commit.now_ms),
             _ => None,
@@ -323,7 +382,7 @@ proptest! {
 
     #[test]
     fn changed_bytes_never_panic(
-        command in command(),
+        command in prop_oneof![command(), results()],
         places in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
         let mut bytes = command.encode();
@@ -456,8 +515,19 @@ fn formats_stay_what_they_were() {
         (4, 5, Edition::Second),
         (5, 6, Edition::Second),
         (6, 7, Edition::Third),
-        (7, 9, Edition::Third),
+        (7, 9, Edition::Fourth),
     ];
     assert_eq!(table[..known.len()], known);
-    assert_eq!(Command::Reclaim { limit: 1 }.encode()[0], 6);
+    assert_eq!(Command::Reclaim { limit: 1 }.encode()[0], 7);
+}
+
+/// Members compare these, so they must not change with the library that computes them.
+#[test]
+fn digests_stay_what_they_were() {
+    let digest = |bytes: usize| format!("{:x?}", Digest::of_document(&vec![7; bytes], 1_000));
+    let expected = ["348869b3ac72e88d", "ce9489500ba6a49c", "e64ca37f89b1a0bd"];
+    assert_eq!(
+        [5, 100, 5_000].map(digest),
+        expected.map(|it| format!("Digest({it})"))
+    );
 }

@@ -39,6 +39,7 @@ pub(super) struct Pick {
 /// Decides whether writes that were proposed during the evaluation change a claim's choice.
 pub(super) struct Guard {
     order: Order,
+    /// `None` if any match could change the choice.
     first: Option<Rank>,
     /// The documents that the entry checks.
     checked: BTreeSet<IdKey>,
@@ -136,13 +137,24 @@ pub(super) fn pick(
         Some((_, id, _)) if !may_pick_unnamed && !places.contains_key(&id) => return Ok(None),
         Some((rank, id, document)) => (Some(rank), document.map(|document| (id, document))),
     };
+    let is_natural = order.sort.natural().is_some();
     for (id, mut versions) in written {
         let predicted = versions.pop().expect("it has the applied version");
         let is_first = first.as_ref().is_some_and(|(first, _)| *first == id);
-        if !is_first && order.may_precede(&versions, place(&id), rank.as_ref()) {
+        if !is_first && !order.may_precede(&versions, place(&id), rank.as_ref()) {
+            continue;
+        }
+        // A precondition tells versions apart by their contents, not by their keys.
+        let is_twin = |it: &Version| it.document == predicted.document && it.key != predicted.key;
+        if is_natural && predicted.document.is_some() && versions.iter().any(is_twin) {
+            return Ok(None);
+        }
+        if !is_first {
             passed.push((id, predicted.document));
         }
     }
+    // A provisional key cannot be compared with those that apply assigns meanwhile.
+    let rank = rank.filter(|rank| !(is_natural && order.is_provisional(&rank.key)));
     let guard = considered.map(|considered| {
         let passed = passed.iter().map(|(id, _)| id);
         let checked = passed.chain(first.iter().map(|(id, _)| id));
@@ -249,6 +261,11 @@ impl Order {
             }
             Layout::Clustered | Layout::TimeSeries => self.collection.lookup_key(id),
         }
+    }
+
+    fn is_provisional(&self, key: &[u8]) -> bool {
+        let last = keyspace::record_key(self.collection.id, u64::MAX);
+        self.collection.id_map().is_some() && key.starts_with(&last)
     }
 
     /// Whether one of `versions` matches and could come before `first`.

@@ -21,8 +21,6 @@ mod outcomes;
 mod pending;
 mod rules;
 mod statement;
-#[cfg(test)]
-mod tests;
 mod view;
 
 use std::sync::Arc;

@@ -64,7 +64,8 @@ impl Outcomes {
         if let (Some(progress), Some((id, continuation))) = (reply.partial, unfinished) {
             results.extend(continuation.suspend(progress).map(|result| (id, result)));
         }
-        (!results.is_empty()).then_some(Reply::Write(WriteReply { results }))
+        let is_empty_command = reply.is_complete && reply.partial.is_none();
+        (!results.is_empty() || is_empty_command).then_some(Reply::Write(WriteReply { results }))
     }
 }
 

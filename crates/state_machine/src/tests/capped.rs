@@ -86,7 +86,7 @@ fn eviction_agrees_with_a_queue_under_inserts_updates_and_deletes() {
                 }
             }
         }
-        host.write(write(operations));
+        host.write_all(write(operations));
         assert_eq!(ids(&host), queue.iter().map(|it| it.0).collect::<Vec<_>>());
         host.check();
     }

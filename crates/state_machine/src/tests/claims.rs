@@ -30,7 +30,7 @@ fn claim(host: &Host) -> WriteCommand {
 
 /// A claim, and a state in which an entry of an older format has inserted `_id` 1 since.
 fn overtaken_claim() -> (Host, WriteCommand) {
-    let mut host = Host::new();
+    let mut host = Host::new().with_statements();
     host.one(insert(doc! { "_id": 5 }));
     let starts_journal = claim(&host);
     host.apply(&Command::time_mark(0));
@@ -57,7 +57,7 @@ fn a_member_picks_the_same_document_after_a_restart_or_a_snapshot_transfer() {
     }
     import.finish().expect("complete");
     let imported = LsmEngine::open(directory.path(), Options::default()).expect("it opens");
-    let members = [Host::on(host.durable_copy()), Host::on(imported)];
+    let members = [Host::on(host.durable_copy()), Host::on(imported)].map(Host::with_statements);
     host.write(command.clone());
     assert_eq!(host.documents(), [doc! { "_id": 5 }]);
     for mut member in members {
@@ -100,7 +100,7 @@ fn older_feature_levels_get_the_command_without_its_claims() {
 
 #[test]
 fn a_claim_that_overlaps_no_entry_starts_no_journal() {
-    let mut host = Host::new();
+    let mut host = Host::new().with_statements();
     host.one(insert(doc! { "_id": 5 }));
     assert_eq!(host.write(claim(&host)), [(0, deleted(1))]);
     assert!(!has_journal(&host));

@@ -7,8 +7,8 @@ use bson::{Bson, Document, RawBson, RawDocumentBuf, doc};
 use storage_engine::{Engine, MemoryEngine};
 
 use crate::{
-    Command, CommandError, Edition, Image, Namespace, Operation, Reply, SessionStamp, Snapshot,
-    StateMachine, Statement, StatementResult, Upsert, WriteCommand,
+    Command, CommandError, Edition, Evaluation, Image, Namespace, Operation, PendingWrites, Reply,
+    SessionStamp, Snapshot, StateMachine, Statement, StatementResult, Upsert, WriteCommand,
 };
 
 pub(super) fn raw(document: Document) -> RawDocumentBuf {
@@ -102,6 +102,8 @@ pub(super) fn create_index(key: Document, name: &str, options: Document) -> Comm
 pub(super) struct Host {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) machine: StateMachine,
+    /// Of its commands, unless a call names another.
+    edition: Edition,
 }
 
 impl Host {
@@ -131,19 +133,44 @@ impl Host {
         self
     }
 
+    /// As at feature level 8, where the log carries statements.
+    pub(super) fn with_statements(mut self) -> Host {
+        self.edition = Edition::Third;
+        self
+    }
+
     pub(super) fn on(engine: Arc<dyn Engine>) -> Host {
         Host {
             machine: StateMachine::open(engine.clone()).expect("the engine is sound"),
             engine,
+            edition: Edition::Fourth,
         }
     }
 
     pub(super) fn apply(&mut self, command: &Command) -> Reply {
-        self.apply_in(Edition::default(), command)
+        self.apply_in(self.edition, command)
     }
 
     /// Under the rules of `edition`.
     pub(super) fn apply_in(&mut self, edition: Edition, command: &Command) -> Reply {
+        if let (Command::Write(write), Edition::Fourth) = (command, edition) {
+            let (pending, reader) = (PendingWrites::default(), self.machine.reader());
+            let watch = pending.watch(&write.namespace, &reader.catalog());
+            let mut writer = pending.writer();
+            let evaluation = writer.evaluate(command, &reader, Some(&watch));
+            let Ok(Evaluation::Ready(evaluated)) = evaluation else {
+                panic!("there is no other writer");
+            };
+            let (results, mut in_flight) = (evaluated.command().clone(), None);
+            let outcomes = evaluated.submit(&mut writer, &reader, Some(&watch), |it| {
+                in_flight = Some(it)
+            });
+            let outcomes = outcomes
+                .expect("no fault")
+                .expect("there is no other writer");
+            let reply = outcomes.resolve(self.apply_in(edition, &results));
+            return reply.expect("the prediction is right");
+        }
         let index = self.machine.applied().index + 1;
         self.machine
             .apply(index, 1, &command.encode_in(edition))
@@ -154,6 +181,14 @@ impl Host {
         match self.apply(&Command::Write(command)) {
             Reply::Write(reply) => reply.results,
             other => panic!("a write was answered with {other:?}"),
+        }
+    }
+
+    /// Continues with the statements that an entry has not reached, as the leader does.
+    pub(super) fn write_all(&mut self, mut command: WriteCommand) {
+        while !command.statements.is_empty() {
+            let reached = self.write(command.clone()).len();
+            command = command.split_off(reached);
         }
     }
 

@@ -125,8 +125,12 @@ fn below_level_9_commands_have_the_bytes_of_their_predecessors() {
     let Command::StartIndexBuild { namespace, specs } = start(&["a"]) else {
         unreachable!("it starts a build");
     };
+    // Only the results of a write carry the id.
+    assert_eq!(
+        Command::Write(by_id).encode(),
+        Command::Write(plain).encode()
+    );
     for (new, old) in [
-        (Command::Write(by_id), Command::Write(plain)),
         (publish, rename),
         (start(&["a"]), Command::CreateIndexes { namespace, specs }),
     ] {
@@ -134,7 +138,6 @@ fn below_level_9_commands_have_the_bytes_of_their_predecessors() {
             assert_eq!(new.encode_for(level), old.encode_for(level));
         }
         assert_eq!(new.encode_for(9).map(|bytes| bytes[0]), Ok(7));
-        assert_eq!(old.encode_for(9), old.encode_for(8));
         Host::new().refuses_in_format(6, &new);
     }
     let abort = Command::AbortIndexBuild { index_id: 1 };

@@ -1,0 +1,382 @@
+//! Writers that evaluate on pending state, with every order of evaluation, rejection and apply.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bson::{Bson, Document, RawDocumentBuf, doc};
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::host::*;
+use crate::command::{MatchChange, WriteStep};
+use crate::{
+    ClaimOrder, Claims, Command, Edition, Evaluated, Evaluation, Image, InFlight, Operation,
+    Outcomes, PendingWrites, Reply, StatementResult, Watch, WriteCommand, Writer,
+};
+
+/// A leader whose log the test advances by hand.
+struct Leader {
+    host: Host,
+    pending: PendingWrites,
+}
+
+/// An entry in the log.
+struct Proposed {
+    results: Command,
+    in_flight: InFlight,
+    outcomes: Outcomes,
+}
+
+impl Leader {
+    fn with(documents: impl IntoIterator<Item = Document>) -> Leader {
+        let mut host = Host::new();
+        host.apply(&create_index(
+            doc! {"u": 1},
+            "u",
+            doc! {"unique": true, "sparse": true},
+        ));
+        host.write(write(documents.into_iter().map(insert).collect()));
+        let pending = PendingWrites::default();
+        Leader { host, pending }
+    }
+
+    fn evaluate(
+        &self,
+        writer: &mut Writer,
+        write: &WriteCommand,
+        watch: Option<&Watch>,
+    ) -> Evaluation {
+        let (command, reader) = (Command::Write(write.clone()), self.host.machine.reader());
+        writer.evaluate(&command, &reader, watch).expect("no fault")
+    }
+
+    fn submit(
+        &self,
+        writer: &mut Writer,
+        evaluated: Evaluated,
+        watch: Option<&Watch>,
+    ) -> Option<Proposed> {
+        let (results, mut in_flight) = (evaluated.command().clone(), None);
+        let reader = self.host.machine.reader();
+        let outcomes = evaluated.submit(writer, &reader, watch, |it| in_flight = Some(it));
+        Some(Proposed {
+            results,
+            outcomes: outcomes.expect("no fault")?,
+            in_flight: in_flight?,
+        })
+    }
+
+    fn propose(&self, operation: Operation) -> Proposed {
+        let mut writer = self.pending.writer();
+        let evaluated = ready(self.evaluate(&mut writer, &write(vec![operation]), None));
+        self.submit(&mut writer, evaluated, None)
+            .expect("it is current")
+    }
+
+    /// No results if the write has to be evaluated again.
+    fn apply(&mut self, mut proposed: Proposed) -> Vec<StatementResult> {
+        let reply = self.host.apply(&proposed.results);
+        proposed.in_flight.settle(Some(&reply));
+        match proposed.outcomes.resolve(reply) {
+            Some(Reply::Write(reply)) => reply.results.into_iter().map(|(_, it)| it).collect(),
+            None => Vec::new(),
+            Some(other) => panic!("a write was answered with {other:?}"),
+        }
+    }
+}
+
+fn ready(evaluation: Evaluation) -> Evaluated {
+    match evaluation {
+        Evaluation::Ready(evaluated) => evaluated,
+        Evaluation::Busy(_) => panic!("the latch is free"),
+    }
+}
+
+fn increment(id: i32) -> Operation {
+    update(doc! {"_id": id}, doc! {"$inc": {"n": 1}}, Vec::new())
+}
+
+#[test]
+fn writes_of_one_document_are_pipelined() {
+    let mut leader = Leader::with([doc! {"_id": 1, "n": 0}]);
+    let log: Vec<Proposed> = (0..32).map(|_| leader.propose(increment(1))).collect();
+    for proposed in log {
+        assert_eq!(leader.apply(proposed), [updated(1, 1)]);
+    }
+    assert_eq!(leader.host.documents(), [doc! {"_id": 1, "n": 32}]);
+    assert!(leader.pending.is_idle());
+}
+
+#[test]
+fn nothing_rests_on_a_write_that_is_lost() {
+    let mut leader = Leader::with([doc! {"_id": 1, "n": 0}]);
+    let lost = leader.propose(update(
+        doc! {"_id": 1},
+        doc! {"$set": {"n": "text"}},
+        Vec::new(),
+    ));
+    let dependents = [
+        increment(1),
+        delete(doc! {"_id": 1, "n": 0}, Vec::new()),
+        update(doc! {"_id": 1}, doc! {"$set": {"n": "text"}}, Vec::new()),
+        update(doc! {"_id": 1}, doc! {"$set": {"m": 1}}, Vec::new()),
+    ];
+    let dependents = dependents.map(|operation| leader.propose(operation));
+    let mut late = leader.pending.writer();
+    let evaluated = ready(leader.evaluate(&mut late, &write(vec![increment(1)]), None));
+    drop(lost);
+    assert!(leader.submit(&mut late, evaluated, None).is_none());
+    drop(late);
+    let next = leader.propose(increment(1));
+    for dependent in dependents {
+        assert_eq!(leader.apply(dependent), []);
+    }
+    let last = leader.propose(increment(1));
+    assert_eq!(
+        [next, last].map(|it| leader.apply(it)),
+        [[updated(1, 1)], [updated(1, 1)]]
+    );
+    assert_eq!(leader.host.documents(), [doc! {"_id": 1, "n": 2}]);
+}
+
+#[test]
+fn a_latch_delays_only_writers_of_its_document_and_passes_in_order() {
+    let leader = Leader::with([doc! {"_id": 1}, doc! {"_id": 2}]);
+    let mut slow = leader.pending.writer();
+    ready(leader.evaluate(&mut slow, &write(vec![increment(1)]), None));
+    let mut bulk = leader.pending.writer();
+    let both = write(vec![increment(2), increment(1)]);
+    let evaluated = ready(leader.evaluate(&mut bulk, &both, None));
+    assert!(matches!(evaluated.command(), Command::Results(it) if it.statements.len() == 1));
+    let [first, gives_up, last] = [(); 3].map(|()| {
+        let (mut writer, is_granted) = (leader.pending.writer(), Arc::new(AtomicBool::new(false)));
+        let Evaluation::Busy(latch) =
+            leader.evaluate(&mut writer, &write(vec![increment(1)]), None)
+        else {
+            panic!("the latch is held");
+        };
+        let granted = is_granted.clone();
+        writer.await_latch(
+            latch,
+            Box::new(move || granted.store(true, Ordering::Relaxed)),
+        );
+        (writer, is_granted)
+    });
+    drop((gives_up, slow));
+    assert!(first.1.load(Ordering::Relaxed) && !last.1.load(Ordering::Relaxed));
+    drop(first);
+    assert!(last.1.load(Ordering::Relaxed));
+    drop((last, bulk));
+    assert!(leader.pending.is_idle());
+}
+
+#[test]
+fn a_validator_that_is_added_in_flight_applies() {
+    let mut leader = Leader::with([doc! {"_id": 1}]);
+    let unchecked = leader.propose(insert(doc! {"_id": 2}));
+    leader.host.apply(&Command::ModifyCollection {
+        namespace: places(),
+        changes: raw(doc! {"validator": {"n": 1}}),
+        index: None,
+    });
+    assert_eq!(leader.apply(unchecked), []);
+    let checked = leader.propose(insert(doc! {"_id": 2}));
+    assert!(matches!(
+        leader.apply(checked)[..],
+        [StatementResult::Failed(_)]
+    ));
+}
+
+#[test]
+fn a_small_change_of_a_large_document_is_a_small_entry() {
+    let text: String = (0..100_000).map(|n| n.to_string()).collect();
+    let leader = Leader::with([doc! {"_id": 1, "n": i32::MAX, "text": &text, "m": 0}]);
+    let change = doc! {"$inc": {"n": 1, "m": 1}, "$set": {"copy": &text[..50_000].to_uppercase()}};
+    let proposed = leader.propose(update(doc! {"_id": 1}, change, Vec::new()));
+    // The new value is in the log once, for both the document and its change event.
+    let bytes = proposed.results.encode().len();
+    assert!((50_000..50_400).contains(&bytes), "{bytes}");
+    let Command::Results(results) = &proposed.results else {
+        panic!("a write has results");
+    };
+    assert_eq!(
+        Command::decode(&proposed.results.encode()).as_ref(),
+        Ok(&proposed.results)
+    );
+    let is_diff = |step: &WriteStep| {
+        matches!(
+            step,
+            WriteStep::Match {
+                change: MatchChange::Update { diff: Some(_), .. },
+                ..
+            }
+        )
+    };
+    assert!(results.steps().all(is_diff));
+}
+
+const IDS: i32 = 6;
+
+/// A statement before it is planned.
+#[derive(Debug, Clone)]
+enum Request {
+    Direct(Operation),
+    /// Takes the first document with `n` below 2, in this order.
+    Claim(Document),
+}
+
+fn any_request() -> impl Strategy<Value = Request> {
+    (0..9, 0..IDS, 0..4).prop_map(|(kind, id, n)| {
+        let by_id = doc! {"_id": id};
+        Request::Direct(match kind {
+            0 => insert(doc! {"_id": id, "n": 0, "u": n, "rank": n * IDS + id}),
+            1 => upsert(
+                by_id,
+                doc! {"$inc": {"n": 1}, "$set": {"rank": n * IDS + id}},
+                None,
+            ),
+            2 => update(
+                doc! {"_id": id, "n": n},
+                doc! {"$set": {"n": 0, "u": n}},
+                Vec::new(),
+            ),
+            3 => delete(by_id, Vec::new()),
+            4 => update(
+                by_id,
+                doc! {"$set": {"n": 0, "rank": n * IDS + id}},
+                Vec::new(),
+            ),
+            5 => update(by_id, doc! {"$set": {"u.field": n}}, Vec::new()),
+            6 => return Request::Claim(doc! {"rank": 1}),
+            7 => return Request::Claim(doc! {"$natural": 1}),
+            _ => return Request::Claim(doc! {"$natural": -1}),
+        })
+    })
+}
+
+/// The first `limit` matches of a claim.
+fn matches(host: &Host, sort: &Document, limit: usize) -> (Operation, bool) {
+    let mut found = host.documents();
+    found.retain(|it| it.get_i32("n").is_ok_and(|n| n < 2));
+    match sort.get("$natural") {
+        None => found.sort_by_key(|it| it.get_i32("rank").ok()),
+        Some(Bson::Int32(-1)) => found.reverse(),
+        Some(_) => {}
+    }
+    let candidates = found
+        .iter()
+        .take(limit)
+        .map(|it| id(it.get("_id").cloned()));
+    let filter = doc! {"n": {"$lt": 2}};
+    let mut operation = update(filter, doc! {"$inc": {"n": 1}}, candidates.collect());
+    if let Operation::Update { image, .. } = &mut operation {
+        *image = Image::After;
+    }
+    (operation, found.len() <= limit)
+}
+
+/// One client, at one of the points between which others can act.
+struct Client {
+    requests: Vec<Request>,
+    command: WriteCommand,
+    watch: Watch,
+    evaluated: Option<(Writer, Evaluated)>,
+}
+
+impl Client {
+    /// A claim is alone in its command, as the planner would have it among these statements.
+    fn plan(leader: &Leader, mut requests: Vec<Request>) -> Client {
+        let watch = leader
+            .pending
+            .watch(&places(), leader.host.snapshot().catalog());
+        let claims = requests
+            .iter()
+            .position(|it| matches!(it, Request::Claim(_)));
+        requests.truncate(claims.map_or(usize::MAX, |at| at.max(1)));
+        let mut command = write(Vec::new());
+        let operations = requests.iter().map(|request| match request {
+            Request::Direct(operation) => operation.clone(),
+            Request::Claim(sort) => {
+                let (operation, is_complete) = matches(&leader.host, sort, 3);
+                let sort: RawDocumentBuf = raw(sort.clone());
+                command.terms.claims = Some(Claims {
+                    planned_at: 0,
+                    journal: None,
+                    orders: vec![Some(ClaimOrder {
+                        sort,
+                        is_complete,
+                        needs_match: false,
+                    })],
+                    may_pick_unnamed: true,
+                });
+                operation
+            }
+        });
+        command.statements = write(operations.collect()).statements;
+        command.ordered = false;
+        Client {
+            requests,
+            command,
+            watch,
+            evaluated: None,
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { max_shrink_iters: 10_000, ..ProptestConfig::default() })]
+
+    /// The model runs each statement in log order, through the frozen code of format 6.
+    #[test]
+    fn replies_and_state_are_those_of_serial_execution(
+        actions in vec((0..10, 0..4usize, vec(any_request(), 1..4)), 0..150),
+    ) {
+        let documents = || (0..IDS).map(|id| doc! {"_id": id, "n": 0, "rank": id});
+        let (mut leader, mut model) = (Leader::with(documents()), Leader::with(documents()).host);
+        let mut clients: [Option<Client>; 4] = Default::default();
+        let mut log: VecDeque<(Vec<Request>, Proposed)> = VecDeque::new();
+        for (action, at, requests) in actions {
+            match (action, clients[at].take()) {
+                (0, client) => {
+                    clients[at] = client;
+                    log.remove(at + 1);
+                }
+                (1 | 2, client) => {
+                    clients[at] = client;
+                    let Some((requests, proposed)) = log.pop_front() else { continue };
+                    for (request, result) in requests.into_iter().zip(leader.apply(proposed)) {
+                        let operation = match request {
+                            Request::Claim(_) if result == StatementResult::Stale => continue,
+                            Request::Claim(sort) => matches(&model, &sort, 1).0,
+                            Request::Direct(operation) => operation,
+                        };
+                        let serial = model.apply_in(Edition::Third, &Command::Write(write(vec![operation])));
+                        let Reply::Write(serial) = serial else { panic!("{serial:?}") };
+                        prop_assert_eq!(&result, &serial.results[0].1);
+                    }
+                    prop_assert_eq!(leader.host.documents(), model.documents());
+                }
+                (_, None) => clients[at] = Some(Client::plan(&leader, requests)),
+                (_, Some(mut client)) => {
+                    let watch = Some(&client.watch);
+                    if let Some((mut writer, evaluated)) = client.evaluated.take() {
+                        if let Some(proposed) = leader.submit(&mut writer, evaluated, watch) {
+                            log.push_back((client.requests, proposed));
+                            continue;
+                        }
+                    } else {
+                        let mut writer = leader.pending.writer();
+                        if let Evaluation::Ready(it) = leader.evaluate(&mut writer, &client.command, watch) {
+                            client.evaluated = Some((writer, it));
+                        }
+                    }
+                    clients[at] = Some(client);
+                }
+            }
+        }
+        leader.host.check();
+        drop((clients, log));
+        prop_assert!(leader.pending.is_idle());
+    }
+}

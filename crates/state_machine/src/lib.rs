@@ -17,6 +17,7 @@
 mod apply;
 pub mod catalog;
 mod changes;
+mod checksum;
 mod cluster_time;
 pub mod command;
 mod error;
@@ -44,6 +45,7 @@ pub use changes::{
     Change, ChangeCounts, ChangeDecoder, ChangeKind, ChangedEntry, IndexModification,
     UpdateDescription,
 };
+pub use checksum::Checksum;
 pub use cluster_time::{
     CLOCK_STEP_SECONDS_MAX, ChangeTimes, ClockReading, index_of, is_wall_time, timestamp_of,
 };

@@ -15,6 +15,7 @@ use storage_engine::{Engine, MemoryEngine, StorageFault};
 use crate::apply::{self, Effect, KeyCeilings, SessionCache, ValidationWarning};
 use crate::catalog::{damaged, encode_counts, load};
 use crate::changes::ChangeCounts;
+use crate::checksum::Checksum;
 use crate::cluster_time::{ChangeTimes, Clock, PlannedTime};
 use crate::command::{Command, DecodeError, Input, Output};
 use crate::error::CommandError;
@@ -25,6 +26,8 @@ use crate::transaction::WriteSet;
 
 /// Version of the applied record, and so of everything in the tree.
 const FORMAT_VERSION: u8 = 1;
+/// The same record, followed by the checksum.
+const FORMAT_VERSION_OF_CHECKSUM: u8 = 2;
 /// How often the engine is told which versions may go.
 const RELEASE_INTERVAL: u64 = 256;
 
@@ -37,6 +40,8 @@ pub struct AppliedPosition {
     pub term: u64,
     /// The latest membership applied, opaque here; empty before the first.
     pub membership: Vec<u8>,
+    /// Of all writes up to `index`; `None` before the first entry of command format 7.
+    pub checksum: Option<Checksum>,
 }
 
 /// One group's replicated state.
@@ -80,6 +85,7 @@ impl StateMachine {
             index: position.index,
             term: position.term,
             membership: position.membership.into(),
+            checksum: position.checksum,
             catalog: Arc::new(load(&*engine, durable)?),
             catalog_since: durable,
             clock: Clock::load(&*engine, durable)?,
@@ -117,7 +123,13 @@ impl StateMachine {
             index: self.applied.index,
             term: self.applied.term,
             membership: self.applied.membership.to_vec(),
+            checksum: self.applied.checksum,
         }
+    }
+
+    /// [`AppliedPosition::checksum`], without copying the membership.
+    pub fn checksum(&self) -> Option<Checksum> {
+        self.applied.checksum
     }
 
     /// Applies a command of the log. Panics unless `index` is the next one.
@@ -166,6 +178,9 @@ impl StateMachine {
         if !batch.is_empty() {
             self.engine.write(index, &batch);
         }
+        let start = (edition >= Edition::Fourth).then(Checksum::default);
+        let checksum = self.applied.checksum.or(start);
+        self.applied.checksum = checksum.map(|sum| sum.after(index, &batch));
         if let Some(written) = &mut self.written {
             let before = &*self.applied.catalog;
             *written = WriteSet::of_applied(&batch, before, catalog.as_ref().unwrap_or(before));
@@ -319,23 +334,33 @@ impl StateMachine {
 
 pub(crate) fn encode_applied(applied: &AppliedPosition) -> Vec<u8> {
     let mut output = Output::default();
-    output.u8(FORMAT_VERSION);
+    output.u8(match applied.checksum {
+        Some(_) => FORMAT_VERSION_OF_CHECKSUM,
+        None => FORMAT_VERSION,
+    });
     output.u64(applied.index);
     output.u64(applied.term);
     output.bytes(&applied.membership);
+    if let Some(checksum) = applied.checksum {
+        output.u64(checksum.0);
+    }
     output.bytes
 }
 
 pub(crate) fn decode_applied(bytes: &[u8]) -> Result<AppliedPosition, DecodeError> {
     let mut input = Input::new(bytes);
     let version = input.u8("version")?;
-    if version != FORMAT_VERSION {
+    if !(FORMAT_VERSION..=FORMAT_VERSION_OF_CHECKSUM).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     let applied = AppliedPosition {
         index: input.u64("applied index")?,
         term: input.u64("applied term")?,
         membership: input.bytes("membership")?.to_vec(),
+        checksum: match version {
+            FORMAT_VERSION => None,
+            _ => Some(Checksum(input.u64("checksum")?)),
+        },
     };
     input.finish()?;
     Ok(applied)

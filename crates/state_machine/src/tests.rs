@@ -1,6 +1,7 @@
 //! Tests of the state machine as a whole.
 
 mod capped;
+mod checksum;
 mod claims;
 mod cluster_time;
 mod counted_reads;

@@ -230,7 +230,9 @@ impl<D: Disk> Work<'_, D> {
         // A backup does not record its cluster's level, so the formats in the state decide.
         let has_new_formats = is_wall_time(machine.reader().clock().time)
             || machine.reader().snapshot().has_write_journals()?;
-        let feature_floor = if machine.reader().catalog().has_build_ids() {
+        let has_level_9_formats =
+            applied.checksum.is_some() || machine.reader().catalog().has_build_ids();
+        let feature_floor = if has_level_9_formats {
             Some(state_machine::FEATURE_LEVEL_IDENTITIES)
         } else {
             has_new_formats.then_some(FEATURE_LEVEL_FLOOR)

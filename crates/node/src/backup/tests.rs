@@ -32,12 +32,15 @@ fn insert(id: i32) -> Command {
 }
 
 fn machine(documents: i32) -> StateMachine {
+    machine_at_level(crate::FEATURE_LEVEL, documents)
+}
+
+fn machine_at_level(feature_level: u32, documents: i32) -> StateMachine {
     let mut machine = StateMachine::open(Arc::new(MemoryEngine::new())).expect("sound");
     for id in 0..documents {
         let index = machine.applied().index + 1;
-        machine
-            .apply(index, 3, &insert(id).encode())
-            .expect("sound");
+        let command = insert(id).encode_for(feature_level).expect("any level");
+        machine.apply(index, 3, &command).expect("sound");
     }
     machine
 }
@@ -148,7 +151,7 @@ fn a_restored_directory_with_level_7_formats_cannot_be_held_at_level_6() {
         let identity = Identity::read(&OsDisk, &data_dir).expect("readable");
         identity.expect("present").check_floor(&data_dir, 6).is_ok()
     };
-    let mut machine = machine(2);
+    let mut machine = machine_at_level(6, 2);
     assert!(opens_at_level_6(&machine));
 
     // A claim that overlaps another entry starts the write journal.
@@ -183,7 +186,7 @@ fn a_restored_directory_with_level_7_formats_cannot_be_held_at_level_6() {
 #[test]
 fn a_backup_taken_during_an_index_build_needs_the_level_of_its_record() {
     for level in [8, 9] {
-        let mut machine = machine(2);
+        let mut machine = machine_at_level(8, 2);
         let Command::Write(WriteCommand { namespace, .. }) = insert(0) else {
             unreachable!("an insert is a write");
         };
@@ -199,6 +202,71 @@ fn a_backup_taken_during_an_index_build_needs_the_level_of_its_record() {
         let at_level_8 = identity.expect("present").check_floor(&data_dir, 8);
         assert_eq!(at_level_8.is_ok(), level == 8);
     }
+}
+
+#[test]
+fn a_restore_with_archive_replay_reproduces_the_checksum() {
+    use crate::tests::{PATIENCE, config, propose, start, write};
+
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let [source, archive, restored] =
+        ["source", "archive", "new"].map(|it| directory.path().join(it));
+    let mut config = config(&source, &[]);
+    config.archive_dir = Some(archive.clone());
+    let nodes = [start(config).expect("it starts")];
+    write(&nodes, 1);
+    let reader = nodes[0].reader();
+    let (namespace, options) = (Namespace::new("test", "other"), bson::rawdoc! {});
+    propose(
+        &nodes[0],
+        Command::CreateCollection { namespace, options }.encode(),
+    );
+    let export = Export::without_members(reader.snapshot()).expect("the latest");
+    let at_backup = export.applied().clone();
+    assert!(at_backup.checksum.is_some());
+    let head = BackupHead {
+        replica_set: None,
+        cluster_id: nodes[0].status().cluster_id,
+        index: at_backup.index,
+        term: at_backup.term,
+        taken_ms: 1_000_000,
+    };
+    let mut writer = BackupWriter::new(Vec::new(), &head).expect("memory");
+    for chunk in export {
+        writer.chunk(&chunk.expect("sound")).expect("sound");
+    }
+    let bytes = writer.finish().expect("whole").0;
+
+    write(&nodes, 2);
+    let export = Export::new(reader.snapshot()).expect("the latest");
+    let last = export.applied().clone();
+    let deadline = std::time::Instant::now() + PATIENCE;
+    while nodes[0].archive().expect("configured").archived_index < last.index {
+        assert!(std::time::Instant::now() < deadline, "nothing is archived");
+        std::thread::park_timeout(std::time::Duration::from_millis(5));
+    }
+    nodes[0].stop();
+
+    restore_into(
+        &restored,
+        &bytes,
+        Some((&archive, Until::Index(last.index))),
+    )
+    .expect("restored");
+    let root = crate::startup::recovery::engine_root(&restored);
+    let generation = crate::directory::engine_dirs::current(&OsDisk, &root).expect("readable");
+    let path = root.join(generation.expect("installed").to_string());
+    let engine = storage_engine::LsmEngine::open(&path, Default::default()).expect("opens");
+    let machine = StateMachine::open(engine).expect("opens");
+    assert_eq!(machine.checksum(), last.checksum);
+    assert_ne!(machine.checksum(), at_backup.checksum);
+    let identity = Identity::read(&OsDisk, &restored).expect("readable");
+    assert!(
+        identity
+            .expect("present")
+            .check_floor(&restored, 8)
+            .is_err()
+    );
 }
 
 #[test]

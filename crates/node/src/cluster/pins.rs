@@ -14,7 +14,8 @@ use std::time::Duration;
 use consensus::{LogIndex, NodeId};
 use platform::Disk;
 use state_machine::{
-    AppliedPosition, Export, Reader, RetainedVersion, Snapshot, StateMachine, StorageFault,
+    AppliedPosition, Checksum, Export, Reader, RetainedVersion, Snapshot, StateMachine,
+    StorageFault,
 };
 
 use crate::directory::engine_dirs;
@@ -201,15 +202,17 @@ impl<D: Disk> Pins<D> {
     }
 }
 
-/// Member, generation, index, term, membership.
+/// Member, generation, index, term, membership, and the checksum once it has started.
 fn encode(to: NodeId, pin: &Pin) -> String {
     let AppliedPosition {
         index,
         term,
         membership,
+        checksum,
     } = &pin.applied;
+    let checksum = checksum.map_or(String::new(), |checksum| format!(" {checksum}"));
     format!(
-        "{} {} {index} {term} {}\n",
+        "{} {} {index} {term} {}{checksum}\n",
         to.0,
         pin.generation,
         hex(membership)
@@ -226,10 +229,41 @@ fn decode(line: &str) -> Option<(NodeId, u64, AppliedPosition)> {
         let pair = std::str::from_utf8(pair).ok()?;
         u8::from_str_radix(pair, 16).ok()
     });
+    let checksum = words.next().map(|word| u64::from_str_radix(word, 16));
     let applied = AppliedPosition {
+        checksum: checksum.transpose().ok()?.map(Checksum),
         index,
         term,
         membership: bytes.collect::<Option<_>>()?,
     };
     Some((NodeId(to), generation, applied))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pin_keeps_the_checksum_of_its_index() {
+        for (checksum, line) in [
+            (None, "2 1 70 3 0a0b"),
+            (Some(Checksum(255)), "2 1 70 3 0a0b 00000000000000ff"),
+        ] {
+            let applied = AppliedPosition {
+                index: 70,
+                term: 3,
+                membership: vec![10, 11],
+                checksum,
+            };
+            let pin = Pin {
+                generation: 1,
+                applied: applied.clone(),
+                state: PinnedState::Snapshot(StateMachine::in_memory().reader().snapshot()),
+                streaming: Arc::default(),
+                idle_since: None,
+            };
+            assert_eq!(encode(NodeId(2), &pin), format!("{line}\n"));
+            assert_eq!(decode(line), Some((NodeId(2), 1, applied)));
+        }
+    }
 }

@@ -33,6 +33,7 @@ use bson::Timestamp;
 use storage_engine::{Engine, EngineStats, StorageFault};
 
 use crate::catalog::{Catalog, Namespace};
+use crate::checksum::Checksum;
 use crate::cluster_time::{ClockReading, index_of};
 use crate::command::Command;
 use crate::error::CommandError;
@@ -60,6 +61,11 @@ impl Reader {
     /// The last log index whose effects [`Reader::snapshot`] shows.
     pub fn applied_index(&self) -> u64 {
         self.shared.applied_index()
+    }
+
+    /// The checksum at the applied index; `None` until it has started.
+    pub fn checksum(&self) -> Option<Checksum> {
+        self.shared.published.read().checksum
     }
 
     /// The cluster time at the applied index.

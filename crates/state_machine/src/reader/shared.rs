@@ -9,6 +9,7 @@ use storage_engine::Engine;
 
 use super::failed_builds::FailedBuilds;
 use crate::catalog::Catalog;
+use crate::checksum::Checksum;
 use crate::cluster_time::Clock;
 use crate::command::Command;
 use crate::limits::{INDEX_BUILD_CHUNK_MAX, READABLE_WINDOW, RECLAIM_KEYS_MAX};
@@ -19,6 +20,7 @@ pub(crate) struct PublishedState {
     pub(crate) index: u64,
     pub(crate) term: u64,
     pub(crate) membership: Arc<[u8]>,
+    pub(crate) checksum: Option<Checksum>,
     pub(crate) catalog: Arc<Catalog>,
     /// The log index since which `catalog` holds.
     pub(crate) catalog_since: u64,

@@ -10,8 +10,10 @@ use storage_engine::{Engine, Lookup, Slice, StorageFault};
 use super::{CollectionCounts, EntryScan, ReadableState, Shared};
 use crate::apply::latest_transaction;
 use crate::catalog::{Catalog, CollectionEntry, IdKey, Namespace, load};
+use crate::checksum::Checksum;
 use crate::cluster_time::{Clock, is_wall_time};
 use crate::keyspace;
+use crate::machine::AppliedPosition;
 
 /// Keeps a version readable while it lives.
 struct Registration {
@@ -82,7 +84,14 @@ struct PinnedVersion {
     registration: Registration,
     catalog: Arc<Catalog>,
     time: Timestamp,
-    position: Option<(u64, Arc<[u8]>)>,
+    position: Option<Position>,
+}
+
+/// What [`AppliedPosition`] holds beside the index, in a form that is cheap to copy.
+struct Position {
+    term: u64,
+    membership: Arc<[u8]>,
+    checksum: Option<Checksum>,
 }
 
 impl Snapshot {
@@ -101,7 +110,11 @@ impl Snapshot {
                 published.index,
                 published.catalog.clone(),
                 published.clock.at(published.index).time,
-                (published.term, published.membership.clone()),
+                Position {
+                    term: published.term,
+                    membership: published.membership.clone(),
+                    checksum: published.checksum,
+                },
             )
         };
         let registration = Registration {
@@ -163,7 +176,7 @@ impl Snapshot {
         registration: Registration,
         catalog: Arc<Catalog>,
         time: Timestamp,
-        position: Option<(u64, Arc<[u8]>)>,
+        position: Option<Position>,
     ) -> Snapshot {
         Snapshot {
             pinned: Arc::new(PinnedVersion {
@@ -185,11 +198,15 @@ impl Snapshot {
         self.pinned.time
     }
 
-    /// Term and membership of the entry at [`Snapshot::as_of`]; known for snapshots of the applied
-    /// index only.
-    pub(crate) fn position(&self) -> Option<(u64, &[u8])> {
-        let (term, membership) = self.pinned.position.as_ref()?;
-        Some((*term, membership))
+    /// The position at [`Snapshot::as_of`]; known for snapshots of the applied index only.
+    pub(crate) fn position(&self) -> Option<AppliedPosition> {
+        let position = self.pinned.position.as_ref()?;
+        Some(AppliedPosition {
+            index: self.as_of(),
+            term: position.term,
+            membership: position.membership.to_vec(),
+            checksum: position.checksum,
+        })
     }
 
     /// The collections and indexes.

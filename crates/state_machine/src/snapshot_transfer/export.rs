@@ -41,23 +41,16 @@ impl Export {
     /// Exports the state as of the applied index; `None` for a snapshot of an earlier one, whose
     /// term and membership it does not know: see [`Export::at`].
     pub fn new(snapshot: Snapshot) -> Option<Export> {
-        let (term, membership) = snapshot.position()?;
-        let applied = AppliedPosition {
-            index: snapshot.as_of(),
-            term,
-            membership: membership.to_vec(),
-        };
+        let applied = snapshot.position()?;
         Some(Export::at(snapshot, applied))
     }
 
     /// Exports the state as of the applied index without the members it had: for another cluster.
     /// `None` as for [`Export::new`].
     pub fn without_members(snapshot: Snapshot) -> Option<Export> {
-        let (term, _) = snapshot.position()?;
         let applied = AppliedPosition {
-            index: snapshot.as_of(),
-            term,
             membership: Vec::new(),
+            ..snapshot.position()?
         };
         Some(Export::at(snapshot, applied))
     }

@@ -1,0 +1,35 @@
+//! The running checksum of everything that apply has written, by which members detect divergence.
+//!
+//! It starts with the first entry of command format 7, which is the same entry on every member and
+//! one that every member can read. It depends only on the log and on what apply makes of it: not on
+//! the engine, and not on counters or the applied position, which are written when a memtable
+//! rotates. Each value is the seed of the next, so a difference persists in all later values.
+//!
+//! The algorithm is part of the log format: members with different ones would report divergence.
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// The checksum of all writes up to one log index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Checksum(pub u64);
+
+impl Checksum {
+    /// The checksum after the entry at `index` has written `batch`, which is in key order.
+    pub(crate) fn after(self, index: u64, batch: &[(Vec<u8>, Option<Vec<u8>>)]) -> Checksum {
+        let mut sum = xxh3_64_with_seed(&index.to_le_bytes(), self.0);
+        for (key, value) in batch {
+            sum = xxh3_64_with_seed(key, sum);
+            sum = match value {
+                Some(value) => xxh3_64_with_seed(value, sum),
+                None => !sum,
+            };
+        }
+        Checksum(sum)
+    }
+}
+
+impl std::fmt::Display for Checksum {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{:016x}", self.0)
+    }
+}

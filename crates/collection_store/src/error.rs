@@ -175,7 +175,7 @@ impl Error {
         match reason {
             ExitReason::Stopped => Error::Closed,
             ExitReason::StorageFault(what) => Error::Storage(what),
-            ExitReason::Damaged(what) => Error::Corrupt(what),
+            ExitReason::Damaged(what) | ExitReason::Diverged(what) => Error::Corrupt(what),
             ExitReason::Panicked(thread) => Error::Panicked(thread),
             ExitReason::NewerFormat(what) => {
                 Error::Open(format!("a newer version wrote this database: {what}"))

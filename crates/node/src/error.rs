@@ -278,6 +278,9 @@ pub enum ExitReason {
     /// What this member had written cannot be read back. It says so in its directory, and the next
     /// start repairs it.
     Damaged(String),
+    /// A majority of the voters has another checksum of the applied writes. The directory is marked,
+    /// and the next start resyncs it.
+    Diverged(String),
     /// The thread of this name panicked. A server aborts the process instead.
     Panicked(String),
 }
@@ -313,6 +316,10 @@ impl std::fmt::Display for ExitReason {
             ExitReason::Damaged(what) => write!(
                 f,
                 "this member's data is corrupt: {what}; restart it to resync from the other members"
+            ),
+            ExitReason::Diverged(what) => write!(
+                f,
+                "this member has diverged: {what}; restart it to resync from the other members"
             ),
             ExitReason::Panicked(thread) => write!(f, "the {thread} thread panicked"),
         }

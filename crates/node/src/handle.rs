@@ -441,6 +441,11 @@ impl Node {
         self.parts.gauges.peer_lag.read().clone()
     }
 
+    /// Whether this member's checksum of the applied writes agrees with those of the others.
+    pub fn checksum_status(&self) -> crate::ChecksumStatus {
+        self.parts.gauges.checksums.lock().status()
+    }
+
     /// Answers other processes' questions that come over the peer port; see [`Node::ask_peer`].
     pub fn set_request_handler(&self, handler: RequestHandler) {
         *self.parts.requests.write() = Some(handler);

@@ -46,6 +46,7 @@ pub use change_history::{
 };
 pub use cluster::announce::Announcement;
 pub use cluster::configured::Configured;
+pub use cluster::divergence::ChecksumStatus;
 pub use cluster::inbound::RequestHandler;
 pub use cluster::member_context::{MemberContext, configured_record};
 pub use cluster::peers::{GROUP, Peers, SnapshotDone};

@@ -2,6 +2,7 @@
 //! clusters need, too.
 
 mod clusters;
+mod divergence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

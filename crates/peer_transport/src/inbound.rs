@@ -12,7 +12,7 @@ use crate::connection::{self, Channel, ConnectionError, FrameReader};
 use crate::frame::{self, BATCH_BYTES_TARGET, BODY_BYTES_MAX, Frame, FrameError, Kind};
 use crate::opening::{self, Opened};
 use crate::transport::{Registration, Shared, spawn};
-use crate::wire::Purpose;
+use crate::wire::{self, Purpose};
 use crate::{codec, handshake, request, snapshot_stream};
 
 /// Largest body on a connection for small messages: a batch of them.
@@ -140,6 +140,8 @@ fn read_messages(
             let frame = decompressor.expand(frame, reader.body_bytes_max())?;
             if frame.kind == Kind::Ping {
                 answer_ping(channel, &frame)?;
+                let ping: wire::Ping = codec::decode_body(Kind::Ping, frame.body)?;
+                shared.handler.pinged(peer, &ping.payload);
                 continue;
             }
             if frame.kind != Kind::Messages {

@@ -605,6 +605,7 @@ impl BatchEncoder<'_> {
 
 fn encode_ping(buffer: &mut Vec<u8>, shared: &Shared) {
     let ping = wire::Ping {
+        payload: shared.handler.ping_payload().into(),
         sent_nanos: nanos(shared.uptime()),
     };
     frame::encode(buffer, Kind::Ping, GroupId(0), |body| {

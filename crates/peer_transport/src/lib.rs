@@ -167,6 +167,12 @@ pub trait Handler: Send + Sync + 'static {
     /// established, and then once a second.
     fn round_trip(&self, peer: NodeId, time: Duration);
 
+    /// A few bytes to send with the next ping, for the peer's [`Handler::pinged`].
+    fn ping_payload(&self) -> Vec<u8>;
+
+    /// A peer's ping has arrived. The payload is empty if the peer is of an older version.
+    fn pinged(&self, peer: NodeId, payload: &[u8]);
+
     /// A connection from or to this peer broke: most likely its process is gone. Reported once per connection, so several
     /// times for one death.
     fn disconnected(&self, peer: NodeId);

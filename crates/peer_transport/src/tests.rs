@@ -39,6 +39,7 @@ struct Seen {
     deliveries: usize,
     heard: Vec<NodeId>,
     measured: Vec<NodeId>,
+    pings: Vec<(NodeId, Vec<u8>)>,
     introduced: Vec<(NodeId, PeerAddress)>,
     disconnected: Vec<NodeId>,
     snapshot: Vec<u8>,
@@ -92,6 +93,15 @@ impl Handler for Host {
 
     fn round_trip(&self, peer: NodeId, _: Duration) {
         self.0.note(|seen| seen.measured.push(peer));
+    }
+
+    fn ping_payload(&self) -> Vec<u8> {
+        b"payload".to_vec()
+    }
+
+    fn pinged(&self, peer: NodeId, payload: &[u8]) {
+        self.0
+            .note(|seen| seen.pings.push((peer, payload.to_vec())));
     }
 
     fn introduced(&self, peer: NodeId, address: PeerAddress) {

@@ -58,6 +58,9 @@ pub struct Ping {
     /// By the sender's clock.
     #[prost(uint64, tag = "1")]
     pub sent_nanos: u64,
+    /// From the sender's host to the receiver's; older versions omit and ignore it.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub payload: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

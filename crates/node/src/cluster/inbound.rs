@@ -12,6 +12,7 @@ use crate::cluster::peers::GROUP;
 use crate::cluster::staging::Staging;
 use crate::error::ExitReason;
 use crate::events::Event;
+use crate::monitoring::status::Gauges;
 use crate::workers::mailbox::{Mailbox, Urgency};
 
 /// How long a join may take before the asker is told to try again.
@@ -24,6 +25,7 @@ pub(crate) struct Inbound<D: Disk> {
     pub core: Arc<Mailbox<Event>>,
     pub requests: Arc<RwLock<Option<RequestHandler>>>,
     pub staging: Arc<Staging<D>>,
+    pub gauges: Arc<Gauges>,
     /// Length of a consensus tick.
     pub tick: Duration,
 }
@@ -47,6 +49,14 @@ impl<D: Disk> Handler for Inbound<D> {
         let ticks = time.div_duration_f64(self.tick) as u32;
         // A full inbox drops the sample; the next one follows in a second.
         self.core.offer(Event::RoundTrip { peer, ticks }).ok();
+    }
+
+    fn ping_payload(&self) -> Vec<u8> {
+        self.gauges.checksums.lock().report()
+    }
+
+    fn pinged(&self, peer: NodeId, payload: &[u8]) {
+        self.gauges.checksums.lock().received(peer, payload);
     }
 
     fn introduced(&self, peer: NodeId, address: PeerAddress) {

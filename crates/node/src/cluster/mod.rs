@@ -2,6 +2,7 @@
 
 pub(crate) mod announce;
 pub(crate) mod configured;
+pub(crate) mod divergence;
 pub(crate) mod inbound;
 pub(crate) mod member_context;
 pub(crate) mod peers;

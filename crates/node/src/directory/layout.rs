@@ -30,12 +30,13 @@ pub const SPILL: &str = "spill";
 pub const MONGOD_MARKER: &str = "cstore.mongod";
 
 /// The parts of a directory that make it the member it is.
-pub(crate) const MEMBER: [&str; 5] = [
+pub(crate) const MEMBER: [&str; 6] = [
     identity::FILE,
     identity::COPY,
     peers_file::FILE,
     LOG,
     ENGINE,
+    repair::DIVERGED,
 ];
 /// What may stand beside them.
 const BESIDE: [&str; 10] = [

@@ -26,6 +26,8 @@ pub struct Space {
     pub staging_bytes: u64,
     /// What was put aside because it was damaged.
     pub damaged_bytes: u64,
+    /// How many quarantined directories hold a state that had diverged.
+    pub diverged_copies: u64,
     /// All other files of the data directory.
     pub other_bytes: u64,
     /// States that cursors, snapshots on their way out and backups keep readable.
@@ -57,6 +59,8 @@ impl Space {
                 }
             } else if name.starts_with(repair::ASIDE_PREFIX) {
                 space.damaged_bytes += bytes;
+                let marked = disk.exists(&path.join(repair::DIVERGED));
+                space.diverged_copies += u64::from(marked.unwrap_or(false));
             } else {
                 space.other_bytes += bytes;
             }

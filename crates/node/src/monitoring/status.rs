@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use consensus::{LogIndex, Membership, MembershipChange, NodeId, RoleName, Term};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
+use crate::cluster::divergence::Comparison;
 use crate::cluster::member_context::{MemberContext, is_non_voting, with_non_voting};
 use crate::cluster::tags::WriteConcernModes;
 use crate::monitoring::metrics::{
@@ -129,6 +130,8 @@ pub(crate) struct Gauges {
     pub replication: ReplicationCounters,
     /// On the leader: committed entries that each other member has not acknowledged.
     pub peer_lag: RwLock<Vec<(NodeId, u64)>>,
+    /// Fed by the apply thread and the transport, evaluated by the core thread.
+    pub checksums: Mutex<Comparison>,
     pub prefetched: AtomicU64,
     pub replicated: ReplicatedCounters,
     /// When the last applied command was planned that says so, milliseconds since 1970; 0: not

@@ -70,10 +70,15 @@ pub fn examine_directory_with<D: Disk>(
         Ok(None) => report.damage.push("no identity file".to_owned()),
         Err(error) => report.damage.push(error.to_string()),
     }
-    if let Some(cause) = repair::marked(disk, data_dir)? {
+    if let Some(cause) = repair::marked(disk, data_dir, repair::Marker::Damaged)? {
         report
             .lines
             .push(format!("corruption was detected at run time: {cause}"));
+    }
+    if let Some(cause) = repair::marked(disk, data_dir, repair::Marker::Diverged)? {
+        report
+            .damage
+            .push(format!("this member has diverged: {cause}"));
     }
     let found = Examination::of(disk.clone(), &log_dir(data_dir))?;
     describe_log(&found, &mut report);
@@ -291,7 +296,12 @@ impl<D: Disk> LastResort<D> {
             // Without its configuration, the first member would wait for `replSetInitiate` again.
             repair::remove(&self.disk, &self.data_dir.join(layout::UNINITIATED))?;
         }
-        for name in [peers_file::FILE, repair::REPAIRING, repair::DAMAGED] {
+        for name in [
+            peers_file::FILE,
+            repair::REPAIRING,
+            repair::DAMAGED,
+            repair::DIVERGED,
+        ] {
             repair::remove(&self.disk, &self.data_dir.join(name))?;
         }
         self.disk

@@ -22,6 +22,7 @@ use crate::events::{Event, StoragePart};
 use crate::monitoring::notices::Part;
 use crate::startup::parts::Machine;
 use crate::startup::recovery::{self, engine_root, last_index, recover};
+use crate::startup::repair::Marker;
 use crate::startup::start::identity_of;
 use crate::startup::{invitation, repair};
 use crate::workers::apply_worker::OpenEngine;
@@ -95,11 +96,17 @@ fn open_once<D: Disk, C: Clock>(
     let (disk, clock) = (&machine.disk, &machine.clock);
     let identity = identity_of(disk, config, &*machine.entropy, &machine.joiner)?;
     *known = Some(identity.clone());
+    if let Some(cause) = repair::marked(disk, &config.data_dir, Marker::Diverged)? {
+        return Err(StartError::Inconsistent {
+            path: config.data_dir.clone(),
+            what: format!("this member has diverged: {cause}"),
+        });
+    }
     let inboxes = Inboxes::with_capacity(INBOX_ITEMS_MAX);
 
     let began = clock.monotonic();
     let directory = engine_dirs::open(disk, &engine_root(&config.data_dir))?;
-    let damage_met = repair::marked(disk, &config.data_dir)?;
+    let damage_met = repair::marked(disk, &config.data_dir, Marker::Damaged)?;
     if damage_met.is_some() {
         machine.engines.verify(&directory)?;
     }

@@ -98,6 +98,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
 
     // Consensus, from where the log ends.
     let gauges = initial_gauges(&recovered);
+    gauges.checksums.lock().restart(&state.machine);
     let written_ms = written_ms(&log.reader(), recovered.applied);
     gauges.applied_command_of(written_ms);
     state.machine.planned_before(written_ms.unwrap_or_default());
@@ -130,6 +131,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
         core: inboxes.core.clone(),
         requests: requests.clone(),
         staging: staging.clone(),
+        gauges: gauges.clone(),
         tick: config.tick,
     };
     let peers = connect(&identity, inbound)?;
@@ -350,7 +352,9 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             upkeep: self.upkeep.clone(),
             let_apply_work: Box::new(|| {}),
             // If even that cannot be written, the next start finds the damage by itself.
-            record_damage: Box::new(move |what| drop(repair::mark(&disk, &data_dir, what))),
+            record_damage: Box::new(move |marker, what| {
+                drop(repair::mark(&disk, &data_dir, marker, what))
+            }),
             idle_at: (0, 0),
             replication: ReplicationClock::default(),
             processor_wait: ProcessorWait::default(),

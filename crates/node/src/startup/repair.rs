@@ -32,12 +32,32 @@ use crate::startup::start::{begin_log, random_id};
 pub const REPAIRING: &str = "repairing";
 /// Says what a running node found damaged.
 pub const DAMAGED: &str = "damaged";
+/// Says that the state differs from the majority's. It is quarantined together with that state.
+pub const DIVERGED: &str = "diverged";
 /// What damaged parts are moved into, with a number.
 pub const ASIDE_PREFIX: &str = "damaged-";
 /// How long the others are asked before the start says that it waits.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long each of them is asked then.
 const EACH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A file by which a running node asks the next start for a repair.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Marker {
+    /// The start verifies the files, and repairs them if they are corrupt.
+    Damaged,
+    /// The files are intact, but their content is wrong: the start resyncs.
+    Diverged,
+}
+
+impl Marker {
+    fn file(self) -> &'static str {
+        match self {
+            Marker::Damaged => DAMAGED,
+            Marker::Diverged => DIVERGED,
+        }
+    }
+}
 
 /// A repair under way.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -345,18 +365,27 @@ pub(crate) fn free_name<D: Disk>(
 }
 
 /// Says in the directory that what is in it is damaged.
-pub(crate) fn mark<D: Disk>(disk: &D, data_dir: &Path, what: &str) -> Result<(), StartError> {
+pub(crate) fn mark<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    marker: Marker,
+    what: &str,
+) -> Result<(), StartError> {
     let text = seal(&format!("cause={}\n", what.replace('\n', " ")));
-    small_file::replace(disk, data_dir, DAMAGED, &text)
+    small_file::replace(disk, data_dir, marker.file(), &text)
 }
 
 /// What a running node found damaged, if one did.
-pub(crate) fn marked<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<String>, StartError> {
-    let text = small_file::read(disk, &data_dir.join(DAMAGED))?;
+pub(crate) fn marked<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    marker: Marker,
+) -> Result<Option<String>, StartError> {
+    let text = small_file::read(disk, &data_dir.join(marker.file()))?;
     Ok(text.map(
         |text| match unseal(&text).and_then(|text| value(text, "cause")) {
             Some(cause) => cause.to_owned(),
-            None => "the marker file `damaged` exists".to_owned(),
+            None => format!("the marker file `{}` exists", marker.file()),
         },
     ))
 }

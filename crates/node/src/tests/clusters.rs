@@ -65,6 +65,7 @@ fn an_empty_follower_is_filled_from_a_snapshot() {
     first.log_retained_entries = 1;
     first.memtable_bytes = 16 << 10;
     let leader = start(first.clone()).expect("starts");
+    divergence::create_collection(std::slice::from_ref(&leader));
     for id in 0..500 {
         write(std::slice::from_ref(&leader), id);
     }
@@ -81,6 +82,7 @@ fn an_empty_follower_is_filled_from_a_snapshot() {
     let later = write(std::slice::from_ref(&leader), 501);
     assert_eq!(hash_at(&follower, later), hash_at(&leader, later));
     assert_eq!(count(&follower), 502);
+    divergence::await_agreement(&follower, later);
     // The generation it began with is read by nobody any more.
     let engine = directories[1].path().join("engine");
     let deadline = Instant::now() + PATIENCE;

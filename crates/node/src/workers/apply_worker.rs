@@ -102,7 +102,7 @@ impl<D: Disk> ApplyWorker<D> {
         for item in work.drain(..) {
             match item {
                 ApplyWork::Entry { entry, waiter } => {
-                    let index = entry.index.0;
+                    let (index, position) = (entry.index.0, entry.position());
                     self.check_format(&entry)?;
                     if let EntryKind::Command(command) = &entry.kind {
                         if !Command::is_time_mark(command) {
@@ -117,6 +117,8 @@ impl<D: Disk> ApplyWorker<D> {
                     }
                     self.apply(entry, waiter, &mut written)
                         .map_err(Fault::from)?;
+                    let checksum = self.machine.checksum();
+                    self.gauges.checksums.lock().applied(position, checksum);
                     if is_of_others {
                         self.gauges.replicated.add(self.machine.change_counts());
                     } else if let Some(warning) = self.machine.validation_warning() {
@@ -258,6 +260,7 @@ impl<D: Disk> ApplyWorker<D> {
             "the staged engine holds the snapshot it was staged from"
         );
         self.history.begin_at(applied.index);
+        self.gauges.checksums.lock().restart(&machine);
         *self.reader.write() = machine.reader();
         self.machine = machine;
         let old_engine = std::mem::replace(&mut self.engine, engine);

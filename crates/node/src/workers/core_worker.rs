@@ -23,6 +23,7 @@ use crate::monitoring::chronicle::Chronicle;
 use crate::monitoring::metrics::ReplicationClock;
 use crate::monitoring::notices::{Notices, Part};
 use crate::monitoring::status::{Gauges, NodeStatus, StatusBoard, feature_level_of};
+use crate::startup::repair::Marker;
 use crate::workers::applied_waiters::AppliedWaiters;
 use crate::workers::housekeeping::Housekeeping;
 use crate::workers::mailbox::Mailbox;
@@ -35,6 +36,8 @@ const HOUSEKEEPING_TICKS: u32 = 10;
 const TURNS: u64 = 8;
 /// Looks without a newly applied entry after which a node counts as idle: half a minute.
 const IDLE_LOOKS: u32 = 300;
+
+type RecordDamage = Box<dyn Fn(Marker, &str) + Send>;
 
 /// Inboxes of the workers.
 #[derive(Clone)]
@@ -128,8 +131,8 @@ pub(crate) struct CoreWorker<C: Clock> {
     /// Called when the core is about to wait for the apply worker: does nothing where that one has
     /// a thread of its own, runs it where it has not.
     pub let_apply_work: Box<dyn FnMut() + Send>,
-    /// Says in the directory that what is in it is damaged, and what.
-    pub record_damage: Box<dyn Fn(&str) + Send>,
+    /// Writes a marker file with the cause, so that the next start repairs the directory.
+    pub record_damage: RecordDamage,
     /// The last entry applied when it was last looked, and how often it has been the same since.
     pub idle_at: (u64, u32),
     pub replication: ReplicationClock,
@@ -173,6 +176,9 @@ impl<C: Clock> CoreWorker<C> {
             // Before the reads that came in meanwhile: a lease may have ended.
             events.insert(0, Event::TicksSkipped);
         }
+        if ticks >= self.ticks_to_housekeeping {
+            events.extend(self.compare_checksums().map(Event::End));
+        }
         if let Some(reason) = ending(events) {
             self.end(reason, events);
             return false;
@@ -198,6 +204,24 @@ impl<C: Clock> CoreWorker<C> {
             self.next_tick = now + self.tick;
         }
         (ticks, skipped)
+    }
+
+    /// Logs new mismatches. Returns the reason to end if this member is the one that has diverged.
+    fn compare_checksums(&self) -> Option<ExitReason> {
+        let replica = self.core.replica();
+        let (id, membership) = (replica.id(), replica.membership());
+        let findings = self.gauges.checksums.lock().compare(id, membership);
+        for (peer, index) in findings.new_mismatches {
+            let sentence = format!(
+                "checksum mismatch with member {} at log entry {}: one of the two has applied the \
+                 log differently; see docs/recovery.md",
+                peer.0, index.0
+            );
+            self.notices.warn(Part::Replication, sentence);
+        }
+        let reason = ExitReason::Diverged(findings.outvoted?.to_string());
+        self.notices.warn(Part::Replication, reason.to_string());
+        Some(reason)
     }
 
     fn look_at_processors(&mut self) {
@@ -419,8 +443,10 @@ impl<C: Clock> CoreWorker<C> {
         for answer in self.core.turn_away(events) {
             answer();
         }
-        if let ExitReason::Damaged(what) = &reason {
-            (self.record_damage)(what);
+        match &reason {
+            ExitReason::Damaged(what) => (self.record_damage)(Marker::Damaged, what),
+            ExitReason::Diverged(what) => (self.record_damage)(Marker::Diverged, what),
+            _ => {}
         }
         // Before the apply worker comes to its clean end and gives that as the reason.
         if reason != ExitReason::Stopped {

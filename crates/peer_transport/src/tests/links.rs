@@ -155,6 +155,16 @@ fn a_peer_that_stops_answering_is_seen_to_be_silent() {
 }
 
 #[test]
+fn a_ping_carries_the_payload_of_its_host() {
+    let (a, b) = (node(1, 1), node(1, 2));
+    a.knows(2, &b.address);
+    let ping = b
+        .recorder
+        .wait_for("a ping", |seen| seen.pings.first().cloned());
+    assert_eq!(ping, (NodeId(1), b"payload".to_vec()));
+}
+
+#[test]
 fn a_peer_that_is_gone_is_unreachable() {
     let (a, b) = (node(1, 1), node(1, 2));
     a.knows(2, &b.address);

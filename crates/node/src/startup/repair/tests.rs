@@ -371,7 +371,9 @@ fn a_repair_goes_on_after_a_crash_at_any_point() {
         begin_log(&OsDisk, &config, &old.directory).expect("begins");
         std::fs::create_dir(data_dir.join("engine")).expect("creates");
         std::fs::write(data_dir.join("peers"), "old").expect("writes");
-        mark(&OsDisk, data_dir, "a test").expect("writable");
+        for marker in [Marker::Damaged, Marker::Diverged] {
+            mark(&OsDisk, data_dir, marker, "a test").expect("writable");
+        }
         repair.store(&OsDisk, data_dir).expect("writable");
         let aside = data_dir.join("damaged-1");
         move_aside(&OsDisk, data_dir, &aside, &layout::MEMBER[..moved]).expect("moves");
@@ -384,6 +386,7 @@ fn a_repair_goes_on_after_a_crash_at_any_point() {
                 assert!(aside.join(part).exists(), "{part} after {moved}");
             }
             assert!(!data_dir.join(DAMAGED).exists());
+            assert!(!data_dir.join(DIVERGED).exists());
         }
     }
 }

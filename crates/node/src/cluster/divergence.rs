@@ -1,0 +1,249 @@
+//! Divergence detection: members compare the running checksums of what they have applied.
+//!
+//! Each member sends a report of its *checkpoints* with the transport's ping, once a second to every
+//! peer. A checkpoint is the checksum at one log position. Only checkpoints of the same index and
+//! term are compared, and by Raft's log matching property those cover the same entries. So delay,
+//! loss, lag and restarts can postpone a verdict, but cannot cause a wrong one.
+//!
+//! Busy members are never at the same index. Each therefore keeps the checkpoints at its applied
+//! index rounded down to every power of two: at 13, those at 8, 12 and 13. Two members that are `n`
+//! entries apart usually share one that is a small multiple of `n` old, and idle members share the
+//! newest. An old checkpoint is enough, because a difference persists in all later checksums.
+//!
+//! A member is *outvoted* if a majority of the voters, and at least two, agree on another checksum.
+//! Leadership plays no part. Without such a majority, a mismatch is only reported.
+
+use std::collections::BTreeMap;
+
+use consensus::{LogIndex, LogPosition, Membership, NodeId, Term};
+use state_machine::{Checksum, StateMachine};
+
+const REPORT_VERSION: u8 = 1;
+/// Log index, term and checksum.
+const CHECKPOINT_BYTES: usize = 24;
+/// One for each bit of a log index.
+const CHECKPOINTS_MAX: usize = u64::BITS as usize;
+/// One member's word against another's does not show which of them is wrong.
+const WITNESSES_MIN: usize = 2;
+
+/// The result of comparing this member's checksum with those of the others.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ChecksumStatus {
+    /// The highest log index at which a majority of the voters is known to have had this member's
+    /// checksum.
+    pub verified_index: Option<u64>,
+    /// The members whose checksum differs, each with the first log index at which that was seen.
+    pub mismatches: BTreeMap<NodeId, u64>,
+}
+
+/// What one comparison has found.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Findings {
+    /// Mismatches that were not known before.
+    pub new_mismatches: Vec<(NodeId, LogIndex)>,
+    /// This member must stop and resync.
+    pub outvoted: Option<Outvoted>,
+}
+
+/// The evidence that this member has diverged.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Outvoted {
+    index: LogIndex,
+    own: Checksum,
+    majority: Checksum,
+    witnesses: Vec<NodeId>,
+}
+
+/// This member's checkpoints and the latest report of each peer.
+#[derive(Debug, Default)]
+pub(crate) struct Comparison {
+    own: Report,
+    reports: BTreeMap<NodeId, Report>,
+    status: ChecksumStatus,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Checkpoint {
+    position: LogPosition,
+    checksum: Checksum,
+}
+
+#[derive(Debug, Default)]
+struct Report {
+    /// Identifies the set of voters that the sender knows.
+    voters: u32,
+    /// Oldest first.
+    checkpoints: Vec<Checkpoint>,
+}
+
+impl Comparison {
+    /// Starts over from a state that was opened or installed.
+    pub fn restart(&mut self, machine: &StateMachine) {
+        self.own.checkpoints.clear();
+        let applied = machine.applied();
+        let position = LogPosition {
+            index: LogIndex(applied.index),
+            term: Term(applied.term),
+        };
+        self.applied(position, applied.checksum);
+    }
+
+    /// Records the checksum after an entry, if the checksum has started.
+    pub fn applied(&mut self, position: LogPosition, checksum: Option<Checksum>) {
+        let Some(checksum) = checksum else { return };
+        let checkpoints = &mut self.own.checkpoints;
+        let alignment = |position: LogPosition| position.index.0.trailing_zeros();
+        let is_superseded = |it: &mut Checkpoint| alignment(it.position) <= alignment(position);
+        while checkpoints.pop_if(is_superseded).is_some() {}
+        checkpoints.push(Checkpoint { position, checksum });
+        assert!(checkpoints.len() <= CHECKPOINTS_MAX, "alignments decrease");
+    }
+
+    /// The report for the peers; empty until the checksum has started.
+    pub fn report(&self) -> Vec<u8> {
+        self.own.encode()
+    }
+
+    /// Keeps a peer's report for the next comparison. One that cannot be read is ignored.
+    pub fn received(&mut self, peer: NodeId, report: &[u8]) {
+        if let Some(report) = Report::decode(report) {
+            self.reports.insert(peer, report);
+        }
+    }
+
+    pub fn status(&self) -> ChecksumStatus {
+        self.status.clone()
+    }
+
+    /// Compares the checkpoints of member `me` with the reports of the other members.
+    pub fn compare(&mut self, me: NodeId, membership: &Membership) -> Findings {
+        self.own.voters = voters_digest(membership);
+        let is_peer = |id: &NodeId| *id != me && membership.members.contains_key(id);
+        self.reports.retain(|id, _| is_peer(id));
+        self.status.mismatches.retain(|id, _| is_peer(id));
+
+        let mut newest_first = self.own.checkpoints.iter().rev();
+        let verified = newest_first.clone().find(|own| {
+            let agrees = |report: &Report| report.at(own.position) == Some(own.checksum);
+            membership.has_quorum(|id| id == me || self.reports.get(&id).is_some_and(agrees))
+        });
+        let verified_index = verified.map(|own| own.position.index.0);
+        self.status.verified_index = self.status.verified_index.max(verified_index);
+        Findings {
+            outvoted: newest_first.find_map(|own| self.outvoted_at(*own, membership)),
+            new_mismatches: self.update_mismatches(),
+        }
+    }
+
+    fn outvoted_at(&self, own: Checkpoint, membership: &Membership) -> Option<Outvoted> {
+        // A lagging member may know an outdated set of voters, whose majority is none any more. So
+        // a witness counts only if it knows the same set.
+        let votes: Vec<(NodeId, Checksum)> = (self.reports.iter())
+            .filter(|(id, report)| membership.is_voter(**id) && report.voters == self.own.voters)
+            .filter_map(|(id, report)| Some((*id, report.at(own.position)?)))
+            .filter(|(_, checksum)| *checksum != own.checksum)
+            .collect();
+        votes.iter().find_map(|(_, candidate)| {
+            let agreeing = votes.iter().filter(|(_, checksum)| checksum == candidate);
+            let witnesses: Vec<NodeId> = agreeing.map(|(id, _)| *id).collect();
+            let is_majority = witnesses.len() >= WITNESSES_MIN
+                && membership.has_quorum(|id| witnesses.contains(&id));
+            is_majority.then_some(Outvoted {
+                index: own.position.index,
+                own: own.checksum,
+                majority: *candidate,
+                witnesses,
+            })
+        })
+    }
+
+    /// Judges each peer by the newest checkpoint in common, and returns the new mismatches.
+    fn update_mismatches(&mut self) -> Vec<(NodeId, LogIndex)> {
+        let mut new = Vec::new();
+        for (peer, report) in &self.reports {
+            let mut newest_first = self.own.checkpoints.iter().rev();
+            let common = newest_first.find_map(|own| Some((own, report.at(own.position)?)));
+            let Some((own, theirs)) = common else {
+                continue;
+            };
+            let (index, agrees) = (own.position.index, own.checksum == theirs);
+            match self.status.mismatches.get(peer) {
+                None if !agrees => {
+                    self.status.mismatches.insert(*peer, index.0);
+                    new.push((*peer, index));
+                }
+                // A snapshot has replaced the state of one of the two. Agreement on an older
+                // checkpoint proves nothing.
+                Some(seen_at) if agrees && index.0 >= *seen_at => {
+                    self.status.mismatches.remove(peer);
+                }
+                _ => {}
+            }
+        }
+        new
+    }
+}
+
+impl Report {
+    fn at(&self, position: LogPosition) -> Option<Checksum> {
+        let found = self.checkpoints.iter().find(|it| it.position == position);
+        found.map(|checkpoint| checkpoint.checksum)
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        if self.checkpoints.is_empty() {
+            return Vec::new();
+        }
+        let mut bytes = vec![REPORT_VERSION];
+        bytes.extend(self.voters.to_le_bytes());
+        for Checkpoint { position, checksum } in &self.checkpoints {
+            let words = [position.index.0, position.term.0, checksum.0];
+            bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
+        }
+        bytes
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Report> {
+        let (voters, rest) = bytes.strip_prefix(&[REPORT_VERSION])?.split_first_chunk()?;
+        if rest.len() > CHECKPOINTS_MAX * CHECKPOINT_BYTES {
+            return None;
+        }
+        let checkpoints = rest.chunks(CHECKPOINT_BYTES).map(|bytes| {
+            let word = |at: usize| Some(u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?));
+            let position = LogPosition {
+                index: LogIndex(word(0)?),
+                term: Term(word(8)?),
+            };
+            let checksum = Checksum(word(16)?);
+            Some(Checkpoint { position, checksum })
+        });
+        Some(Report {
+            voters: u32::from_le_bytes(*voters),
+            checkpoints: checkpoints.collect::<Option<_>>()?,
+        })
+    }
+}
+
+impl std::fmt::Display for Outvoted {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let witnesses: Vec<String> = self.witnesses.iter().map(|id| id.0.to_string()).collect();
+        write!(
+            formatter,
+            "its checksum at log entry {} is {}, but members {} agree on {}",
+            self.index.0,
+            self.own,
+            witnesses.join(", "),
+            self.majority
+        )
+    }
+}
+
+fn voters_digest(membership: &Membership) -> u32 {
+    let halves = std::iter::once(&membership.voters).chain(&membership.outgoing);
+    // No member has the id 0, so it can end each half.
+    let ids = halves.flat_map(|half| half.iter().map(|id| id.0).chain([0]));
+    ids.fold(0, |crc, id| crc32c::crc32c_append(crc, &id.to_le_bytes()))
+}
+
+#[cfg(test)]
+mod tests;

@@ -152,7 +152,30 @@ fn stages(world: &mut World, injector: &mut Injector) -> CheckResult {
         .and_then(|at| world.machines[at].node.as_ref())
         .map(|node| node.reader())
         .ok_or("there is no leader at rest")?;
-    world.clients.workload.judge(&reader)
+    world.clients.workload.judge(&reader)?;
+    await_checksums(world, &reader)
+}
+
+/// Every member verifies its checksum of the final state: without this, the absence of a false alarm
+/// could mean that nothing was compared.
+fn await_checksums(world: &mut World, leader: &state_machine::Reader) -> CheckResult {
+    if leader.checksum().is_none() {
+        return Ok(());
+    }
+    let index = leader.applied_index();
+    let verified = |world: &World| {
+        let nodes = world.machines.iter().filter_map(|it| it.node.as_ref());
+        nodes
+            .filter(|node| node.indices().applied >= index && !node.status().removed)
+            .all(|node| node.checksum_status().verified_index >= Some(index))
+    };
+    if !world.run(world.now + REST_MAX, verified, nothing)? {
+        return Err(format!(
+            "the members do not verify their checksums: {}",
+            positions(world)
+        ));
+    }
+    Ok(())
 }
 
 fn form(world: &mut World, plan: Plan) -> CheckResult {

@@ -34,6 +34,12 @@ impl Checker for States {
         let Some(node) = &view.machines[machine].node else {
             return Ok(());
         };
+        // No simulated fault changes what apply writes, so every alarm is a finding.
+        if let Some((peer, index)) = node.checksum_status().mismatches.pop_first() {
+            return Err(format!(
+                "machine {machine} reports a checksum mismatch with member {peer} at entry {index}"
+            ));
+        }
         let incarnation = view.machines[machine].incarnation;
         let reader = node.reader();
         let index = reader.applied_index() / STRIDE * STRIDE;

@@ -328,7 +328,8 @@ impl World {
                 .say(self.now, || format!("machine {at} exits: {reason}"));
             // A full disk is no reason.
             let failed = matches!(reason, node::ExitReason::StorageFault(_));
-            if failed && !self.hosts[at].sync_may_fail {
+            let diverged = matches!(reason, node::ExitReason::Diverged(_));
+            if diverged || (failed && !self.hosts[at].sync_may_fail) {
                 return Err(format!("machine {at} ends though nothing failed: {reason}"));
             }
             return self.die(at, Death::Ended);

@@ -1,5 +1,5 @@
-//! The transport's pings, from which nodes learn their round trips. They share the links with the
-//! messages of consensus, and are lost, delayed and repeated like them.
+//! The transport's pings, from which nodes learn their round trips and each other's checksums. They
+//! share the links with the messages of consensus, and are lost, delayed and repeated like them.
 
 use std::time::Duration;
 
@@ -14,19 +14,20 @@ const PING_INTERVAL: Micros = 1_000_000;
 const PAUSE_POLL: Micros = 50_000;
 
 /// A ping or its answer on the network.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Ping {
     asker: Process,
     peer: NodeId,
     peer_machine: usize,
     sent: Micros,
     connection: u64,
+    payload: Vec<u8>,
     answered: bool,
 }
 
 impl Ping {
     /// The machines that it travels from and to.
-    fn way(self) -> (usize, usize) {
+    fn way(&self) -> (usize, usize) {
         if self.answered {
             (self.peer_machine, self.asker.machine)
         } else {
@@ -44,6 +45,9 @@ impl World {
         if self.machines[asker.machine].paused {
             return;
         }
+        let Some(handler) = self.handler(asker.machine) else {
+            return;
+        };
         for (peer, peer_machine) in self.hosts[asker.machine].peers.0.machines() {
             self.send_ping(Ping {
                 asker,
@@ -51,6 +55,7 @@ impl World {
                 peer_machine,
                 sent: self.now,
                 connection: self.network.connection(asker.machine, peer_machine),
+                payload: handler.ping_payload(),
                 answered: false,
             });
         }
@@ -59,7 +64,7 @@ impl World {
     fn send_ping(&mut self, ping: Ping) {
         let (from, to) = ping.way();
         for arrival in self.network.send(from, to, self.now).arrivals {
-            self.queue.plan(arrival, Event::Ping(ping));
+            self.queue.plan(arrival, Event::Ping(ping.clone()));
         }
     }
 
@@ -79,6 +84,9 @@ impl World {
             }
             return self.settle(to);
         } else if self.machines[to].member() == Some(ping.peer) {
+            if let Some((handler, asker)) = self.handler(to).zip(self.machines[from].member()) {
+                handler.pinged(asker, &ping.payload);
+            }
             self.send_ping(Ping {
                 answered: true,
                 ..ping

@@ -278,8 +278,8 @@ pub enum ExitReason {
     /// What this member had written cannot be read back. It says so in its directory, and the next
     /// start repairs it.
     Damaged(String),
-    /// A majority of the voters has another checksum of the applied writes. The directory is marked,
-    /// and the next start resyncs it.
+    /// A majority of the voters has another checksum of the applied writes. The directory is
+    /// marked, and the next start resyncs it.
     Diverged(String),
     /// The thread of this name panicked. A server aborts the process instead.
     Panicked(String),

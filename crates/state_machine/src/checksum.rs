@@ -7,6 +7,7 @@
 //!
 //! The algorithm is part of the log format: members with different ones would report divergence.
 
+use storage_engine::Batch;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The checksum of all writes up to one log index.
@@ -15,7 +16,7 @@ pub struct Checksum(pub u64);
 
 impl Checksum {
     /// The checksum after the entry at `index` has written `batch`, which is in key order.
-    pub(crate) fn after(self, index: u64, batch: &[(Vec<u8>, Option<Vec<u8>>)]) -> Checksum {
+    pub(crate) fn after(self, index: u64, batch: &Batch) -> Checksum {
         let mut sum = xxh3_64_with_seed(&index.to_le_bytes(), self.0);
         for (key, value) in batch {
             sum = xxh3_64_with_seed(key, sum);

@@ -156,8 +156,8 @@ fn stages(world: &mut World, injector: &mut Injector) -> CheckResult {
     await_checksums(world, &reader)
 }
 
-/// Every member verifies its checksum of the final state: without this, the absence of a false alarm
-/// could mean that nothing was compared.
+/// Every member verifies its checksum of the final state: without this, the absence of a false
+/// alarm could mean that nothing was compared.
 fn await_checksums(world: &mut World, leader: &state_machine::Reader) -> CheckResult {
     if leader.checksum().is_none() {
         return Ok(());

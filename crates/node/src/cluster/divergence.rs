@@ -1,9 +1,9 @@
 //! Divergence detection: members compare the running checksums of what they have applied.
 //!
-//! Each member sends a report of its *checkpoints* with the transport's ping, once a second to every
-//! peer. A checkpoint is the checksum at one log position. Only checkpoints of the same index and
-//! term are compared, and by Raft's log matching property those cover the same entries. So delay,
-//! loss, lag and restarts can postpone a verdict, but cannot cause a wrong one.
+//! Each member sends a report of its *checkpoints* with the transport's ping, once a second to
+//! every peer. A checkpoint is the checksum at one log position. Only checkpoints of the same index
+//! and term are compared, and by Raft's log matching property those cover the same entries. So
+//! delay, loss, lag and restarts can postpone a verdict, but cannot cause a wrong one.
 //!
 //! Busy members are never at the same index. Each therefore keeps the checkpoints at its applied
 //! index rounded down to every power of two: at 13, those at 8, 12 and 13. Two members that are `n`
@@ -136,8 +136,8 @@ impl Comparison {
     }
 
     fn outvoted_at(&self, own: Checkpoint, membership: &Membership) -> Option<Outvoted> {
-        // A lagging member may know an outdated set of voters, whose majority is none any more. So
-        // a witness counts only if it knows the same set.
+        // A lagging member may know an outdated set of voters, so a witness counts only if it knows
+        // the same set.
         let votes: Vec<(NodeId, Checksum)> = (self.reports.iter())
             .filter(|(id, report)| membership.is_voter(**id) && report.voters == self.own.voters)
             .filter_map(|(id, report)| Some((*id, report.at(own.position)?)))

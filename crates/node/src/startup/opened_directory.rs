@@ -98,7 +98,7 @@ fn open_once<D: Disk, C: Clock>(
     *known = Some(identity.clone());
     if let Some(cause) = repair::marked(disk, &config.data_dir, Marker::Diverged)? {
         return Err(StartError::Inconsistent {
-            path: config.data_dir.clone(),
+            path: config.data_dir.join(repair::DIVERGED),
             what: format!("this member has diverged: {cause}"),
         });
     }

@@ -159,7 +159,9 @@ fn reports_that_cannot_be_read_are_ignored() {
 
 proptest! {
     #[test]
-    fn lag_and_restarts_cause_no_alarm(spans in [(1..300u64, 0..300u64), (1..300, 0..300), (1..300, 0..300)]) {
+    fn lag_and_restarts_cause_no_alarm(
+        spans in proptest::array::uniform3((1..300u64, 0..300u64)),
+    ) {
         let three = membership(&[1, 2, 3], &[]);
         let [mut own, second, third] = spans.map(|(restart, applied)| {
             let mut comparison = Comparison::default();

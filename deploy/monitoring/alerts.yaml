@@ -146,6 +146,26 @@ groups:
           description: >-
             The member repaired itself from the others. Check the disk, then delete damaged-* in the data directory.
 
+      - alert: CstoreChecksumMismatch
+        expr: cstore_checksum_mismatches > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} and another member have applied the log differently"
+          description: >-
+            A member that differs from a majority exits, and resyncs at its next start. If the alert persists, that member has not
+            been restarted or there is no such majority: see `cstore status`, and compare the members with `cstore check`.
+
+      - alert: CstoreDiverged
+        expr: cstore_diverged_copies > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} diverged from the other members and was resynced"
+          description: >-
+            It may have served wrong data before it stopped. Test its memory and disk; if they are sound, report a bug. The old
+            data is in damaged-* in the data directory; deleting that clears the alert.
+
       - alert: CstoreCertificateEnds
         expr: cstore_certificate_expires_seconds - time() < 14 * 86400
         labels:

@@ -33,6 +33,8 @@ tests:
       - { series: 'cstore_archive_failing{job="cstore", instance="a"}', values: "0x60" }
       - { series: 'cstore_archive_gap{job="cstore", instance="a"}', values: "0x60" }
       - { series: 'cstore_damaged_bytes{job="cstore", instance="a"}', values: "0x60" }
+      - { series: 'cstore_checksum_mismatches{job="cstore", instance="a"}', values: "0x60" }
+      - { series: 'cstore_diverged_copies{job="cstore", instance="a"}', values: "0x60" }
       - { series: 'cstore_certificate_expires_seconds{job="cstore", instance="a"}', values: "5000000x60" }
     promql_expr_test:
       - { expr: 'ALERTS', eval_time: 30m, exp_samples: [] }
@@ -141,6 +143,8 @@ tests:
       - { series: 'cstore_archive_failing{job="cstore", instance="a"}', values: "1x10" }
       - { series: 'cstore_archive_gap{job="cstore", instance="b"}', values: "1x10" }
       - { series: 'cstore_damaged_bytes{job="cstore", instance="a"}', values: "4096x10" }
+      - { series: 'cstore_checksum_mismatches{job="cstore", instance="b"}', values: "1x10" }
+      - { series: 'cstore_diverged_copies{job="cstore", instance="a"}', values: "1x10" }
       - { series: 'cstore_certificate_expires_seconds{job="cstore", instance="a"}', values: "864000x10" }
     promql_expr_test:
       - expr: 'ALERTS{alertstate="firing"}'
@@ -148,5 +152,7 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="CstoreArchiveFailing", alertstate="firing", instance="a", job="cstore", severity="critical"}', value: 1 }
           - { labels: 'ALERTS{alertname="CstoreArchiveFailing", alertstate="firing", instance="b", job="cstore", severity="critical"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreChecksumMismatch", alertstate="firing", instance="b", job="cstore", severity="critical"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreDiverged", alertstate="firing", instance="a", job="cstore", severity="critical"}', value: 1 }
           - { labels: 'ALERTS{alertname="CstoreDamage", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }
           - { labels: 'ALERTS{alertname="CstoreCertificateEnds", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }

@@ -54,6 +54,8 @@ pub(crate) struct MemberStatus {
     pub archive_error: Option<String>,
     /// What found no free space, while its disk is full.
     pub disk_full: Option<String>,
+    /// The members whose checksum differs from its own.
+    pub checksum_mismatches: Vec<i64>,
     /// Why it is not reachable.
     pub error: Option<String>,
     pub space: SpaceStatus,
@@ -64,6 +66,8 @@ pub(crate) struct MemberStatus {
 #[serde(default)]
 pub(crate) struct SpaceStatus {
     pub engine_bytes: i64,
+    /// Copies of its data that were quarantined because it had diverged.
+    pub diverged_copies: i64,
 }
 
 impl MemberStatus {
@@ -268,6 +272,16 @@ fn troubles(members: &[MemberStatus]) -> String {
         if let Some(what) = &member.disk_full {
             text.push_str(&format!("\nmember {id}: disk is full ({what})\n"));
         }
+        for peer in &member.checksum_mismatches {
+            text.push_str(&format!(
+                "\nmember {id}: checksum mismatch with member {peer} (see docs/recovery.md)\n"
+            ));
+        }
+        if member.space.diverged_copies > 0 {
+            text.push_str(&format!(
+                "\nmember {id}: resynced after it diverged; its old data is in damaged-*\n"
+            ));
+        }
     }
     text
 }
@@ -453,6 +467,25 @@ mod tests {
         assert!(words.contains("4 non-voting, hidden no"), "{text}");
         assert!(words.contains("1.5 s 80.2 ms rack=2,region=us"), "{text}");
         assert!(text.contains("\nwarning: losing region eu"), "{text}");
+    }
+
+    #[test]
+    fn divergence_is_shown() {
+        let mut document = status();
+        assert!(!describe(&document).expect("sound").contains("diverged"));
+        let member =
+            doc! { "id": 4, "checksum_mismatches": [2_i64], "space": { "diverged_copies": 1_i64 } };
+        let members = document.get_array_mut("members").expect("there are some");
+        members.push(member.into());
+        let text = describe(&document).expect("sound");
+        assert!(
+            text.contains("member 4: checksum mismatch with member 2"),
+            "{text}"
+        );
+        assert!(
+            text.contains("member 4: resynced after it diverged"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -61,6 +61,7 @@ pub(super) fn render(diagnostics: &Diagnostics) -> String {
     commands(&mut text, counters);
     let view = diagnostics.database.topology.view();
     let indices = diagnostics.node.indices();
+    let checksums = diagnostics.node.checksum_status();
     for (name, help, value) in [
         (
             "cstore_connections",
@@ -86,6 +87,16 @@ pub(super) fn render(diagnostics: &Diagnostics) -> String {
             "cstore_disk_full",
             "1 while this member's disk is full.",
             u64::from(diagnostics.node.status().disk_full.is_some()),
+        ),
+        (
+            "cstore_checksum_mismatches",
+            "Members whose checksum of the applied writes differs from this member's.",
+            checksums.mismatches.len() as u64,
+        ),
+        (
+            "cstore_checksum_verified_index",
+            "Index of the last entry at which a majority had this member's checksum.",
+            checksums.verified_index.unwrap_or(0),
         ),
         ("cstore_term", "Current Raft term.", view.term),
         (

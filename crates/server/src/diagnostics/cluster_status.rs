@@ -22,6 +22,7 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
     let indices = diagnostics.node.indices();
     let time = diagnostics.node.reader().clock().time;
     let settings = &diagnostics.settings;
+    let mismatches = diagnostics.node.checksum_status().mismatches;
     let archive = diagnostics.node.archive();
     let recorded = recorded(&status, status.id);
     let configured = status.member(status.id).and_then(|own| own.configured);
@@ -61,6 +62,7 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         archived_index: archive.as_ref().map(|archive| archive.archived_index),
         archive_error: archive.and_then(|archive| archive.trouble()),
         disk_full: status.disk_full.clone(),
+        checksum_mismatches: mismatches.into_keys().map(|id| id.0).collect(),
         space: named_numbers(space_report::of_member(diagnostics)),
         reachable: true,
         lag_entries: None,

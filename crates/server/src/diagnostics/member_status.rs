@@ -81,6 +81,9 @@ pub(crate) struct MemberStatus {
     /// What found no free space, while its disk is full.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_full: Option<String>,
+    /// The members whose checksum of the applied writes differs from its own.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub checksum_mismatches: Vec<u64>,
     /// Where its bytes are, as named numbers.
     #[serde(skip_serializing_if = "Document::is_empty")]
     pub space: Document,

@@ -107,6 +107,11 @@ fn of_space(space: &Space) -> Vec<Gauge> {
             space.damaged_bytes,
         ),
         gauge(
+            "diverged_copies",
+            "Copies of the data that were quarantined because this member had diverged.",
+            space.diverged_copies,
+        ),
+        gauge(
             "other_bytes",
             "Size of other files in the data directory.",
             space.other_bytes,

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use bson::{Bson, Document, doc};
 use database::{catalog, index_build, read_point, time_series};
-use query_language::Context;
-use query_language::filter::Filter;
-use state_machine::{Command, IndexSelection, check_index_specs};
+use state_machine::{Command, IndexSelection, Validator, check_index_specs};
 
 use crate::encoding::{argument, field};
 use crate::error::Translate;
@@ -132,9 +130,7 @@ impl<T> Collection<T> {
         let options = argument(options.0)?;
         self.run(async |context| {
             if let Ok(validator) = options.get_document("validator") {
-                let checking = Context::checking().without_random();
-                let filter = Filter::parse_in(validator, &checking).translate()?;
-                filter.check_no_text().translate()?;
+                Validator::check(validator, context.database.edition()).translate()?;
             }
             let namespace = self.namespace.clone();
             let command = Command::CreateCollection { namespace, options };

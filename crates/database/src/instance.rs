@@ -8,6 +8,7 @@ use std::time::Duration;
 use node::{MemoryBudget, Node, Notices};
 use query_language::Context;
 use query_language::resources::{MemoryPool, OperationMemory};
+use state_machine::{Command, Edition};
 
 use crate::backups::Backups;
 use crate::change_streams::{self, ChangeFeed};
@@ -149,6 +150,12 @@ impl Database {
             Box::pin(ttl::run(self.clone())),
             Box::pin(change_streams::backfill::run(self.clone())),
         ]
+    }
+
+    /// The edition in which the cluster evaluates writes: a frozen one until all members are
+    /// upgraded.
+    pub fn edition(&self) -> Edition {
+        Command::edition_for(self.node.status().feature_level)
     }
 
     /// Lets a query use the shared memory pool and, if it `may_spill`, the disk.

@@ -252,7 +252,7 @@ pub async fn run<E: From<Error>>(
                 )
             };
             let terms = WriteTerms {
-                variables: evaluation.constants(),
+                variables: evaluation.constants(context.database.edition()),
                 supplied: true,
                 ..terms
             };

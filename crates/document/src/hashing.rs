@@ -9,17 +9,28 @@ use bson::raw::{RawBsonRef, RawDocument, cstr};
 use bson::{RawBson, RawDocumentBuf};
 use md5::{Digest, Md5};
 
-use crate::order::{Number, TypeClass, type_class};
+use crate::number::decimal::{self, Rounding};
+use crate::order::{Decimal, Number, TypeClass, type_class};
 use crate::raw;
 
 /// What every hash begins with.
 const SEED: i32 = 0;
 
-/// The hash.
+/// The hash that indexes store.
 pub fn hash(value: RawBsonRef<'_>) -> i64 {
+    hash_with(value, Rounding::TowardsZero)
+}
+
+/// MongoDB's hash, which rounds a decimal to the nearest integer. Indexes cannot use it, because
+/// equal doubles and decimals would have different keys.
+pub fn hash_rounding_decimals(value: RawBsonRef<'_>) -> i64 {
+    hash_with(value, Rounding::HalfEven)
+}
+
+fn hash_with(value: RawBsonRef<'_>, decimals: Rounding) -> i64 {
     let mut digest = Md5::new();
     digest.update(SEED.to_le_bytes());
-    add(value, None, &mut digest);
+    add(value, None, decimals, &mut digest);
     let bytes: [u8; 16] = digest.finalize().into();
     let mut first = [0; 8];
     first.copy_from_slice(&bytes[..8]);
@@ -27,19 +38,23 @@ pub fn hash(value: RawBsonRef<'_>) -> i64 {
 }
 
 /// Recursion is bounded by the nesting of the document.
-fn add(value: RawBsonRef<'_>, name: Option<&str>, digest: &mut Md5) {
+fn add(value: RawBsonRef<'_>, name: Option<&str>, decimals: Rounding, digest: &mut Md5) {
     digest.update(class_number(value).to_le_bytes());
     if let Some(name) = name {
         digest.update(name.as_bytes());
         digest.update([0]);
     }
     match value {
-        RawBsonRef::Document(document) => add_fields(document, digest),
-        RawBsonRef::Array(array) => add_fields(raw::array_as_document(array), digest),
+        RawBsonRef::Document(document) => add_fields(document, decimals, digest),
+        RawBsonRef::Array(array) => add_fields(raw::array_as_document(array), decimals, digest),
         RawBsonRef::JavaScriptCodeWithScope(code) => {
             digest.update(code.code.as_bytes());
             digest.update([0]);
-            add_fields(code.scope, digest);
+            add_fields(code.scope, decimals, digest);
+        }
+        RawBsonRef::Decimal128(bits) if decimals != Rounding::TowardsZero => {
+            let rounded = decimal::round_to(Decimal::from_bits(bits), 0, decimals);
+            digest.update(whole_part(&Number::Decimal(rounded)).to_le_bytes());
         }
         _ => match Number::of(value) {
             Some(number) => digest.update(whole_part(&number).to_le_bytes()),
@@ -48,9 +63,9 @@ fn add(value: RawBsonRef<'_>, name: Option<&str>, digest: &mut Md5) {
     }
 }
 
-fn add_fields(document: &RawDocument, digest: &mut Md5) {
+fn add_fields(document: &RawDocument, decimals: Rounding, digest: &mut Md5) {
     for element in raw::elements(document) {
-        add(element.value(), Some(element.name), digest);
+        add(element.value(), Some(element.name), decimals, digest);
     }
     digest.update(0i32.to_le_bytes());
 }

@@ -1,12 +1,18 @@
 //! A deterministic meter for the time and memory of one evaluation.
 //!
 //! A filter or update can cost the product of its own size and the document's, or more. Apply cannot
-//! use a timeout, so it evaluates inside [`metered`], and evaluation code reports its work with
-//! [`charge`] and [`hold`]. Both do nothing outside a metered scope. Exceeding a limit is sticky: code
-//! that cannot return an error may stop early with any answer, because the scope discards it.
+//! use a timeout, so it runs the statements of the third [`crate::Edition`], partial filters and
+//! geospatial keys inside [`metered`]. Reads, and writes that the leader evaluates, have no such
+//! limit: their operation's deadline and memory bound them. They use the meter only to validate a
+//! geometry, to compare two in interruptible steps, and to cut short an explanation.
 //!
-//! The charges decide which log entries fail, so they are part of the log format: changing one needs
-//! a new [`crate::Edition`]. They depend on BSON sizes only, never on caches or `size_of`.
+//! Evaluation code reports its work with [`charge`] and [`hold`], which do nothing outside a metered
+//! scope. Exceeding a limit is sticky: code that cannot return an error may stop early with any
+//! answer, because the scope discards it.
+//!
+//! The charges decide which log entries fail, so those that a frozen edition can reach must never
+//! change. They depend on BSON sizes only, never on caches or `size_of`. Code that only the current
+//! edition reaches needs no charges.
 
 use std::cell::Cell;
 

@@ -183,6 +183,7 @@ impl<L> Assignment<L> {
         out: &mut DocumentWriter,
     ) -> Result<(), DocumentError> {
         work::charge(name.len())?;
+        crate::interruption::count(1)?;
         check_output(out.len())?;
         let below = match self {
             Assignment::Value(leaf) => {

@@ -4,11 +4,16 @@
 //! expression, arrays of millions of members. Such work asks here every so many steps. Whoever runs
 //! it for a client says first whom to ask ([`during`]). What every member must do alike, the
 //! application of the log, asks nobody, and so never ends early.
+//!
+//! Code that cannot return the error may stop with any answer: the interruption also fails the
+//! enclosing `try_matches`, `validates` or update.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use document::{DocumentError, ErrorKind};
+
+use crate::failure;
 
 /// Whoever work is done for.
 pub trait Requester: Send + Sync {
@@ -19,6 +24,8 @@ pub trait Requester: Send + Sync {
 
 /// Steps between two questions. One is what it takes to look at a small value.
 const STEPS_PER_QUESTION: u32 = 1 << 14;
+/// Bytes of a value for each step of [`count_bytes`]. Most operations read only a part of it.
+const BYTES_PER_STEP: usize = 256;
 
 thread_local! {
     static REQUESTER: RefCell<Option<Arc<dyn Requester>>> = const { RefCell::new(None) };
@@ -36,7 +43,17 @@ impl Drop for Restore {
 
 /// Does work on this thread for `requester`.
 pub fn during<T>(requester: Arc<dyn Requester>, work: impl FnOnce() -> T) -> T {
+    // A question that is due belongs to the previous work on this thread.
+    if STEPS.get() >= STEPS_PER_QUESTION {
+        STEPS.set(0);
+    }
     let _restore = Restore(REQUESTER.replace(Some(requester)));
+    work()
+}
+
+/// Runs `work` as apply would, for an answer that must not depend on the client.
+pub fn uninterrupted<T>(work: impl FnOnce() -> T) -> T {
+    let _restore = Restore(REQUESTER.take());
     work()
 }
 
@@ -48,8 +65,19 @@ pub fn count(steps: usize) -> Result<(), DocumentError> {
         STEPS.set(counted);
         return Ok(());
     }
-    STEPS.set(0);
     ask()
+}
+
+/// [`count`] for one operation that may read all of a value of `bytes`.
+#[inline]
+pub(crate) fn count_bytes(bytes: usize) -> Result<(), DocumentError> {
+    count(1 + bytes / BYTES_PER_STEP)
+}
+
+/// [`note`] for the same.
+#[inline]
+pub(crate) fn note_bytes(bytes: usize) {
+    note(bytes / BYTES_PER_STEP);
 }
 
 /// Whether the work is done for a client: reading, planning or answering a command. What is refused
@@ -70,13 +98,15 @@ pub fn note(steps: usize) {
 fn ask() -> Result<(), DocumentError> {
     let is_over =
         REQUESTER.with_borrow(|requester| requester.as_ref().is_some_and(|it| it.has_given_up()));
-    match is_over {
-        true => Err(DocumentError::new(
-            ErrorKind::Interrupted,
-            "operation was interrupted",
-        )),
-        false => Ok(()),
+    if !is_over {
+        STEPS.set(0);
+        return Ok(());
     }
+    // A loop that drops the error must fail again at its next step.
+    STEPS.set(STEPS_PER_QUESTION);
+    let error = DocumentError::new(ErrorKind::Interrupted, "operation was interrupted");
+    failure::give_up(error.clone());
+    Err(error)
 }
 
 #[cfg(test)]

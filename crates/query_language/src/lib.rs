@@ -24,6 +24,7 @@ pub mod coercion;
 pub mod context;
 mod decimal_math;
 pub mod expression;
+mod failure;
 mod field_list;
 mod field_path;
 pub mod filter;

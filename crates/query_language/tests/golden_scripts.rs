@@ -2,7 +2,8 @@
 //!
 //! The first line is a comment that states the claim. `doc DOCUMENT` sets the documents to this one, `and DOCUMENT`
 //! adds one; `filter DOCUMENT` is the query of upserts and of `$`. `edition First` and `collation DOCUMENT` hold for the
-//! updates that follow; `edition Second` and `collation {}` take them back. The other lines are `COMMAND ARGUMENT -> ANSWER`,
+//! updates that follow; `edition Current` and `collation {}` take them back. `syntax strict` parses expressions as a client's
+//! query does, and `syntax stored` as a view does. The other lines are `COMMAND ARGUMENT -> ANSWER`,
 //! where the answer of a refused command is `error CODE MESSAGE`. All is Extended JSON; int64 is always written
 //! out. With `CSTORE_ACCEPT=1` the answers are replaced by those given now, to be reviewed as a diff.
 
@@ -79,6 +80,7 @@ struct Script {
     documents: Vec<RawDocumentBuf>,
     filter: RawDocumentBuf,
     edition: Edition,
+    is_strict: bool,
     collation: Option<Collation>,
 }
 
@@ -153,7 +155,9 @@ impl Script {
                     let written = parse_raw(argument);
                     Expression::parse(
                         written.as_raw_bson_ref(),
-                        &context().in_edition(self.edition),
+                        &context()
+                            .in_edition(self.edition)
+                            .with_strict_syntax(self.is_strict),
                     )?
                 };
                 match expression.evaluate(first)? {
@@ -206,7 +210,8 @@ fn replay(text: &str) -> String {
     let mut script = Script {
         documents: vec![RawDocumentBuf::new()],
         filter: RawDocumentBuf::new(),
-        edition: Edition::default(),
+        edition: Edition::CURRENT,
+        is_strict: false,
         collation: None,
     };
     let mut replayed = String::new();
@@ -230,8 +235,14 @@ fn replay(text: &str) -> String {
                 script.edition = match name {
                     "First" => Edition::First,
                     "Second" => Edition::Second,
-                    _ => Edition::default(),
+                    "Third" => Edition::Third,
+                    "Current" => Edition::CURRENT,
+                    other => panic!("no edition called {other}"),
                 };
+                replayed.push_str(line);
+            }
+            Some(("syntax", name)) => {
+                script.is_strict = name == "strict";
                 replayed.push_str(line);
             }
             Some(("collation", json)) => {

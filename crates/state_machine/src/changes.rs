@@ -179,7 +179,6 @@ impl ChangeCounts {
 }
 
 /// The changes of the command that is being applied, as they are written down.
-#[derive(Default)]
 pub(crate) struct ChangeRecord {
     output: Output,
     edition: Edition,
@@ -192,12 +191,22 @@ pub(crate) struct ChangeRecord {
     pending: Option<PendingEvents>,
 }
 
+impl Default for ChangeRecord {
+    fn default() -> ChangeRecord {
+        ChangeRecord::new(Edition::LAST_FROZEN)
+    }
+}
+
 impl ChangeRecord {
     /// An empty record for an entry of `edition`.
     pub(crate) fn new(edition: Edition) -> ChangeRecord {
         ChangeRecord {
+            output: Output::default(),
             edition,
-            ..ChangeRecord::default()
+            counts: ChangeCounts::default(),
+            collection: None,
+            transaction: None,
+            pending: None,
         }
     }
 

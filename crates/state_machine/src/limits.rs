@@ -25,8 +25,6 @@ pub const ENTRY_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const INDEX_BYTES_PER_DOCUMENT_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of index entries and change history at which a log entry that cannot be split fails.
 pub const ENTRY_OUTPUT_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Bytes of the longest word that a text index stems, from the third edition on.
-pub const STEMMED_WORD_BYTES_MAX: usize = 64 * 1024;
 /// Bytes of documents that one transaction writes, at most: they go into one entry of the log.
 pub const TRANSACTION_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bytes of pre-images that one transaction records, at most: they go into one history record.

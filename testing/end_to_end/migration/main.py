@@ -69,7 +69,7 @@ class Scenario:
             run.expect_exit(1, *workload.UNSUPPORTED)
             assert len(run.lines("report")[0]["unsupported"]) == len(workload.UNSUPPORTED), run.text()
         assert not set(self.new.list_database_names()) - {"admin", "config", "local"}
-        self.migrate("--ns-include", "legacy.references").expect_exit(1, 'rejected the document with _id { $ref: "c", $id: 1 }')
+        self.migrate("--ns-include", "legacy.nested").expect_exit(1, "rejected the document with _id 1")
         self.new.drop_database("legacy")
         self.new.admin.cstore_migration.drop()
         self.say("unsupported features and a rejected document were reported")

@@ -93,7 +93,11 @@ def fill(client: Client, documents: int) -> None:
     function = {"$function": {"body": "function() {return 1}", "args": [], "lang": "js"}}
     legacy.create_collection("computed", viewOn="recursive", pipeline=[{"$set": {"x": function}}])
     legacy.create_collection("expiring", clusteredIndex={"key": {"_id": 1}, "unique": True}, expireAfterSeconds=60)
-    legacy.references.insert_one({"_id": DBRef("c", 1)})
+    deep: dict[str, object] = {}
+    for _ in range(110):
+        deep = {"a": deep}
+    legacy.nested.insert_one({"_id": 1, **deep})
+    kinds.references.insert_one({"_id": DBRef("c", 1)})
     legacy["system.js"].insert_one({"_id": "f", "value": Code("function() {}")})
     legacy.french.create_index("a", collation={"locale": "fr", "backwards": True})
     legacy.command("createUser", "pinned", pwd=PASSWORD, roles=[], authenticationRestrictions=[{"clientSource": ["127.0.0.1"]}])

@@ -3,9 +3,10 @@
 use bson::raw::{CString, RawBson, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 use document::path::Path;
+use document::raw::{self, DocumentWriter};
 use document::{Collation, DocumentError};
 use query::write::{BulkStatement, StatementOutcome, UpdateStatement};
-use query_language::update::Update;
+use query_language::update::{Update, compare_field_names};
 use query_language::{Context, check_path};
 use state_machine::{CommandError, IndexEntry, Namespace, Snapshot};
 
@@ -216,6 +217,10 @@ impl Merge {
         if self.matched == WhenMatched::Fail {
             return Ok(BulkStatement::Insert(document));
         }
+        let document = match self.matched {
+            WhenMatched::Merge | WhenMatched::Keep => self.in_update_order(&document),
+            _ => document,
+        };
         let pipeline = match self.matched {
             WhenMatched::Pipeline => self.pipeline.clone(),
             WhenMatched::Replace => one_stage(rawdoc! { "$replaceWith": "$$new" }),
@@ -247,6 +252,29 @@ impl Merge {
             constants.append(name, value);
         }
         Ok(BulkStatement::Update(statement, constants))
+    }
+
+    /// The result with its fields in the order in which MongoDB adds them: it upserts with `$set` or
+    /// `$setOnInsert`, so the fields of `on` come first and the others are sorted.
+    fn in_update_order(&self, document: &RawDocument) -> RawDocumentBuf {
+        let on = &self.on;
+        let rank = |name: &str| {
+            let position = on
+                .iter()
+                .position(|path| path.split('.').next() == Some(name));
+            (name != "_id", position.unwrap_or(on.len()))
+        };
+        let mut fields: Vec<_> = raw::elements(document)
+            .map(|it| (rank(it.name), it))
+            .collect();
+        fields.sort_by(|(left_rank, left), (right_rank, right)| {
+            left_rank
+                .cmp(right_rank)
+                .then_with(|| compare_field_names(left.name, right.name))
+        });
+        let mut ordered = DocumentWriter::with_capacity(document.as_bytes().len());
+        fields.iter().for_each(|(_, field)| ordered.copy(field));
+        ordered.finish()
     }
 
     /// Documents are met as the pipeline compares them; by `_id` alone, in the target's own

@@ -49,7 +49,7 @@ pub fn each_index_tuple<'d>(
     mut visit: impl FnMut(Vec<RawBsonRef<'d>>),
 ) -> Result<bool, DocumentError> {
     let paths = paths.iter().map(|path| path.as_str());
-    expand(document, paths, Edition::default(), &mut |tuple| {
+    expand(document, paths, Edition::LAST_FROZEN, &mut |tuple| {
         visit(tuple.iter().copied().map(Slot::or_null).collect());
     })
 }
@@ -105,7 +105,7 @@ impl Default for KeyRules<'_> {
         KeyRules {
             sparse: false,
             collation: None,
-            edition: Edition::default(),
+            edition: Edition::LAST_FROZEN,
             key_bytes_max: usize::MAX,
             long_keys: None,
             keys_max: usize::MAX,

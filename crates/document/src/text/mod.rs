@@ -14,6 +14,7 @@
 mod language;
 mod query;
 mod rules;
+mod stemming;
 mod stop_words;
 mod term_set;
 #[cfg(test)]
@@ -23,6 +24,7 @@ mod tokens;
 pub use language::Language;
 pub use query::{TextExpression, TextQuery};
 pub use rules::TextRules;
+pub use stemming::{STEMMING_COST_MAX, Stemming};
 pub use stop_words::StopWords;
 pub use tokens::key_of;
 

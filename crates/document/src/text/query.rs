@@ -6,7 +6,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 
 use super::term_set::TermSet;
 use super::tokens::{self, Sensitivity};
-use super::{Language, TextRules};
+use super::{Language, Stemming, TextRules};
 use crate::{DocumentError, ErrorKind, display, raw};
 
 /// The operand of `$text`, as it was written.
@@ -110,8 +110,14 @@ impl TextQuery {
         let language = language.with_stop_words(default_language.stop_words());
         let sensitivity = expression.sensitivity;
         let parts = Parts::of(&expression.search);
-        let terms =
-            |words: &str, sensitivity| tokens::terms(words, language, sensitivity).collect();
+        let terms = |words: &str, sensitivity| {
+            // A long word has either of two terms, depending on the document that contains it.
+            let long = tokens::words(words, language).filter(|it| tokens::is_long(it, language));
+            let unstemmed =
+                long.flat_map(|it| tokens::terms(it, language, sensitivity, Stemming::ShortWords));
+            let stems = tokens::terms(words, language, sensitivity, Stemming::AllWords);
+            stems.chain(unstemmed).collect()
+        };
         let folded = |phrases: Vec<String>| {
             let phrases = phrases.iter();
             phrases
@@ -167,9 +173,9 @@ impl TextQuery {
         if has_term && missing.is_empty() && !has_negations {
             return Ok(true);
         }
-        rules.each_text(document, &mut |text| {
-            has_term = has_term || self.wanted.is_in(text.text, text.language);
-            has_negated = has_negated || self.negated_set.is_in(text.text, text.language);
+        rules.each_text(document, rules.stemming(document), &mut |text| {
+            has_term = has_term || self.wanted.is_in(&text);
+            has_negated = has_negated || self.negated_set.is_in(&text);
             if missing.is_empty() && self.negated_phrases.is_empty() {
                 return;
             }

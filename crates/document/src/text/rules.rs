@@ -8,7 +8,7 @@ use bson::spec::ElementType;
 
 use super::term_set::TermSet;
 use super::tokens::{self, Sensitivity};
-use super::{Language, StopWords};
+use super::{Language, STEMMING_COST_MAX, Stemming, StopWords};
 use crate::{DocumentError, raw};
 
 /// The fields of a text index.
@@ -29,6 +29,7 @@ pub(super) struct Text<'d> {
     pub text: &'d str,
     pub language: Language,
     pub weight: f64,
+    pub stemming: Stemming,
 }
 
 /// The boost of a term that is all of its field.
@@ -80,8 +81,17 @@ impl TextRules {
 
     /// The terms of a document, without regard to case and diacritics, and the score of each.
     pub fn terms(&self, document: &RawDocument) -> Result<BTreeMap<String, f64>, DocumentError> {
+        self.terms_with(document, self.stemming(document))
+    }
+
+    /// The same with a given rule for long words. [`Stemming::AllWords`] can take quadratic time.
+    pub fn terms_with(
+        &self,
+        document: &RawDocument,
+        stemming: Stemming,
+    ) -> Result<BTreeMap<String, f64>, DocumentError> {
         let mut scores = BTreeMap::new();
-        self.each_text(document, &mut |text| score(&text, &mut scores))?;
+        self.each_text(document, stemming, &mut |text| score(&text, &mut scores))?;
         Ok(scores)
     }
 
@@ -94,11 +104,11 @@ impl TextRules {
         // Terms by their positions in `wanted`, with one score for each text that has them.
         let mut scores: Vec<(usize, f64)> = Vec::new();
         let mut found = Vec::new();
-        self.each_text(document, &mut |text| {
+        self.each_text(document, self.stemming(document), &mut |text| {
             let (mut all, language) = (0.0, text.language);
             found.clear();
             for word in tokens::words(text.text, language) {
-                let position = wanted.position(word, language);
+                let position = wanted.position(word, language, text.stemming);
                 found.extend(position);
                 if position.is_some() || !language.is_stop_word(&language.lower(word)) {
                     all += 1.0;
@@ -121,15 +131,30 @@ impl TextRules {
             .sum())
     }
 
-    /// The sum of the squared lengths of the words that are stemmed. The stemmers copy the word for
-    /// each letter that they replace, which is quadratic.
+    /// The words of `document` that are stemmed.
+    pub fn stemming(&self, document: &RawDocument) -> Stemming {
+        if squared(document.as_bytes().len()) > STEMMING_COST_MAX
+            && self
+                .stemming_cost(document)
+                .is_ok_and(|cost| cost > STEMMING_COST_MAX)
+        {
+            Stemming::ShortWords
+        } else {
+            Stemming::AllWords
+        }
+    }
+
+    /// The sum of the squared lengths of the words that [`Stemming::AllWords`] stems.
     pub fn stemming_cost(&self, document: &RawDocument) -> Result<u64, DocumentError> {
-        let squared = |bytes: usize| (bytes as u64).pow(2);
         let mut cost = 0;
-        self.each_text(document, &mut |Text { text, language, .. }| {
-            let stemmed = tokens::words(text, language).filter(|word| language.stems(word));
-            cost += stemmed.map(|word| squared(word.len())).sum::<u64>();
-        })?;
+        self.each_text(
+            document,
+            Stemming::AllWords,
+            &mut |Text { text, language, .. }| {
+                let stemmed = tokens::words(text, language).filter(|word| language.stems(word));
+                cost += stemmed.map(|word| squared(word.len())).sum::<u64>();
+            },
+        )?;
         Ok(cost)
     }
 
@@ -137,13 +162,21 @@ impl TextRules {
     pub(super) fn each_text<'d>(
         &self,
         document: &'d RawDocument,
+        stemming: Stemming,
         visit: &mut dyn FnMut(Text<'d>),
     ) -> Result<(), DocumentError> {
         self.fields(
             document,
             &mut String::with_capacity(32),
             self.default_language,
-            visit,
+            &mut |text, language, weight| {
+                visit(Text {
+                    text,
+                    language,
+                    weight,
+                    stemming,
+                })
+            },
         )
     }
 
@@ -153,7 +186,7 @@ impl TextRules {
         document: &'d RawDocument,
         path: &mut String,
         language: Language,
-        visit: &mut dyn FnMut(Text<'d>),
+        visit: &mut dyn FnMut(&'d str, Language, f64),
     ) -> Result<(), DocumentError> {
         let language = self.language_of(document)?.unwrap_or(language);
         for element in raw::elements(document) {
@@ -183,16 +216,12 @@ impl TextRules {
         path: &mut String,
         weight: Option<f64>,
         language: Language,
-        visit: &mut dyn FnMut(Text<'d>),
+        visit: &mut dyn FnMut(&'d str, Language, f64),
     ) -> Result<(), DocumentError> {
         match value {
             RawBsonRef::String(text) => {
                 if let Some(weight) = weight {
-                    visit(Text {
-                        text,
-                        language,
-                        weight,
-                    });
+                    visit(text, language, weight);
                 }
                 Ok(())
             }
@@ -240,6 +269,10 @@ impl TextRules {
     }
 }
 
+fn squared(bytes: usize) -> u64 {
+    (bytes as u64).pow(2)
+}
+
 /// How often a term comes up in one text.
 #[derive(Default)]
 struct Occurrences {
@@ -273,7 +306,12 @@ impl Occurrences {
 fn score(text: &Text<'_>, scores: &mut BTreeMap<String, f64>) {
     let mut found: BTreeMap<String, Occurrences> = BTreeMap::new();
     let mut all = 0.0;
-    for term in tokens::terms(text.text, text.language, Sensitivity::default()) {
+    for term in tokens::terms(
+        text.text,
+        text.language,
+        Sensitivity::default(),
+        text.stemming,
+    ) {
         found.entry(term).or_default().add();
         all += 1.0;
     }

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use super::Language;
+use super::rules::Text;
 use super::tokens::{self, Sensitivity};
+use super::{Language, Stemming};
 
 /// Above this many terms, only the first letter of a word is checked before it is stemmed.
 const PREFIXES_MAX: usize = 32;
@@ -37,17 +38,17 @@ impl TermSet {
     }
 
     /// Whether `text` has one of the terms.
-    pub fn is_in(&self, text: &str, language: Language) -> bool {
-        !self.terms.is_empty()
-            && tokens::words(text, language).any(|word| self.position(word, language).is_some())
+    pub fn is_in(&self, text: &Text<'_>) -> bool {
+        let is_term = |word| self.position(word, text.language, text.stemming).is_some();
+        !self.terms.is_empty() && tokens::words(text.text, text.language).any(is_term)
     }
 
     /// The position of the word's term, if it is one of these.
-    pub fn position(&self, word: &str, language: Language) -> Option<usize> {
+    pub fn position(&self, word: &str, language: Language, stemming: Stemming) -> Option<usize> {
         if self.excludes(word, language) {
             return None;
         }
-        let term = tokens::term(word, language, self.sensitivity)?;
+        let term = tokens::term(word, language, self.sensitivity, stemming)?;
         self.terms
             .binary_search_by(|it| it.as_str().cmp(&term))
             .ok()
@@ -94,9 +95,9 @@ mod tests {
         ) {
             let (word, sensitivity) = (parts.concat(), Sensitivity { case, diacritics });
             let language = Language::named(language).expect("a known language");
-            if let Some(term) = tokens::term(&word, language, sensitivity) {
+            if let Some(term) = tokens::term(&word, language, sensitivity, Stemming::AllWords) {
                 let set = TermSet::new(&BTreeSet::from([term.into_owned()]), sensitivity);
-                prop_assert_eq!(set.position(&word, language), Some(0));
+                prop_assert_eq!(set.position(&word, language, Stemming::AllWords), Some(0));
             }
         }
     }

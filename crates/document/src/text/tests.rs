@@ -8,7 +8,7 @@ use bson::{Document, RawBson, RawDocumentBuf, doc};
 use proptest::prelude::*;
 
 use super::tokens::{Sensitivity, terms};
-use super::{Language, TextExpression, TextRules, TextSearch, key_of};
+use super::{Language, Stemming, TextExpression, TextRules, TextSearch, key_of};
 
 fn rules(weights: &[(&str, f64)], others: Option<f64>) -> Arc<TextRules> {
     let weights = weights
@@ -194,6 +194,40 @@ fn operands_are_checked() {
 }
 
 #[test]
+fn words_that_are_too_long_to_stem_are_found_as_they_are_written() {
+    let rules = Arc::new(rules(&[("t", 1.0)], None));
+    let search = |words: &str| {
+        let operand = RawBson::Document(raw(doc! { "$search": words }));
+        let expression = TextExpression::parse(operand.as_raw_bson_ref()).expect("valid");
+        TextSearch::new(&expression, &rules)
+    };
+    // The first is at the limit, with the other word.
+    for (stem_bytes, stemming) in [
+        (65_532, Stemming::AllWords),
+        (100_000, Stemming::ShortWords),
+    ] {
+        let stem = "ab".repeat(stem_bytes / 2);
+        let word = format!("{stem}ing");
+        let document = raw(doc! { "t": format!("{} cups", word.to_uppercase()) });
+        assert_eq!(rules.stemming(&document), stemming);
+        let found = search(&word);
+        assert!(found.matches(&document) && search("cup").matches(&document));
+        assert!(found.score(&document).expect("text") > 0.0);
+        assert!(!search(&format!("cup -{word}")).matches(&document));
+        assert_eq!(
+            search(&stem).matches(&document),
+            stemming == Stemming::AllWords
+        );
+        // An index may have either term, depending on the format that wrote the document.
+        for stemming in [Stemming::AllWords, Stemming::ShortWords] {
+            let terms = rules.terms_with(&document, stemming).expect("text");
+            let is_searched = |term: &&String| found.query().terms().contains(*term);
+            assert_eq!(terms.keys().filter(is_searched).count(), 1);
+        }
+    }
+}
+
+#[test]
 fn long_terms_have_short_keys_of_their_own() {
     let long = "a".repeat(100);
     let longer = "a".repeat(101);
@@ -212,9 +246,9 @@ proptest! {
         ]),
     ) {
         let language = Language::named(language).expect("it is known");
-        let plain: Vec<String> = terms(&text, language, Sensitivity::default()).collect();
+        let plain: Vec<String> = terms(&text, language, Sensitivity::default(), Stemming::AllWords).collect();
         let told_apart = Sensitivity { case: true, diacritics: true };
-        let exact: Vec<String> = terms(&text, language, told_apart).collect();
+        let exact: Vec<String> = terms(&text, language, told_apart, Stemming::AllWords).collect();
         prop_assert_eq!(plain.len(), exact.len());
         let rules = Arc::new(TextRules::new(BTreeMap::new(), Some(1.0), language, "language".to_owned()));
         let document = raw(doc! { "s": text.as_str() });

@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 use md5::{Digest, Md5};
 
-use super::Language;
+use super::stemming::{SHORT_WORD_BYTES_MAX, UNSTEMMED_SUFFIX};
+use super::{Language, Stemming};
 
 /// What is told apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -148,9 +149,10 @@ pub(super) fn terms(
     text: &str,
     language: Language,
     sensitivity: Sensitivity,
+    stemming: Stemming,
 ) -> impl Iterator<Item = String> {
     words(text, language)
-        .filter_map(move |word| term(word, language, sensitivity).map(Cow::into_owned))
+        .filter_map(move |word| term(word, language, sensitivity, stemming).map(Cow::into_owned))
 }
 
 /// The term of a word; `None` for a stop word.
@@ -158,7 +160,13 @@ pub(super) fn term(
     word: &str,
     language: Language,
     sensitivity: Sensitivity,
+    stemming: Stemming,
 ) -> Option<Cow<'_, str>> {
+    if stemming == Stemming::ShortWords && is_long(word, language) {
+        let mut term = folded(word, language, sensitivity).into_owned();
+        term.push(UNSTEMMED_SUFFIX);
+        return Some(term.into());
+    }
     let lower = language.lower(word);
     if language.is_stop_word(&lower) {
         return None;
@@ -170,6 +178,11 @@ pub(super) fn term(
     } else {
         without_diacritics(stem)
     })
+}
+
+/// Whether the term of `word` depends on the [`Stemming`].
+pub(super) fn is_long(word: &str, language: Language) -> bool {
+    word.len() > SHORT_WORD_BYTES_MAX && language.stems(word)
 }
 
 /// The text with all that is not told apart made the same.

@@ -9,6 +9,7 @@ mod walk;
 
 use crate::elements::Span;
 use crate::error::{DocumentError, ErrorKind};
+use crate::{Edition, raw};
 use bson::raw::RawDocument;
 use bson::spec::ElementType;
 
@@ -29,6 +30,32 @@ const _: () = assert!(REQUEST_NESTING_MAX > NESTING_MAX);
 /// A document about to be stored: well-formed, not too large, not too deep, and with acceptable
 /// field names and `_id`.
 pub fn document(document: &RawDocument) -> Result<(), DocumentError> {
+    document_in(document, Edition::CURRENT)
+}
+
+/// [`document`] under the rules of `edition`. The frozen editions reject a DBRef as `_id`.
+pub fn document_in(document: &RawDocument, edition: Edition) -> Result<(), DocumentError> {
+    check_size(document)?;
+    let mut reference = Reference::default();
+    walk::walk(document.as_bytes(), NESTING_MAX, &mut |field| {
+        if edition >= Edition::Fourth && reference.includes(document, &field) {
+            return Ok(());
+        }
+        stored_field(field)
+    })
+}
+
+/// [`document_in`] for a time series. A measurement's `_id` is no key, so it can be any value, except
+/// in the frozen editions.
+pub fn measurement_in(measurement: &RawDocument, edition: Edition) -> Result<(), DocumentError> {
+    if edition < Edition::Fourth {
+        return document_in(measurement, edition);
+    }
+    check_size(measurement)?;
+    well_formed(measurement, NESTING_MAX)
+}
+
+fn check_size(document: &RawDocument) -> Result<(), DocumentError> {
     let size = document.as_bytes().len();
     if size > DOCUMENT_BYTES_MAX {
         return Err(DocumentError::new(
@@ -38,7 +65,7 @@ pub fn document(document: &RawDocument) -> Result<(), DocumentError> {
             ),
         ));
     }
-    walk::walk(document.as_bytes(), NESTING_MAX, &mut stored_field)
+    Ok(())
 }
 
 /// Well-formed BSON all the way down, with at most `nesting_max` levels below the document itself.
@@ -95,6 +122,36 @@ pub fn check_field_name(name: &str) -> Result<(), DocumentError> {
         ));
     }
     Ok(())
+}
+
+/// Recognizes the leading fields of an `_id` that is a DBRef: `$ref`, `$id` and optionally `$db`.
+#[derive(Default)]
+struct Reference {
+    /// The fields of `_id` that the walk has passed.
+    position: usize,
+}
+
+impl Reference {
+    fn includes(&mut self, document: &RawDocument, field: &walk::Field<'_>) -> bool {
+        if field.level != 1 || !field.in_id {
+            return false;
+        }
+        self.position += 1;
+        if !field.name.starts_with(b"$") {
+            return false;
+        }
+        // The walk has not checked these bytes yet; the readers stop where they are malformed.
+        let id = raw::field(document, "_id").and_then(|id| id.as_document());
+        let mut fields = id.into_iter().flat_map(raw::elements);
+        let mut next = || fields.next().map(|it| (it.name, it.kind()));
+        let length = match (next(), next(), next()) {
+            (Some(("$ref", ElementType::String)), Some(("$id", _)), third) => {
+                2 + usize::from(third == Some(("$db", ElementType::String)))
+            }
+            _ => 0,
+        };
+        self.position <= length
+    }
 }
 
 /// The rules for the fields of the document itself and for those directly inside its `_id`.

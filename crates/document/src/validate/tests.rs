@@ -76,6 +76,42 @@ fn names_with_a_dollar_are_refused_in_ids_only() {
 }
 
 #[test]
+fn a_complete_reference_is_an_id_in_the_current_edition() {
+    let code = |id: &Document, edition| {
+        let checked = document_in(&raw(doc! { "_id": id }), edition);
+        checked.err().map(|error| error.kind.code())
+    };
+    for id in [
+        doc! { "$ref": "a", "$id": 1 },
+        doc! { "$ref": "a", "$id": { "x": 1 }, "$db": "b", "k": 1 },
+    ] {
+        assert_eq!(code(&id, Edition::CURRENT), None, "{id}");
+        assert_eq!(code(&id, Edition::Third), Some(52), "{id}");
+    }
+    for id in [
+        doc! { "$ref": "a" },
+        doc! { "$id": 1, "$ref": "a" },
+        doc! { "$ref": 1, "$id": 1 },
+        doc! { "$ref": "a", "$id": 1, "$db": 1 },
+        doc! { "$ref": "a", "$id": 1, "k": 1, "$db": "b" },
+        doc! { "$ref": "a", "$id": 1, "$x": 1 },
+        doc! { "k": 1, "$ref": "a", "$id": 1 },
+    ] {
+        assert_eq!(code(&id, Edition::CURRENT), Some(52), "{id}");
+    }
+}
+
+#[test]
+fn a_measurement_has_any_id_in_the_current_edition() {
+    for id in [Bson::from(vec![1, 2]), Bson::from(doc! { "$x": 1 })] {
+        let measurement = raw(doc! { "_id": id });
+        assert_eq!(measurement_in(&measurement, Edition::CURRENT), Ok(()));
+        assert!(measurement_in(&measurement, Edition::Third).is_err());
+    }
+    assert!(measurement_in(&nested(NESTING_MAX + 1), Edition::CURRENT).is_err());
+}
+
+#[test]
 fn ids_that_cannot_identify_are_refused() {
     let regex = Bson::RegularExpression(bson::Regex {
         pattern: "a".try_into().unwrap(),

@@ -238,9 +238,9 @@ impl WritePlanner {
         };
         let keeps = self.options.keeps_empty_timestamps;
         let prepared = if self.inserts_measurements {
-            validate::document(document).map_err(CommandError::from)
+            validate::measurement_in(document, self.options.edition).map_err(CommandError::from)
         } else {
-            prepare_insert(document, keeps, environment)
+            prepare_insert(document, keeps, self.options.edition, environment)
         };
         if let Err(error) = prepared {
             self.work[place] = Work::Refused(error.clone());

@@ -38,7 +38,7 @@ impl WriteOptions {
             keeps_empty_timestamps: false,
             terms: WriteTerms::default(),
             interrupt: Interrupt::never(),
-            edition: Edition::default(),
+            edition: Edition::CURRENT,
         }
     }
 }

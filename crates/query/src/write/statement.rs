@@ -265,7 +265,7 @@ impl Change {
 
     /// Rejects syntax that is newer than the cluster's edition, which keeps it out of the log.
     pub(super) fn check_edition(&self, options: &WriteOptions) -> Result<(), CommandError> {
-        if options.edition == Edition::default() {
+        if options.edition == Edition::CURRENT {
             return Ok(());
         }
         let context = self.context(options, 0, None);
@@ -504,6 +504,7 @@ pub(super) fn checking(terms: &WriteTerms) -> Context {
 pub(super) fn prepare_insert(
     document: &mut RawDocumentBuf,
     keeps_empty_timestamps: bool,
+    edition: Edition,
     environment: &mut Environment<'_>,
 ) -> Result<(), CommandError> {
     let id_is_first = match document.iter().next() {
@@ -516,7 +517,7 @@ pub(super) fn prepare_insert(
     if !keeps_empty_timestamps {
         *document = stamped(std::mem::take(document), environment)?;
     }
-    validate::document(document)?;
+    validate::document_in(document, edition)?;
     Ok(())
 }
 

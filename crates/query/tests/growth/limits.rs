@@ -223,15 +223,14 @@ fn an_index_build_counts_the_other_indexes_of_a_document() {
 
 #[test]
 fn a_very_long_word_is_not_stemmed() {
-    let case = |language: &str| Case {
+    let case = Case {
         index: Some((doc! { "t": "text" }, doc! {})),
         ..update(
-            doc! { "language": language },
+            doc! { "language": "english" },
             doc! { "$set": { "t": "ay".repeat(40_000) } },
         )
     };
-    assert_fails(case("english"), "too long to stem");
-    run(&case("none"), &mut prepare(&case("none")));
+    run(&case, &mut prepare(&case));
 }
 
 #[test]

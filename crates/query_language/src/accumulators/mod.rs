@@ -51,7 +51,7 @@ impl Kind {
     pub fn start(self, order: &ValueOrder, n: usize, percentiles: &[f64]) -> Box<dyn Accumulator> {
         match self {
             Kind::Unary(start) => start(order),
-            Kind::Count => sum(Edition::default()),
+            Kind::Count => sum(Edition::CURRENT),
             Kind::Some(which) => some_of::start(order, which, n),
             Kind::TopN(which) => some_of::start_sorted(which, n, false),
             Kind::Top(which) => some_of::start_sorted(which, 1, true),
@@ -69,7 +69,7 @@ pub(crate) const REGISTRY: &[(&str, Kind)] = &[
         Kind::Refused("server-side JavaScript is not available"),
     ),
     ("$addToSet", Kind::Unary(add_to_set::start)),
-    ("$avg", Kind::Unary(|_| average::start(Edition::default()))),
+    ("$avg", Kind::Unary(|_| average::start(Edition::CURRENT))),
     ("$bottom", Kind::Top(Which::Greatest)),
     ("$bottomN", Kind::TopN(Which::Greatest)),
     ("$count", Kind::Count),
@@ -87,7 +87,7 @@ pub(crate) const REGISTRY: &[(&str, Kind)] = &[
     ("$push", Kind::Unary(|_| push::start())),
     ("$stdDevPop", Kind::Unary(|_| deviation::start_population())),
     ("$stdDevSamp", Kind::Unary(|_| deviation::start_sample())),
-    ("$sum", Kind::Unary(|_| sum::start(Edition::default()))),
+    ("$sum", Kind::Unary(|_| sum::start(Edition::CURRENT))),
     ("$top", Kind::Top(Which::Least)),
     ("$topN", Kind::TopN(Which::Least)),
 ];

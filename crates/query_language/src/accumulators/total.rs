@@ -32,7 +32,7 @@ pub(crate) struct Total {
 
 impl Total {
     pub fn new() -> Total {
-        Total::in_edition(Edition::default())
+        Total::in_edition(Edition::CURRENT)
     }
 
     pub fn in_edition(edition: Edition) -> Total {

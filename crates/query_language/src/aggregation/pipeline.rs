@@ -33,7 +33,8 @@ pub struct Pipeline {
 impl Pipeline {
     /// Parses the `pipeline` array; what its expressions may know is in `context`.
     pub fn parse(stages: &RawArray, context: &Context) -> Result<Pipeline, DocumentError> {
-        Pipeline::parse_facet(stages, &context.clone().with_scores(TextScores::None))
+        let context = context.clone().with_scores(TextScores::None);
+        crate::resources::parsing(|| Pipeline::parse_facet(stages, &context))
     }
 
     /// Parses a pipeline whose input has the text scores of `context`, and whose output has none.

@@ -5,11 +5,20 @@ use document::value_order::ValueOrder;
 use document::{Collation, Edition};
 
 /// An edition of the rules, and a collation.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Comparison {
     edition: Edition,
     /// Outer: whether it was said at all.
     collation: Option<Option<Collation>>,
+}
+
+impl Default for Comparison {
+    fn default() -> Comparison {
+        Comparison {
+            edition: Edition::CURRENT,
+            collation: None,
+        }
+    }
 }
 
 impl Comparison {

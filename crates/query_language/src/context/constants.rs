@@ -47,9 +47,7 @@ impl Constants {
             let value = value.as_ref().map(RawBson::as_raw_bson_ref);
             work::charge(name.len() + value.map_or(0, work::value_bytes)).ok();
         }
-        let mut variables = self.variables.as_ref().clone();
-        variables.extend(more);
-        self.variables = Arc::new(variables);
+        Arc::make_mut(&mut self.variables).extend(more);
     }
 
     /// The variables, those that others hide included.

@@ -28,6 +28,9 @@ pub(crate) use near_source::NearSource;
 pub(crate) use scores::TextScores;
 pub(crate) use stop::StopSignal;
 
+/// In [`Context::constants`], precedes the name of a constant whose value is missing.
+const MISSING_PREFIX: char = '$';
+
 /// The surroundings of an evaluation. Cheap to clone; clones share the sequence of random numbers.
 #[derive(Debug, Clone, Default)]
 pub struct Context {
@@ -181,22 +184,37 @@ impl Context {
         self
     }
 
-    /// Adds the values of constants that were computed before: see [`Context::constants`].
+    /// Adds the values of constants that were computed before: see [`Context::constants`]. The
+    /// edition must be set first.
     pub fn with_constants(self, constants: &RawDocument) -> Context {
         if constants.is_empty() {
             return self;
         }
-        let bind = |constant: raw::Element<'_>| (constant.name.to_owned(), constant.value().into());
+        let has_missing = self.edition() >= Edition::Fourth;
+        let bind = |constant: raw::Element<'_>| match constant.name.strip_prefix(MISSING_PREFIX) {
+            Some(name) if has_missing => (name.to_owned(), None),
+            _ => (constant.name.to_owned(), Some(constant.value().into())),
+        };
         let bound = raw::elements(constants).map(bind).collect();
-        self.with_variables(bound)
+        self.with_optional_variables(bound)
     }
 
-    /// The values of all constants, for whoever evaluates later or elsewhere.
-    pub fn constants(&self) -> RawDocumentBuf {
+    /// The values of all constants, for a write that is evaluated in `edition`. The frozen editions
+    /// get null for a missing value.
+    pub fn constants(&self, edition: Edition) -> RawDocumentBuf {
         let mut constants = RawDocumentBuf::new();
         for (name, value) in self.constants.variables() {
-            if let (Ok(name), Some(value)) = (bson::raw::CString::try_from(name.as_str()), value) {
-                constants.append(name, value.as_raw_bson_ref());
+            let name = match value {
+                None if edition >= Edition::Fourth => format!("{MISSING_PREFIX}{name}"),
+                _ => name.clone(),
+            };
+            if let Ok(name) = bson::raw::CString::try_from(name) {
+                constants.append(
+                    name,
+                    value
+                        .as_ref()
+                        .map_or(RawBsonRef::Null, RawBson::as_raw_bson_ref),
+                );
             }
         }
         constants

@@ -7,6 +7,7 @@ use std::cell::Cell;
 use bson::raw::RawBsonRef;
 use document::{DocumentError, raw, work};
 
+use super::value::Value;
 use crate::interruption;
 
 /// Rounds of `$map`, `$filter` and `$reduce` in one evaluation, nested ones counted each.
@@ -71,6 +72,14 @@ pub(crate) fn bytes_of(value: RawBsonRef<'_>) -> usize {
         RawBsonRef::Document(document) => document.as_bytes().len(),
         RawBsonRef::Array(array) => array.as_bytes().len(),
         RawBsonRef::Binary(binary) => binary.bytes.len(),
+        _ => 0,
+    }
+}
+
+/// Bytes of a value that was computed rather than found in the document.
+pub(super) fn owned_bytes(value: &Option<Value<'_>>) -> usize {
+    match value {
+        Some(Value::Owned(value)) => bytes_of(value.as_raw_bson_ref()),
         _ => 0,
     }
 }

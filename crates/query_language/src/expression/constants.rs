@@ -6,20 +6,23 @@ use document::{DocumentError, raw};
 
 use super::tree::Expression;
 use crate::context::{Context, check_variable_name};
+use crate::interruption;
 
 impl Context {
-    /// Adds the constants of a command's `let`; their values are expressions over no document.
-    pub fn with_let(self, variables: &RawDocument) -> Result<Context, DocumentError> {
+    /// Adds the constants of a command's `let`. Their values are expressions over no document, which
+    /// may use the constants before them.
+    pub fn with_let(mut self, variables: &RawDocument) -> Result<Context, DocumentError> {
         let nothing = RawDocumentBuf::new();
-        let mut bound = Vec::new();
-        for variable in raw::elements(variables) {
+        for (position, variable) in raw::elements(variables).enumerate() {
+            // Adding and finding a variable visit all before it.
+            interruption::count(position)?;
             check_variable_name(variable.name)?;
             let expression = Expression::parse(variable.value(), &self)?;
             let value = expression.evaluate(&nothing)?;
-            let value = value.map_or(RawBson::Null, |value| value.into_owned());
-            bound.push((variable.name.to_owned(), value));
+            let value = value.map(|value| value.into_owned());
+            self = self.with_optional_variables(vec![(variable.name.to_owned(), value)]);
         }
-        Ok(self.with_variables(bound))
+        Ok(self)
     }
 
     /// The values of expressions over one document, under their names.
@@ -46,6 +49,8 @@ impl Context {
 mod tests {
     use bson::{Bson, Document, doc};
 
+    use document::Edition;
+
     use super::*;
     use crate::testing::raw;
 
@@ -66,12 +71,29 @@ mod tests {
         assert_eq!(value(&context, sum.clone()), Ok(Bson::Int32(8)));
         // There is no document when they are computed.
         let missing = doc! { "$type": "$$missing" };
-        assert_eq!(value(&context, missing), Ok("null".into()));
+        assert_eq!(value(&context, missing), Ok("missing".into()));
         let hiding = context.clone().with_constants(&raw(doc! { "x": 10 }));
         assert_eq!(value(&hiding, sum.clone()), Ok(Bson::Int32(15)));
-        let elsewhere = Context::none().with_constants(&hiding.constants());
+        let elsewhere = Context::none().with_constants(&hiding.constants(Edition::CURRENT));
         assert_eq!(value(&elsewhere, sum.clone()), Ok(Bson::Int32(15)));
         assert_eq!(value(&Context::none(), sum), Err(17276));
+    }
+
+    #[test]
+    fn a_constant_can_be_missing_or_use_an_earlier_one() {
+        let given = doc! { "gone": "$$REMOVE", "x": 1, "y": { "$add": ["$$x", 1] } };
+        let context = Context::none().with_let(&raw(given)).expect("valid");
+        assert_eq!(value(&context, doc! { "$abs": "$$y" }), Ok(Bson::Int32(2)));
+        for (edition, expected) in [(Edition::Third, "null"), (Edition::CURRENT, "missing")] {
+            let write = Context::none().in_edition(edition);
+            let write = write.with_constants(&context.constants(edition));
+            assert_eq!(
+                value(&write, doc! { "$type": "$$gone" }),
+                Ok(expected.into())
+            );
+        }
+        let forward = Context::none().with_let(&raw(doc! { "y": "$$x", "x": 1 }));
+        assert_eq!(forward.err().map(|error| error.kind.code()), Some(17276));
     }
 
     #[test]

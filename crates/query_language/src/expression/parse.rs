@@ -13,7 +13,7 @@ use super::value::Value;
 use super::without_score::WithoutScore;
 use crate::context::TextScores;
 use crate::field_path::{check_name, check_path_in};
-use crate::interruption;
+use crate::{interruption, resources};
 
 impl Expression {
     /// Parses an expression below bound variables.
@@ -175,7 +175,7 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
             Some(value) => {
                 // Each reference copies the value.
                 let value = value.and_then(|value| follow(value, &names));
-                work::hold(
+                resources::hold_copy(
                     value
                         .as_ref()
                         .map_or(0, |value| work::value_bytes(value.as_ref())),

@@ -15,6 +15,7 @@ use super::operands::Operands;
 use super::value::{Computation, Evaluation, Value, is_nullish};
 use crate::interruption;
 use crate::math::Math;
+use crate::resources::TransientMemory;
 
 /// What an operator looks at of its operands in one step, in [`interruption`]'s sense.
 const BYTES_PER_STEP: usize = 64;
@@ -199,11 +200,11 @@ impl Expression {
                 Ok(Some(Value::Borrowed(value.as_raw_bson_ref())))
             }
             Node::Missing | Node::NotGiven => Ok(None),
-            Node::Path(names) => Ok(follow(environment.current, names)),
-            Node::RootPath(names) => Ok(follow(RawBsonRef::Document(environment.root), names)),
+            Node::Path(names) => Ok(search(environment.current, names)),
+            Node::RootPath(names) => Ok(search(RawBsonRef::Document(environment.root), names)),
             Node::Variable { above, names } => {
                 let value = environment.variable(*above);
-                Ok(value.and_then(|value| follow(value, names)))
+                Ok(value.and_then(|value| search(value, names)))
             }
             Node::Object(fields) => object(fields, environment),
             Node::Array(items) => array(items, environment),
@@ -227,6 +228,7 @@ impl Expression {
                         }
                     };
                     let (mut count, mut bytes) = (0, 0);
+                    let mut memory = TransientMemory::default();
                     for (position, operand) in operands.iter().enumerate() {
                         let is_shallow = work::is_metered()
                             && match (*name, position, operands.len()) {
@@ -246,6 +248,7 @@ impl Expression {
                             .as_ref()
                             .map_or(0, |value| budget::bytes_of(value.as_ref()));
                         budget::check_bytes(bytes)?;
+                        memory.add(budget::owned_bytes(&value))?;
                         let is_null = is_nullish(&value) && !operand.is_absent();
                         values[position] = value;
                         count = position + 1;
@@ -294,12 +297,14 @@ impl From<Node> for Expression {
 
 fn object<'a>(fields: &'a [(String, Expression)], environment: Environment<'a>) -> Evaluation<'a> {
     let mut out = DocumentWriter::with_capacity(64);
-    let held = work::held();
+    let (held, mut memory) = (work::held(), TransientMemory::default());
     for (name, expression) in fields {
         work::release_to(held + out.len())?;
+        interruption::count(1)?;
         if let Some(value) = expression.evaluate_in(environment)? {
             out.append(name, value.as_ref());
             budget::check_bytes(out.len())?;
+            memory.add(budget::bytes_of(value.as_ref()))?;
         }
     }
     Ok(Some(Value::Owned(RawBson::Document(out.finish()))))
@@ -307,14 +312,26 @@ fn object<'a>(fields: &'a [(String, Expression)], environment: Environment<'a>) 
 
 fn array<'a>(items: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
     let mut values = bson::RawArrayBuf::new();
-    let held = work::held();
+    let (held, mut memory) = (work::held(), TransientMemory::default());
     for item in items {
         work::release_to(held + values.as_bytes().len())?;
+        interruption::count(1)?;
         let value = item.evaluate_in(environment)?;
-        values.push(value.as_ref().map_or(RawBsonRef::Null, Value::as_ref));
+        let value = value.as_ref().map_or(RawBsonRef::Null, Value::as_ref);
+        values.push(value);
         budget::check_bytes(values.as_bytes().len())?;
+        memory.add(budget::bytes_of(value))?;
     }
     Ok(Some(Value::Owned(RawBson::Array(values))))
+}
+
+/// [`follow`] during an evaluation, where it may scan all of `value`.
+#[inline]
+fn search<'a>(value: RawBsonRef<'a>, names: &[String]) -> Option<Value<'a>> {
+    if !names.is_empty() {
+        interruption::note_bytes(budget::bytes_of(value));
+    }
+    follow(value, names)
 }
 
 /// The value at a path; through an array it is the array of what is found in its members.

@@ -30,11 +30,12 @@ use std::sync::Arc;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::error::DocumentError;
 use document::path::Path;
-use document::{Edition, validate};
+use document::{Edition, ErrorKind, validate};
 
 use crate::context::Context;
 pub use crate::intervals::{IndexBounds, Interval};
 use crate::near::Near;
+use crate::{failure, resources};
 pub use bounds::FilterBounds;
 pub use disjunction::Disjunct;
 pub use node::{GeoCondition, Predicate};
@@ -75,7 +76,7 @@ impl Filter {
     /// `context`.
     pub fn parse_in(query: &RawDocument, context: &Context) -> Result<Filter, DocumentError> {
         validate::well_formed(query, validate::REQUEST_NESTING_MAX)?;
-        let root = parse::document(query, Place::document(context))?;
+        let root = resources::parsing(|| parse::document(query, Place::document(context)))?;
         Ok(Filter {
             has_text: text::check(&root)?,
             is_behind_text_index: false,
@@ -92,12 +93,22 @@ impl Filter {
     /// Whether `document` satisfies the query; fails where an expression of the query does, or a
     /// regular expression exceeds its step limit.
     pub fn try_matches(&self, document: &RawDocument) -> Result<bool, DocumentError> {
-        crate::pattern::checked(|| {
+        failure::checked(|| {
             if self.is_behind_text_index {
                 text::matches_indexed(&self.root, document)
             } else {
                 self.root.matches(document)
             }
+        })
+    }
+
+    /// Whether `document` satisfies the query as a validator: it does not if an expression fails
+    /// over it. Fails only if there is no answer, because the operation was interrupted, lacks
+    /// memory, or a regular expression exceeds its step limit.
+    pub fn validates(&self, document: &RawDocument) -> Result<bool, DocumentError> {
+        failure::checked(|| match self.root.matches(document) {
+            Err(error) if error.kind == ErrorKind::ExceededMemoryLimit => Err(error),
+            outcome => Ok(outcome.unwrap_or(false)),
         })
     }
 
@@ -204,7 +215,7 @@ impl ValueFilter {
         if let RawBsonRef::Document(document) = condition {
             validate::well_formed(document, validate::REQUEST_NESTING_MAX)?;
         }
-        let (root, form) = parse::value_condition(condition, None, Edition::default())?;
+        let (root, form) = parse::value_condition(condition, None, Edition::CURRENT)?;
         Ok(ValueFilter {
             root: Arc::new(root),
             form,

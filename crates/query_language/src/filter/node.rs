@@ -169,7 +169,7 @@ impl Node {
                 let matches = path.any(document, predicate.leaf_arrays(), &mut |value| {
                     predicate.matches(value)
                 });
-                interruption::count(1)?;
+                interruption::count_bytes(document.as_bytes().len())?;
                 matches
             }
             Node::Always(answer) => *answer,
@@ -181,7 +181,7 @@ impl Node {
 
     /// Puts every test to `value` itself.
     pub fn matches_value(&self, value: RawBsonRef<'_>) -> bool {
-        if work::charge_value(value).is_err() {
+        if !may_test(value) {
             return false;
         }
         match self {
@@ -266,6 +266,13 @@ impl Node {
     pub fn not(node: Node) -> Node {
         Node::Not(Box::new(node))
     }
+}
+
+/// Accounts for one test of `value`. False once the work limit or an interruption has failed the
+/// whole evaluation.
+pub(super) fn may_test(value: RawBsonRef<'_>) -> bool {
+    let bytes = work::value_bytes(value);
+    work::charge(bytes).is_ok() && interruption::count_bytes(bytes).is_ok()
 }
 
 /// Sorts and removes what compares as equal.

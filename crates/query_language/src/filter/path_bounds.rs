@@ -7,8 +7,9 @@ use bson::raw::RawBsonRef;
 use document::DocumentError;
 use document::path::Path;
 
+use crate::failure;
 use crate::intervals::Interval;
-use crate::pattern::{self, Pattern};
+use crate::pattern::Pattern;
 
 /// What one conjunct of a filter says about one path.
 #[derive(Debug, Clone)]
@@ -73,6 +74,6 @@ impl KeyPattern {
 
     /// Fails if the regular expression exceeds its step limit.
     pub fn matches(&self, value: RawBsonRef<'_>) -> Result<bool, DocumentError> {
-        pattern::checked(|| Ok(self.0.matches(value)))
+        failure::checked(|| Ok(self.0.matches(value)))
     }
 }

@@ -8,15 +8,25 @@
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::path::{LeafArrays, Path, array_position, field_to_match};
-use document::work;
+use document::{DocumentError, work};
 
 use super::Filter;
 use super::node::{Node, Predicate};
+use crate::{failure, interruption};
 
 impl Filter {
     /// The position of that member in a document that matches.
     pub fn matched_element(&self, document: &RawDocument) -> Option<usize> {
         self.root.matched_element(document)
+    }
+
+    /// The same for a client's operation: an interrupted search fails instead of giving another
+    /// position.
+    pub fn try_matched_element(
+        &self,
+        document: &RawDocument,
+    ) -> Result<Option<usize>, DocumentError> {
+        failure::checked(|| Ok(self.matched_element(document)))
     }
 }
 
@@ -82,6 +92,7 @@ impl Search<'_> {
 
     fn value(&self, value: Option<RawBsonRef<'_>>, through: Option<usize>) -> SearchResult {
         work::charge_steps(self.predicates.len()).ok()?;
+        interruption::count(self.predicates.len()).ok()?;
         let holds = |predicate: &&&dyn Predicate| predicate.matches(value);
         let predicate = self.predicates.iter().find(holds)?;
         Some(through.or_else(|| predicate.member(value?)))

@@ -5,7 +5,7 @@
 use bson::raw::{CString, RawBson, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf};
 use document::path::{LeafArrays, Path};
-use document::{display, raw, work};
+use document::{Edition, display, raw, work};
 use geometry::Geometry;
 
 use super::Filter;
@@ -34,7 +34,12 @@ pub fn why_not(query: &RawDocument, document: &RawDocument, context: &Context) -
     let seen = Explainer { document, context };
     let input_bytes = query.as_bytes().len() + document.as_bytes().len() + INPUT_BYTES_MIN;
     let parse = || Filter::parse_in(query, context);
-    let parse_steps = work::metered(work::Limits::for_input(0), parse).1;
+    let mut parse_limits = work::Limits::for_input(0);
+    if context.edition() >= Edition::Fourth {
+        // The validator was parsed without a limit, and its patterns are cached.
+        parse_limits.steps = u64::MAX / (2 * PARSES_MAX);
+    }
+    let parse_steps = work::metered(parse_limits, parse).1;
     let limits = work::Limits {
         steps: (INPUT_MULTIPLE * input_bytes) as u64 + PARSES_MAX * parse_steps,
         bytes: (INPUT_MULTIPLE * input_bytes).min(QUOTED_BYTES_MAX),

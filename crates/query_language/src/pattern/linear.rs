@@ -52,6 +52,11 @@ impl Linear {
         self.program.groups()
     }
 
+    /// Whether the pattern has a `^` in multi-line mode.
+    pub fn has_line_start(&self) -> bool {
+        self.program.has_line_start
+    }
+
     pub fn is_match(&self, text: &str) -> bool {
         let bytes = self.encode(text);
         let input = Input::new(&*bytes).earliest(true);

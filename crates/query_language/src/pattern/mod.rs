@@ -18,23 +18,22 @@ mod rewrite;
 #[cfg(test)]
 mod tests;
 
-use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bson::Regex;
 use bson::raw::{RawBson, RawBsonRef};
 use document::error::DocumentError;
-use document::{Edition, work};
+use document::{Edition, ErrorKind, work};
 
-use crate::interruption;
 use crate::intervals::{self, IndexBounds, Interval};
+use crate::{failure, interruption};
 use admission::Admission;
 use backtracking::Backtracking;
 use cost::Cost;
 use linear::{Linear, Subject};
 use prefix::Prefix;
-use program::{Program, Source};
+use program::{Program, Reduction, Source};
 
 /// Text that is searched in one step, in [`interruption`]'s sense.
 const BYTES_PER_STEP: usize = 64;
@@ -71,26 +70,6 @@ enum Engine {
     },
 }
 
-thread_local! {
-    /// The first search in [`checked`] that ended without an answer.
-    static FAILURE: Cell<Option<DocumentError>> = const { Cell::new(None) };
-}
-
-/// Runs `evaluate`, and fails if a [`Pattern::matches`] in it gave up. The predicates of a filter
-/// cannot return errors themselves.
-pub(crate) fn checked<T>(
-    evaluate: impl FnOnce() -> Result<T, DocumentError>,
-) -> Result<T, DocumentError> {
-    let outer = FAILURE.take();
-    let outcome = evaluate();
-    FAILURE.replace(outer).map_or(outcome, Err)
-}
-
-/// Fails the enclosing [`checked`].
-pub(crate) fn give_up(error: DocumentError) {
-    FAILURE.set(Some(error));
-}
-
 fn invalid(why: String) -> DocumentError {
     DocumentError::location(51091, format!("Regular expression is invalid: {why}"))
 }
@@ -112,7 +91,11 @@ impl Engine {
             rewritten,
             flags: flags_of(options),
             limits_groups: is_for_client,
-            may_reduce: is_for_client && !work::is_metered() && edition >= Edition::Third,
+            reduction: match edition {
+                Edition::Fourth => Reduction::Allowed,
+                Edition::Third if is_for_client && !work::is_metered() => Reduction::Unobservable,
+                Edition::First | Edition::Second | Edition::Third => Reduction::Forbidden,
+            },
         };
         let program = Program::of(source, &mut admission)?;
         let admission = admission.finish(program.bytes())?;
@@ -144,6 +127,14 @@ impl Engine {
             compiled: Backtracking::of(rewritten, &flags_of(options), cost).map_err(invalid)?,
             _admission: Arc::new(admission),
         })
+    }
+}
+
+fn modes_of(options: &str) -> rewrite::Modes {
+    rewrite::Modes {
+        multi_line: options.contains('m'),
+        extended: options.contains('x'),
+        unicode: false,
     }
 }
 
@@ -198,11 +189,7 @@ impl Pattern {
                 format!("invalid flag in regex options: {unknown}"),
             ));
         }
-        let modes = rewrite::Modes {
-            multi_line: options.contains('m'),
-            extended: options.contains('x'),
-            unicode: false,
-        };
+        let modes = modes_of(options);
         let may_backtrack = edition >= Edition::Third;
         let engine = match rewrite::linear(pattern, modes, captures, edition) {
             // The linear engine ignores `\K`, which moves the start of the reported match.
@@ -227,7 +214,7 @@ impl Pattern {
     }
 
     /// Strings and symbols that the pattern is found in, and regular expressions that are this one.
-    /// A search that exceeds its limit fails the enclosing [`checked`] and metered scopes.
+    /// A search that exceeds its limit fails the enclosing [`failure::checked`] and metered scopes.
     pub fn matches(&self, value: RawBsonRef<'_>) -> bool {
         match value {
             RawBsonRef::String(text) | RawBsonRef::Symbol(text) => {
@@ -243,24 +230,66 @@ impl Pattern {
     }
 
     fn is_found_in(&self, text: &str) -> bool {
-        let compiled = match &self.engine {
+        let found = match &self.engine {
             Engine::Linear(compiled, cost) => {
                 let steps = cost.search_steps(text.len());
                 interruption::note(steps);
-                return work::charge_steps(steps).is_ok() && compiled.is_match(text);
+                let is_found = work::charge_steps(steps).is_ok() && compiled.is_match(text);
+                if !is_found || !self.may_start_line_at_end(compiled, text) {
+                    return is_found;
+                }
+                self.find_linear(compiled, *cost, text, &compiled.subject(text), 0)
             }
-            Engine::Backtracking { compiled, .. } => compiled,
+            Engine::Backtracking { compiled, .. } => compiled.find(text, 0),
         };
-        compiled.find(text, 0).map_or_else(
+        found.map_or_else(
             |error| {
-                // Update operators and validators drop the errors of their filters, but cannot
-                // drop that of the meter.
+                // In the frozen editions, update operators and validators drop the errors of their
+                // filters, but cannot drop that of the meter.
                 work::charge_steps(u32::MAX as usize).ok();
-                give_up(error);
+                failure::give_up(error);
                 false
             },
             |found| found.is_some(),
         )
+    }
+
+    /// Whether the linear engine may take the end of `text` for the start of a line, which PCRE does
+    /// not. The frozen editions keep that answer.
+    fn may_start_line_at_end(&self, compiled: &Linear, text: &str) -> bool {
+        self.edition >= Edition::Fourth && compiled.has_line_start() && text.ends_with('\n')
+    }
+
+    /// [`first_match`], corrected for [`Pattern::may_start_line_at_end`]. Only a match that reaches
+    /// the end of the text can be affected, and the backtracking engine repeats it.
+    fn find_linear(
+        &self,
+        compiled: &Linear,
+        cost: Cost,
+        text: &str,
+        subject: &Subject<'_>,
+        start: usize,
+    ) -> Result<Option<Groups>, DocumentError> {
+        let found = first_match(compiled, cost, text, subject, start)?;
+        let whole = found.as_ref().and_then(|groups| groups[0].as_ref());
+        let is_doubtful = |whole: &&Range<usize>| {
+            whole.end == text.len() && self.may_start_line_at_end(compiled, text)
+        };
+        let Some(whole) = whole.filter(is_doubtful) else {
+            return Ok(found);
+        };
+        let options = self.source.options.as_str();
+        let repeated =
+            Engine::backtracking(self.source.pattern.as_str(), options, modes_of(options))
+                .and_then(|engine| match engine {
+                    Engine::Backtracking { compiled, .. } => compiled.find(text, whole.start),
+                    Engine::Linear(..) => unreachable!("it was compiled for backtracking"),
+                });
+        match repeated {
+            // That engine's limits must not fail a pattern that does not need it.
+            Err(error) if matches!(error.kind, ErrorKind::Location(_)) => Ok(found),
+            repeated => repeated,
+        }
     }
 
     /// How many groups capture, the whole match included.
@@ -282,7 +311,7 @@ impl Pattern {
             }
             Engine::Linear(compiled, cost) => {
                 let subject = compiled.subject(text);
-                let find = move |start| find_linear(compiled, *cost, text, &subject, start);
+                let find = move |start| self.find_linear(compiled, *cost, text, &subject, start);
                 Box::new(successive(text, find))
             }
             Engine::Backtracking { compiled, .. } => {
@@ -322,7 +351,7 @@ fn successive(
 }
 
 /// The first match that starts at byte `start` or later.
-fn find_linear(
+fn first_match(
     compiled: &Linear,
     cost: Cost,
     text: &str,

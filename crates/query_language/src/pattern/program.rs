@@ -1,15 +1,15 @@
 //! Compiles patterns for the linear engine, through a cache.
 //!
 //! The library is configured exactly as `regex::bytes` configures it, because that decides which
-//! log entries fail. A read may get a program over a reduced [`Alphabet`] instead; it accepts the
-//! same patterns and finds the same matches.
+//! log entries fail. Outside apply, a large program is compiled over a reduced [`Alphabet`]
+//! instead, which finds the same matches.
 
 use std::sync::Arc;
 
 use document::DocumentError;
 use regex_automata::util::syntax;
 use regex_automata::{MatchKind, PatternID, meta};
-use regex_syntax::hir::{Class, ClassUnicode, Hir, HirKind};
+use regex_syntax::hir::{Class, ClassUnicode, Hir, HirKind, Look};
 use regex_syntax::utf8::{Utf8Sequence, Utf8Sequences};
 
 use super::admission::Admission;
@@ -50,7 +50,18 @@ pub(super) struct Source {
     pub flags: String,
     /// Whether [`PROGRAM_AND_GROUPS_MAX`] applies.
     pub limits_groups: bool,
-    pub may_reduce: bool,
+    pub reduction: Reduction,
+}
+
+/// Whether a program may use a reduced [`Alphabet`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reduction {
+    Forbidden,
+    /// The size limits apply to the unreduced program, so that planning rejects the patterns that
+    /// apply would reject.
+    Unobservable,
+    /// The size limits apply to the reduced program.
+    Allowed,
 }
 
 /// The immutable part of a compiled pattern.
@@ -59,6 +70,8 @@ pub(super) struct Program {
     pub regex: meta::Regex,
     /// If set, `regex` runs on text in this encoding.
     pub alphabet: Option<Alphabet>,
+    /// Whether the pattern has a `^` in multi-line mode.
+    pub has_line_start: bool,
 }
 
 impl Program {
@@ -97,41 +110,44 @@ impl Program {
         admission.reserve(parsed_bytes)?;
         let parsed = parse(text, &source.flags)?;
         let bytes_bound = program_bytes_bound(&parsed);
-        let mut build_exact = |bytes_max: usize| {
+        let mut build_within = |pattern: &Hir, bytes_max: usize| {
             // There is a forward and a reverse automaton.
-            admission.reserve(parsed_bytes + 2 * bytes_bound.min(bytes_max))?;
-            build(&parsed, bytes_max)
+            admission.reserve(parsed_bytes + 2 * program_bytes_bound(pattern).min(bytes_max))?;
+            build(pattern, bytes_max)
         };
-        let reduced = (source.may_reduce && bytes_bound >= REDUCED_BYTES_MIN)
-            .then(|| Program::reduced(&parsed))
-            .flatten();
-        let program = match reduced {
-            Some(reduced) => {
-                // Planning must reject the patterns that apply would reject.
+        let reduces = source.reduction != Reduction::Forbidden && bytes_bound >= REDUCED_BYTES_MIN;
+        let reduced = reduces.then(|| Alphabet::reduce(&parsed)).flatten();
+        let is_smaller =
+            |(_, reduced): &(Alphabet, Hir)| program_bytes_bound(reduced) < bytes_bound;
+        let (alphabet, reduced) = reduced.filter(is_smaller).unzip();
+        let searched = reduced.as_ref().unwrap_or(&parsed);
+        let program = Program::new(
+            build_within(searched, PROGRAM_BYTES_MAX)?,
+            alphabet,
+            &parsed,
+        );
+        let limited = match source.reduction {
+            Reduction::Unobservable if reduced.is_some() => {
                 if bytes_bound > PROGRAM_BYTES_MAX {
-                    build_exact(PROGRAM_BYTES_MAX)?;
+                    build_within(&parsed, PROGRAM_BYTES_MAX)?;
                 }
-                reduced
+                &parsed
             }
-            None => Program {
-                regex: build_exact(PROGRAM_BYTES_MAX)?,
-                alphabet: None,
-            },
+            _ => searched,
         };
         let groups = program.groups();
         if groups > GROUPS_FREE && source.limits_groups {
-            build_exact(PROGRAM_AND_GROUPS_MAX / groups)?;
+            build_within(limited, PROGRAM_AND_GROUPS_MAX / groups)?;
         }
         Ok(program)
     }
 
-    /// The program over the pattern's own alphabet, if it has one.
-    pub(super) fn reduced(parsed: &Hir) -> Option<Program> {
-        let (alphabet, reduced) = Alphabet::reduce(parsed)?;
-        Some(Program {
-            regex: build(&reduced, PROGRAM_BYTES_MAX).ok()?,
-            alphabet: Some(alphabet),
-        })
+    pub(super) fn new(regex: meta::Regex, alphabet: Option<Alphabet>, parsed: &Hir) -> Program {
+        Program {
+            regex,
+            alphabet,
+            has_line_start: parsed.properties().look_set().contains(Look::StartLF),
+        }
     }
 }
 

@@ -188,7 +188,7 @@ impl Projection {
         query: Option<&Filter>,
     ) -> Result<RawDocumentBuf, DocumentError> {
         let mut projected =
-            crate::pattern::checked(|| Ok(self.apply_before(document, &self.computed)))?;
+            crate::failure::checked(|| Ok(self.apply_before(document, &self.computed)))?;
         if !self.computed.is_empty() {
             let mut out = DocumentWriter::with_capacity(projected.as_bytes().len() + 64);
             self.computed.write(

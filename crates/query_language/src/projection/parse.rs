@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::number::Numeric;
-use document::{DocumentError, raw, work};
+use document::{DocumentError, raw};
 
 use super::array_operators::{self, ArrayOperator};
 use super::{Fields, Mode, Node, Projection};
@@ -13,6 +13,7 @@ use crate::assignments::Assignments;
 use crate::context::Context;
 use crate::expression::{Expression, operator_names};
 use crate::field_path::check_path;
+use crate::resources;
 
 /// What a specification says of one path.
 #[derive(Debug, Clone)]
@@ -71,7 +72,7 @@ fn flatten(
             "" => field.name.to_owned(),
             prefix => format!("{prefix}.{}", field.name),
         };
-        work::hold(path.len())?;
+        resources::hold_copy(path.len())?;
         if let Some(array) = path.strip_suffix(".$") {
             check_positional(field.value(), dialect)?;
             check_path(array)?;

@@ -6,6 +6,7 @@ mod memory;
 mod operation;
 #[cfg(test)]
 pub(crate) mod testing;
+mod transient;
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ pub use memory::{MemoryPool, MemoryShare, SHARE_BYTES_FREE};
 pub(crate) use memory::{Need, holding};
 pub use operation::{OperationMemory, Overdraft, Permit, outside_operation};
 pub(crate) use operation::{current_pool, take_free_pattern};
+pub(crate) use transient::{TransientMemory, hold_copy, parsing};
 
 /// What a stage may hold at once.
 pub const MEMORY_BYTES_MAX: usize = 100 * 1024 * 1024;

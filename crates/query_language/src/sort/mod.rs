@@ -146,7 +146,7 @@ impl SortSpec {
             collation: None,
             scores: TextScores::None,
             near: Some(Arc::clone(near)),
-            edition: Edition::default(),
+            edition: Edition::CURRENT,
         }
     }
 

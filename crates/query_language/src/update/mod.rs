@@ -33,6 +33,7 @@ use document::{DocumentError, Edition, ErrorKind, display, order, validate, work
 use crate::aggregation::Pipeline;
 use crate::context::{Comparison, Context};
 use crate::filter::Filter;
+use crate::{failure, resources};
 use array_filters::ArrayFilters;
 pub use conditions::check_upsert_filter;
 use conditions::comparing;
@@ -44,6 +45,7 @@ use places::RequestedPaths;
 pub use positional::matched_element_of_first_edition;
 use rewrite::{Surroundings, dollar_at_top};
 use tree::Node;
+pub use tree::compare_field_names;
 
 /// A parsed update.
 #[derive(Debug, Clone)]
@@ -88,6 +90,14 @@ impl Update {
         context: &Context,
     ) -> Result<Update, DocumentError> {
         let update = update.into();
+        resources::parsing(|| Update::parse_body(update, array_filters, context))
+    }
+
+    fn parse_body(
+        update: RawBsonRef<'_>,
+        array_filters: &[RawDocumentBuf],
+        context: &Context,
+    ) -> Result<Update, DocumentError> {
         let edition = context.edition();
         let comparing = comparing(context);
         let filters = ArrayFilters::parse(array_filters, &comparing)?;
@@ -142,7 +152,7 @@ impl Update {
     ) -> Result<Option<RawDocumentBuf>, DocumentError> {
         let updated = match &self.body {
             Body::Replacement(replacement) if self.edition == Edition::First => {
-                replace(document, replacement)?
+                replace(document, replacement, self.edition)?
             }
             Body::Replacement(replacement) => {
                 let is_already_empty = self.edition >= Edition::Third
@@ -152,9 +162,15 @@ impl Update {
                     return Ok(None);
                 }
                 check_top_level(replacement)?;
-                return replace(document, replacement).map(Some);
+                return replace(document, replacement, self.edition).map(Some);
             }
-            Body::Modifiers(modifiers) => modifiers.apply(document, context, self.edition)?,
+            // In the frozen editions only the work meter fails an update whose condition gave up.
+            Body::Modifiers(modifiers) if self.edition < Edition::Fourth => {
+                modifiers.apply(document, context, self.edition)?
+            }
+            Body::Modifiers(modifiers) => {
+                failure::checked(|| modifiers.apply(document, context, self.edition))?
+            }
             Body::Pipeline(stages) => return pipeline::apply(stages, document, self.edition),
         };
         Ok((updated.as_bytes() != document.as_bytes()).then_some(updated))
@@ -170,7 +186,7 @@ impl Update {
     ) -> Result<RawDocumentBuf, DocumentError> {
         let id = id.map(RawBson::try_from).transpose()?;
         let document = self.upserted(filter, id, context)?;
-        validate::document(&document)?;
+        validate::document_in(&document, self.edition)?;
         Ok(document)
     }
 }
@@ -247,7 +263,7 @@ impl Modifiers {
             edition,
         };
         let updated = rewrite::rewrite(fields, surroundings)?;
-        if let Some(position) = tree::find(fields, "_id") {
+        if let Some(position) = tree::find(fields, "_id", edition) {
             check_id(document, &updated, &path_of_id(&fields[position].1))?;
         }
         Ok(updated)
@@ -296,6 +312,7 @@ fn check_top_level(replacement: &RawDocument) -> Result<(), DocumentError> {
 fn replace(
     document: &RawDocument,
     replacement: &RawDocument,
+    edition: Edition,
 ) -> Result<RawDocumentBuf, DocumentError> {
     let old_id = elements(document).find(|element| element.name == "_id");
     let mut writer = DocumentWriter::with_capacity(replacement.as_bytes().len() + 32);
@@ -319,6 +336,6 @@ fn replace(
         }
     }
     let replaced = writer.finish();
-    validate::document(&replaced)?;
+    validate::document_in(&replaced, edition)?;
     Ok(replaced)
 }

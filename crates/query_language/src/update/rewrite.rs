@@ -13,6 +13,7 @@ use super::array_filters::ArrayFilters;
 use super::operator::{Change, NonViable, Operator, Target, UpdateContext};
 use super::places::Places;
 use super::tree::{self, Node};
+use crate::interruption;
 
 /// Nulls that setting a member beyond the end of an array may create.
 const ARRAY_PADDING_MAX: usize = 1_500_000;
@@ -109,7 +110,7 @@ impl<'a> Rewrite<'a> {
         let (mut outcome, mut end) = (Ok(()), fields.len());
         let depth = self.path.len();
         for element in elements(document) {
-            match tree::find(fields, element.name) {
+            match tree::find(fields, element.name, self.of.edition) {
                 Some(index) if index < end && !found[index] => {
                     found[index] = true;
                     let place = Place {
@@ -142,7 +143,7 @@ impl<'a> Rewrite<'a> {
         element: &Element<'a>,
         place: &Place<'_>,
     ) -> Result<(), DocumentError> {
-        work::charge(place.name.len())?;
+        charge(place.name.len())?;
         self.path.push(place.name.to_owned());
         match (node, element.kind()) {
             (Node::Change(operator), _) => self.change(operator.as_ref(), element, place)?,
@@ -233,7 +234,7 @@ impl<'a> Rewrite<'a> {
     /// nothing.
     fn missing(&mut self, node: &Node, name: &str) -> Result<(), DocumentError> {
         let start = self.out.len();
-        work::charge(name.len())?;
+        charge(name.len())?;
         self.path.push(name.to_owned());
         match node {
             Node::Change(operator) => {
@@ -347,7 +348,7 @@ impl<'a> Rewrite<'a> {
             let mut merged: Option<Node> = None;
             let mut single: Option<&Node> = None;
             for (identifier, node) in selections {
-                work::charge(element.bytes.len() + identifier.as_ref().map_or(0, String::len))?;
+                charge(element.bytes.len() + identifier.as_ref().map_or(0, String::len))?;
                 let selected = match identifier {
                     None => true,
                     Some(identifier) => self.of.filters.selects(identifier, element.value()),
@@ -361,7 +362,7 @@ impl<'a> Rewrite<'a> {
                         let path = format!("{}.{}", self.path.join("."), element.name);
                         charge_copy(before, path.len())?;
                         charge_copy(node, path.len())?;
-                        merged = Some(tree::merge(before, node, &path)?);
+                        merged = Some(tree::merge(before, node, &path, self.of.edition)?);
                     }
                 }
             }
@@ -385,7 +386,7 @@ impl<'a> Rewrite<'a> {
         rest: &mut Vec<String>,
         parent: &Parent<'_>,
     ) -> Result<(), DocumentError> {
-        work::charge(rest.last().map_or(0, String::len))?;
+        charge(rest.last().map_or(0, String::len))?;
         match node {
             Node::Change(operator) => match operator.non_viable(&self.of.target(first, &self.path))
             {
@@ -438,9 +439,15 @@ fn array_must_exist(path: &[String]) -> DocumentError {
     ))
 }
 
+/// Accounts for one step over `bytes`, both in apply and in a client's operation.
+fn charge(bytes: usize) -> Result<(), DocumentError> {
+    work::charge(bytes)?;
+    interruption::count_bytes(bytes)
+}
+
 /// Charges for merging `node`, which copies it and formats the paths in it.
-fn charge_copy(node: &Node, path_bytes: usize) -> Result<(), work::Exceeded> {
-    work::charge(path_bytes)?;
+fn charge_copy(node: &Node, path_bytes: usize) -> Result<(), DocumentError> {
+    charge(path_bytes)?;
     match node {
         Node::Change(_) => Ok(()),
         Node::Fields(fields) => fields
@@ -448,6 +455,7 @@ fn charge_copy(node: &Node, path_bytes: usize) -> Result<(), work::Exceeded> {
             .try_for_each(|(name, node)| charge_copy(node, path_bytes + name.len())),
         Node::Members(selections) => selections.iter().try_for_each(|(name, node)| {
             work::charge_steps(selections.len())?;
+            interruption::note(selections.len());
             charge_copy(node, path_bytes + name.as_ref().map_or(0, String::len))
         }),
     }

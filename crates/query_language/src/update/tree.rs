@@ -2,7 +2,7 @@
 //! pass.
 //!
 //! Two changes at one path, or at a path and one below it, conflict. New fields are created in the
-//! order of the tree: numeric names by number first, the others by bytes.
+//! order of the tree: see [`compare_field_names`].
 
 mod builder;
 
@@ -125,8 +125,22 @@ fn parse_component<'a>(
     ))
 }
 
-/// Numeric names by number, before the others by bytes.
-fn compare_names(left: &str, right: &str) -> Ordering {
+/// The order in which an update creates fields, as in MongoDB: by bytes, except that of two names
+/// that begin with a digit from 1 to 9 the shorter comes first.
+pub fn compare_field_names(left: &str, right: &str) -> Ordering {
+    let is_number = |name: &str| matches!(name.bytes().next(), Some(b'1'..=b'9'));
+    if is_number(left) && is_number(right) {
+        (left.len(), left).cmp(&(right.len(), right))
+    } else {
+        left.cmp(right)
+    }
+}
+
+/// The order of the tree. The frozen editions put numeric names by number before the others.
+fn compare_names(left: &str, right: &str, edition: Edition) -> Ordering {
+    if edition >= Edition::Fourth {
+        return compare_field_names(left, right);
+    }
     match (is_numeric(left), is_numeric(right)) {
         (true, true) => {
             let (l, r) = (left.trim_start_matches('0'), right.trim_start_matches('0'));
@@ -158,18 +172,23 @@ pub(super) fn build(
 }
 
 /// Both nodes apply to one array member.
-pub(super) fn merge(left: &Node, right: &Node, path: &str) -> Result<Node, DocumentError> {
+pub(super) fn merge(
+    left: &Node,
+    right: &Node,
+    path: &str,
+    edition: Edition,
+) -> Result<Node, DocumentError> {
     match (left, right) {
         (Node::Fields(left), Node::Fields(right)) => {
             let mut merged = Vec::with_capacity(left.len() + right.len());
             let (mut left, mut right) = (left.iter().peekable(), right.iter().peekable());
-            while let Some((name, ordering)) = lower_name(&mut left, &mut right) {
+            while let Some((name, ordering)) = lower_name(&mut left, &mut right, edition) {
                 let node = match ordering {
                     Ordering::Less => left.next().map(|(_, node)| node.clone()),
                     Ordering::Greater => right.next().map(|(_, node)| node.clone()),
                     Ordering::Equal => match (left.next(), right.next()) {
                         (Some((_, left)), Some((_, right))) => {
-                            Some(merge(left, right, &format!("{path}.{name}"))?)
+                            Some(merge(left, right, &format!("{path}.{name}"), edition)?)
                         }
                         _ => None,
                     },
@@ -182,7 +201,7 @@ pub(super) fn merge(left: &Node, right: &Node, path: &str) -> Result<Node, Docum
             let mut merged = left.clone();
             for (identifier, node) in right {
                 match merged.iter_mut().find(|(known, _)| known == identifier) {
-                    Some((_, known)) => *known = merge(known, node, path)?,
+                    Some((_, known)) => *known = merge(known, node, path, edition)?,
                     None => merged.push((identifier.clone(), node.clone())),
                 }
             }
@@ -199,26 +218,27 @@ pub(super) fn merge(left: &Node, right: &Node, path: &str) -> Result<Node, Docum
 fn lower_name<'n>(
     left: &mut Peekable<impl Iterator<Item = &'n (String, Node)>>,
     right: &mut Peekable<impl Iterator<Item = &'n (String, Node)>>,
+    edition: Edition,
 ) -> Option<(&'n String, Ordering)> {
     match (left.peek(), right.peek()) {
         (None, None) => None,
         (Some((name, _)), None) => Some((name, Ordering::Less)),
         (None, Some((name, _))) => Some((name, Ordering::Greater)),
         (Some((left, _)), Some((right, _))) => {
-            let ordering = compare_names(left, right);
+            let ordering = compare_names(left, right, edition);
             Some((if ordering.is_le() { left } else { right }, ordering))
         }
     }
 }
 
 /// The node of field `name`.
-pub(super) fn find(fields: &[(String, Node)], name: &str) -> Option<usize> {
+pub(super) fn find(fields: &[(String, Node)], name: &str, edition: Edition) -> Option<usize> {
     /// Below this, comparing all names is quicker than searching.
     const FEW: usize = 8;
     if fields.len() <= FEW {
         return fields.iter().position(|(known, _)| known == name);
     }
     fields
-        .binary_search_by(|(known, _)| compare_names(known, name))
+        .binary_search_by(|(known, _)| compare_names(known, name, edition))
         .ok()
 }

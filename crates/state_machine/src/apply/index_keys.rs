@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bson::RawDocument;
 use document::path::LongKeyBudget;
+use document::text::{STEMMING_COST_MAX, Stemming};
 use document::{DocumentError, Edition, work};
 use storage_engine::Slice;
 
@@ -20,7 +21,7 @@ use crate::catalog::{CollectionEntry, IndexEntry, IndexKind};
 use crate::keyspace;
 use crate::limits::{
     INDEX_BYTES_PER_DOCUMENT_MAX, INDEX_ENTRIES_PER_DOCUMENT_MAX, INDEXES_PER_COLLECTION_MAX,
-    KEY_BYTES_MAX, STEMMED_WORD_BYTES_MAX,
+    KEY_BYTES_MAX,
 };
 
 /// Up to this product of its bytes and the document's, a partial filter is far below the work limit.
@@ -77,12 +78,18 @@ impl<'d> NewKeys<'d> {
         if limits_bytes {
             self.check_work(overlay, index)?;
         }
+        let stemming = if edition >= Edition::Fourth {
+            index.stemming(self.document)
+        } else {
+            Stemming::AllWords
+        };
         let (keys, multikey) = generate(
             overlay,
             self.collection,
             index,
             self.document,
-            edition,
+            edition.min(Edition::LAST_FROZEN),
+            stemming,
             bytes_max,
         )?;
         if multikey && let Some(series) = self.collection.time_series() {
@@ -130,6 +137,7 @@ impl<'d> NewKeys<'d> {
                 index,
                 self.document,
                 edition,
+                Stemming::AllWords,
                 usize::MAX,
             )?);
         }
@@ -176,8 +184,12 @@ impl<'d> NewKeys<'d> {
         let IndexKind::Text(text) = &index.kind else {
             return Ok(());
         };
+        if overlay.edition >= Edition::Fourth {
+            // It leaves such words unstemmed.
+            return Ok(());
+        }
         let cost_of = |document: &RawDocument| {
-            if document.as_bytes().len() > STEMMED_WORD_BYTES_MAX
+            if (document.as_bytes().len() as u64).pow(2) > STEMMING_COST_MAX
                 && partial.is_none_or(|partial| partial.holds(document))
             {
                 text.rules().stemming_cost(document)
@@ -186,7 +198,7 @@ impl<'d> NewKeys<'d> {
             }
         };
         let cost = cost_of(document)?;
-        if cost <= (STEMMED_WORD_BYTES_MAX as u64).pow(2) {
+        if cost <= STEMMING_COST_MAX {
             return Ok(());
         }
         if index.is_ready()
@@ -240,13 +252,17 @@ pub(super) fn stored(
     id: &[u8],
 ) -> Result<Vec<Vec<u8>>, Stop> {
     charge_partial_filter(overlay, index, document);
+    let stemming = index
+        .stored_stemming(document, id, |entry| overlay.get(entry))
+        .or_fault()?;
     let keys_within = |bytes_max| {
         let keys = generate(
             overlay,
             collection,
             index,
             document,
-            Edition::default(),
+            Edition::LAST_FROZEN,
+            stemming,
             bytes_max,
         );
         keys.unwrap_or_default().0
@@ -274,13 +290,14 @@ fn generate(
     index: &IndexEntry,
     document: &RawDocument,
     edition: Edition,
+    stemming: Stemming,
     bytes_max: usize,
 ) -> Result<Keys, DocumentError> {
     let budget = LongKeyBudget::new(INDEX_BYTES_PER_DOCUMENT_MAX);
     let long_keys = collection
         .takes_long_keys(overlay.edition)
         .then_some(&budget);
-    let generate = || index.keys_within(document, edition, bytes_max, long_keys);
+    let generate = || index.keys_within(document, edition, stemming, bytes_max, long_keys);
     let keys = if matches!(index.kind, IndexKind::Geo(_)) {
         // One limit for all shapes of the document: twice what validating one of them may take.
         let mut limits = work::Limits::for_input(document.as_bytes().len());

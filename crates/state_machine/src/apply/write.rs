@@ -547,7 +547,7 @@ impl UpdateStatement<'_> {
     ) -> Result<StatementResult, Stop> {
         let document: RawDocumentBuf = match &self.supplied {
             Some(supplied) => {
-                document::validate::document(supplied)?;
+                document::validate::document_in(supplied, self.edition)?;
                 supplied.clone()
             }
             None => overlay.budget.evaluate(0, || {

@@ -219,7 +219,7 @@ pub(super) fn options_of(
 
 /// Whether this is a geospatial option of another kind of index than `spec`, which MongoDB drops.
 pub(super) fn is_of_other_kind(name: &str, value: RawBsonRef<'_>, spec: &RawDocument) -> bool {
-    let own = options_of(spec, Edition::default()).unwrap_or_default();
+    let own = options_of(spec, Edition::LAST_FROZEN).unwrap_or_default();
     let is_mistyped = name == VERSION && Numeric::of(value).is_none();
     OPTIONS.contains(&name) && !own.contains(&name) && !is_mistyped
 }

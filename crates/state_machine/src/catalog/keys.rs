@@ -3,9 +3,12 @@
 use bson::{RawBsonRef, RawDocument};
 use document::collation::collated;
 use document::path::{KeyRules, LongKeyBudget, Path, index_keys_by, index_tuples};
+use document::text::Stemming;
 use document::{DocumentError, Edition, hashing, key_encoding};
+use storage_engine::{Slice, StorageFault};
 
 use super::{IndexEntry, IndexKind};
+use crate::keyspace;
 use crate::limits::{INDEX_BYTES_PER_DOCUMENT_MAX, INDEX_ENTRIES_PER_DOCUMENT_MAX, KEY_BYTES_MAX};
 
 /// Encoded keys, sorted and without duplicates, and whether they make the index multikey.
@@ -15,23 +18,69 @@ impl IndexEntry {
     /// The encoded keys of `document` in full, sorted and without duplicates, and whether it makes
     /// the index multikey. None where the index leaves the document out.
     ///
-    /// For stored documents, whichever edition wrote them: the newest accepts all that the earlier
-    /// ones did, with the same keys. A change to the keys themselves needs a new index version.
+    /// For documents of any command format: the last frozen edition accepts all that the earlier
+    /// ones did, with the same keys. A change to the keys themselves needs a new index version. For
+    /// the one exception, see [`IndexEntry::stored_stemming`].
     pub fn keys(&self, document: &RawDocument) -> Keys {
-        let long_keys = LongKeyBudget::new(INDEX_BYTES_PER_DOCUMENT_MAX);
-        self.keys_within(document, Edition::default(), usize::MAX, Some(&long_keys))
+        self.keys_with(document, self.stemming(document))
     }
 
-    /// The same by the rules of `edition`, and in bounded memory: if the keys exceed `bytes_max`, the
+    /// [`IndexEntry::keys`] with a given rule for long words.
+    pub(crate) fn keys_with(&self, document: &RawDocument, stemming: Stemming) -> Keys {
+        let long_keys = LongKeyBudget::new(INDEX_BYTES_PER_DOCUMENT_MAX);
+        self.keys_within(
+            document,
+            Edition::LAST_FROZEN,
+            stemming,
+            usize::MAX,
+            Some(&long_keys),
+        )
+    }
+
+    /// The rule for long words by which command format 7 indexes `document`.
+    pub(crate) fn stemming(&self, document: &RawDocument) -> Stemming {
+        match &self.kind {
+            IndexKind::Text(text) => text.rules().stemming(document),
+            _ => Stemming::AllWords,
+        }
+    }
+
+    /// The rule by which the stored `document` was indexed. Earlier formats stemmed every word,
+    /// whatever the cost, so only the entries can tell. `id` is the document's key without its
+    /// prefix, and `get` reads an entry.
+    pub(crate) fn stored_stemming(
+        &self,
+        document: &RawDocument,
+        id: &[u8],
+        get: impl Fn(&[u8]) -> Result<Option<Slice>, StorageFault>,
+    ) -> Result<Stemming, StorageFault> {
+        let stemming = self.stemming(document);
+        // A build with an id began in format 7, and may not have reached the document.
+        if stemming == Stemming::AllWords || !self.is_ready() && self.build.is_some() {
+            return Ok(stemming);
+        }
+        let expected = keyspace::index_entry_value(self.unique, id);
+        for key in self.keys_with(document, stemming).unwrap_or_default().0 {
+            let entry = keyspace::index_entry_key(self.id, self.unique, &key, id);
+            if get(&entry)?.as_deref() != Some(&expected[..]) {
+                return Ok(Stemming::AllWords);
+            }
+        }
+        Ok(stemming)
+    }
+
+    /// The keys by the rules of a frozen `edition`, and in bounded memory: if the keys exceed `bytes_max`, the
     /// result may be any subset of them that does so too. Without a budget for long keys, the first
     /// long one stands for all.
     pub(crate) fn keys_within(
         &self,
         document: &RawDocument,
         edition: Edition,
+        stemming: Stemming,
         bytes_max: usize,
         long_keys: Option<&LongKeyBudget>,
     ) -> Keys {
+        assert!(edition <= Edition::LAST_FROZEN, "keys must not change");
         let left_out = |partial: &super::PartialFilter| !partial.holds(document);
         if self.partial.as_ref().is_some_and(left_out) {
             return Ok((Vec::new(), false));
@@ -46,7 +95,7 @@ impl IndexEntry {
             }
             IndexKind::Hashed { field } => self.keys_with_hash(document, *field, edition)?,
             IndexKind::Wildcard(wildcard) => wildcard.keys(self, document, bytes_max, long_keys)?,
-            IndexKind::Text(text) => text.keys(self, document, bytes_max, long_keys)?,
+            IndexKind::Text(text) => text.keys(self, document, stemming, bytes_max, long_keys)?,
             IndexKind::Geo(geo) => {
                 let rules = KeyRules {
                     sparse: false,

@@ -3,6 +3,9 @@
 //! option also needs a row in `option_versions`.
 
 use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf};
+use document::{DocumentError, Edition, work};
+use query_language::Context;
+use query_language::filter::Filter;
 
 use super::time_series::TimeSeries;
 
@@ -30,6 +33,25 @@ pub struct Validator {
     pub level: ValidationLevel,
     /// Whether a document that does not match is refused; otherwise it passes.
     pub refuses: bool,
+}
+
+impl Validator {
+    /// Checks a new validator for a cluster that evaluates writes in `edition`. Apply stores a
+    /// validator without parsing it, so this runs before the proposal.
+    pub fn check(filter: &RawDocument, edition: Edition) -> Result<(), DocumentError> {
+        // Syntax of the third edition selects its command format, which an older cluster rejects.
+        let context = Context::checking()
+            .in_edition(edition.max(Edition::Third))
+            .without_random();
+        let parse = || Filter::parse_in(filter, &context);
+        let parsed = if edition == Edition::Third {
+            // Apply parses it within these limits for each entry that writes to the collection.
+            work::metered(work::Limits::for_input(0), parse).0??
+        } else {
+            parse()?
+        };
+        parsed.check_no_text()
+    }
 }
 
 /// A collection that is a question about another one.

@@ -3,11 +3,15 @@
 //! The expression may use what MongoDB allows there: equality, `$exists: true`, `$gt $gte $lt
 //! $lte`, `$type`, `$in`, `$geoWithin`, `$geoIntersects`, `$and` and `$or`. All of it can be
 //! decided on the document alone, so every member keeps the same entries.
+//!
+//! The filter is part of the index's format: it is always evaluated in [`Edition::LAST_FROZEN`], and
+//! gives the same answer on a client's thread as in apply.
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::{Collation, DocumentError, Edition, raw};
 use query_language::Context;
 use query_language::filter::{Disjunct, Filter};
+use query_language::interruption::uninterrupted;
 use query_language::resources::outside_operation;
 
 use super::spec::{cannot_create, describe};
@@ -50,7 +54,7 @@ impl PartialFilter {
         };
         check_conditions(document, 0, edition)?;
         Ok(PartialFilter {
-            filter: outside_operation(|| Filter::parse(document))?,
+            filter: frozen_filter(document, None)?,
             document: document.to_owned(),
             is_geospatial: is_geospatial(document),
         })
@@ -61,7 +65,7 @@ impl PartialFilter {
         spec: &RawDocument,
         collation: Option<&Collation>,
     ) -> Option<PartialFilter> {
-        let parsed = PartialFilter::parse(spec.get(OPTION).ok()??, Edition::default()).ok()?;
+        let parsed = PartialFilter::parse(spec.get(OPTION).ok()??, Edition::LAST_FROZEN).ok()?;
         parsed.in_collation(collation).ok()
     }
 
@@ -70,9 +74,8 @@ impl PartialFilter {
         self,
         collation: Option<&Collation>,
     ) -> Result<PartialFilter, CommandError> {
-        let context = Context::none().with_collation(collation.cloned());
         Ok(PartialFilter {
-            filter: outside_operation(|| Filter::parse_in(&self.document, &context))?,
+            filter: frozen_filter(&self.document, collation)?,
             ..self
         })
     }
@@ -89,7 +92,7 @@ impl PartialFilter {
 
     /// Whether the index holds `document`.
     pub fn holds(&self, document: &RawDocument) -> bool {
-        self.filter.matches(document)
+        uninterrupted(|| self.filter.matches(document))
     }
 
     /// Whether the index holds everything that `query` matches.
@@ -101,6 +104,16 @@ impl PartialFilter {
     pub fn is_implied_by_disjunct(&self, branch: &Disjunct<'_>) -> bool {
         branch.implies(&self.filter)
     }
+}
+
+fn frozen_filter(
+    conditions: &RawDocument,
+    collation: Option<&Collation>,
+) -> Result<Filter, DocumentError> {
+    let context = Context::none()
+        .in_edition(Edition::LAST_FROZEN)
+        .with_collation(collation.cloned());
+    outside_operation(|| uninterrupted(|| Filter::parse_in(conditions, &context)))
 }
 
 /// Whether a partial filter has a geospatial condition. Requests bound the depth of the recursion.

@@ -65,6 +65,8 @@ pub(crate) struct IndexRequest {
     pub(crate) unique: bool,
     pub(crate) prepare_unique: bool,
     pub(crate) sparse: bool,
+    /// Whether `listIndexes` shows `sparse` even if it is false.
+    pub(crate) shows_sparse: bool,
     pub(crate) partial: Option<PartialFilter>,
     pub(crate) collation: Option<Collation>,
     /// Otherwise it is the collection's.
@@ -203,6 +205,7 @@ pub(crate) fn parse_index_spec(
         unique,
         prepare_unique,
         sparse,
+        shows_sparse: edition >= Edition::Fourth && document::raw::field(spec, "sparse").is_some(),
         partial,
         collation,
         collation_given,
@@ -343,6 +346,7 @@ impl IndexRequest {
             unique: true,
             prepare_unique: false,
             sparse: false,
+            shows_sparse: false,
             partial: None,
             collation: None,
             collation_given: true,
@@ -372,8 +376,8 @@ impl IndexRequest {
         if self.unique && !self.is_id() {
             spec.append(cstr!("unique"), true);
         }
-        if self.sparse {
-            spec.append(cstr!("sparse"), true);
+        if self.sparse || self.shows_sparse {
+            spec.append(cstr!("sparse"), self.sparse);
         }
         if self.hidden {
             spec.append(cstr!("hidden"), true);

@@ -119,7 +119,7 @@ fn check(spec: &RawDocument) -> Result<(), CommandError> {
             )));
         }
     }
-    let request = parse_index_spec(spec, Edition::default())?;
+    let request = parse_index_spec(spec, Edition::CURRENT)?;
     check_name(&request, spec)?;
     if !request.is_id() {
         return Ok(());

@@ -13,7 +13,7 @@ use bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
 use document::key_encoding;
 use document::path::{KeySet, LongKeyBudget, Path, each_index_tuple};
-use document::text::{Language, StopWords, TextRules, key_of};
+use document::text::{Language, Stemming, StopWords, TextRules, key_of};
 use document::{DocumentError, key_encoding::Direction};
 
 use super::spec::{cannot_create, describe};
@@ -173,10 +173,11 @@ impl TextIndex {
         &self,
         index: &IndexEntry,
         document: &RawDocument,
+        stemming: Stemming,
         bytes_max: usize,
         long_keys: Option<&LongKeyBudget>,
     ) -> Result<(Vec<Vec<u8>>, bool), DocumentError> {
-        let terms = self.rules.terms(document)?;
+        let terms = self.rules.terms_with(document, stemming)?;
         if terms.is_empty() {
             return Ok((Vec::new(), false));
         }

@@ -162,13 +162,13 @@ impl Command {
     /// rules and can hold it.
     pub(super) fn version_in(&self, edition: Edition) -> u8 {
         self.oldest_version()
-            .max(self.version_of_options())
+            .max(self.version_of_options(edition))
             .max(first_version_of(edition))
     }
 
     /// The oldest version whose readers know the command's collection options. An unknown option
     /// takes the first version under whose rules apply rejects it.
-    fn version_of_options(&self) -> u8 {
+    fn version_of_options(&self, edition: Edition) -> u8 {
         let options = match self {
             Command::CreateCollection { options, .. } => vec![options],
             Command::ModifyCollection { changes, .. } => vec![changes],
@@ -182,7 +182,7 @@ impl Command {
                 .collect(),
             _ => Vec::new(),
         };
-        if options.iter().any(|it| has_validator_of_third_edition(it)) {
+        if edition < Edition::Third && options.iter().any(|it| has_validator_of_third_edition(it)) {
             return first_version_of(Edition::Third);
         }
         let versions = options.into_iter().flat_map(|it| option_versions(it));

@@ -150,13 +150,14 @@ impl Snapshot {
             let (key, document) = entry?;
             let document = RawDocument::from_bytes(&document)
                 .map_err(|error| damaged("verifying an index", error))?;
+            let id = keyspace::id_part(&key);
+            let stemming = index.stored_stemming(document, id, |entry| self.get_key(entry))?;
             let (fields, multikey) = index
-                .keys(document)
+                .keys_with(document, stemming)
                 .map_err(|error| damaged("verifying an index", error))?;
             if multikey && !index.multikey && !found.not_multikey.contains(&index.name) {
                 found.not_multikey.push(index.name.clone());
             }
-            let id = keyspace::id_part(&key);
             for fields in fields {
                 let entry_key = keyspace::index_entry_key(index.id, index.unique, &fields, id);
                 let expected = keyspace::index_entry_value(index.unique, id);

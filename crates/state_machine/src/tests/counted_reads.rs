@@ -49,7 +49,7 @@ impl Host {
             scanned: Arc::default(),
         };
         let catalog = Arc::new(crate::Catalog::clone(self.snapshot().catalog()));
-        let (position, edition) = ((self.machine.applied().index + 1, 1), Edition::default());
+        let (position, edition) = ((self.machine.applied().index + 1, 1), Edition::CURRENT);
         let (sessions, changes) = (&mut SessionCache::default(), ChangeRecord::new(edition));
         let effect = apply::run_on(
             &base, &catalog, sessions, position, edition, command, changes,

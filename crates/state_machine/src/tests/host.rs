@@ -139,7 +139,7 @@ impl Host {
     }
 
     pub(super) fn apply(&mut self, command: &Command) -> Reply {
-        self.apply_in(Edition::default(), command)
+        self.apply_in(Edition::CURRENT, command)
     }
 
     /// Under the rules of `edition`.

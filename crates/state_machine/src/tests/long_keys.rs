@@ -12,7 +12,7 @@ fn long(suffix: &str) -> String {
     "x".repeat(3_000) + suffix
 }
 
-fn run(host: &mut Host, edition: Edition, operation: Operation) -> StatementResult {
+pub(super) fn run(host: &mut Host, edition: Edition, operation: Operation) -> StatementResult {
     match host.apply_in(edition, &Command::Write(write(vec![operation]))) {
         Reply::Write(mut reply) => reply.results.remove(0).1,
         other => panic!("a write was answered with {other:?}"),

@@ -66,7 +66,7 @@ fn so_are_those_that_a_transaction_has_changed() {
         insert(doc! { "_id": 3 }),
     ]);
     for command in [new, changes] {
-        let executed = transaction.execute(Command::Write(command), crate::Edition::default());
+        let executed = transaction.execute(Command::Write(command), crate::Edition::CURRENT);
         transaction.keep(executed.expect("the engine is sound"));
     }
     let session = SessionStamp {

@@ -47,7 +47,7 @@ fn the_pre_image_of_each_write_is_counted() {
             insert(doc! { "_id": 2 }),
         ] {
             let executed =
-                transaction.execute(Command::Write(write(vec![operation])), Edition::default());
+                transaction.execute(Command::Write(write(vec![operation])), Edition::CURRENT);
             transaction.keep(executed.expect("the engine is sound"));
         }
         let added = b"\x10n\0".len() + size_of::<i32>();
@@ -79,7 +79,7 @@ fn a_commit_does_not_hold_the_deleted_documents_in_memory() {
     let deletes = (0..128)
         .map(|id| delete(doc! { "_id": id }, vec![]))
         .collect();
-    let executed = transaction.execute(Command::Write(write(deletes)), Edition::default());
+    let executed = transaction.execute(Command::Write(write(deletes)), Edition::CURRENT);
     transaction.keep(executed.expect("the engine is sound"));
     let session = SessionStamp {
         lsid: vec![7; 16],
@@ -96,7 +96,7 @@ fn a_commit_does_not_hold_the_deleted_documents_in_memory() {
             base.0.catalog(),
             &mut SessionCache::default(),
             (base.0.as_of() + 1, 1),
-            Edition::default(),
+            Edition::CURRENT,
             commit.clone(),
             ChangeRecord::default(),
         );

@@ -149,7 +149,7 @@ fn run(engine: Arc<dyn Engine>, before: &[Change], own: &[Vec<Change>], scans: &
         let statements = changes.iter().map(|change| statement(&mut model, change));
         let command = Command::Write(write(statements.collect()));
         let executed = transaction
-            .execute(command, crate::Edition::default())
+            .execute(command, crate::Edition::CURRENT)
             .expect("sound");
         transaction.keep(executed);
         for (view, model) in [(transaction.view().pin(), &model), (earlier.0, &earlier.1)] {

@@ -33,7 +33,7 @@ pub(super) fn begin(host: &Host) -> Transaction {
 
 fn execute(transaction: &Transaction, command: Command) -> Executed {
     transaction
-        .execute(command, Edition::default())
+        .execute(command, Edition::CURRENT)
         .expect("the engine is sound")
 }
 

@@ -37,7 +37,7 @@ fn an_unknown_collection_option_is_rejected_and_reaches_no_older_member() {
 
 #[test]
 fn every_edition_removes_the_index_entries_that_any_other_wrote() {
-    let editions = [Edition::First, Edition::Second, Edition::default()];
+    let editions = [Edition::First, Edition::Second, Edition::CURRENT];
     for (writer, remover) in editions.into_iter().flat_map(|a| editions.map(|b| (a, b))) {
         let mut host = Host::new();
         host.apply(&create_index(doc! { "a.1": 1 }, "a", doc! {}));

@@ -74,12 +74,14 @@ fn text_of(value: RawBsonRef<'_>, edition: Edition) -> Result<Option<String>, Do
         RawBsonRef::Decimal128(decimal) => decimal.to_string(),
         RawBsonRef::DateTime(date) if is_legacy => format::iso(date.timestamp_millis()),
         RawBsonRef::DateTime(date) => {
-            format::format(format::ISO_UTC, date.timestamp_millis(), &UTC)?
+            format::format(format::ISO_UTC, date.timestamp_millis(), &UTC, edition)?
         }
         RawBsonRef::ObjectId(id) => id.to_hex(),
         _ => return Ok(None),
     }))
 }
+
+const MISSING_FORMAT: ErrorKind = ErrorKind::Location(4_341_115);
 
 const CONVERT: NamedParameters = NamedParameters {
     not_object: 9,
@@ -102,9 +104,18 @@ pub(super) fn parse_convert(
     let operands = CONVERT.parse(name, argument, scope)?;
     let edition = scope.context().edition();
     let evaluate = if edition < Edition::Third {
-        Evaluate::Lazily(|operands, environment| convert(operands, environment, Edition::Second))
+        Evaluate::Lazily(|operands, environment| {
+            convert(operands, environment, Edition::Second, false)
+        })
+    } else if edition >= Edition::Fourth && !scope.context().is_strict() {
+        // A view or validator may be older than `format`, and rely on `onError` for binary data.
+        Evaluate::Lazily(|operands, environment| {
+            convert(operands, environment, Edition::Third, true)
+        })
     } else {
-        Evaluate::Lazily(|operands, environment| convert(operands, environment, Edition::Third))
+        Evaluate::Lazily(|operands, environment| {
+            convert(operands, environment, Edition::Third, false)
+        })
     };
     Ok(Node::operator("$convert", operands, evaluate, edition).into())
 }
@@ -169,8 +180,8 @@ impl Target {
 
     fn format(self) -> Result<Format, DocumentError> {
         self.format.ok_or_else(|| {
-            DocumentError::location(
-                4_341_115,
+            DocumentError::new(
+                MISSING_FORMAT,
                 "Format must be specified when converting between 'string' and 'binData'",
             )
         })
@@ -197,6 +208,7 @@ fn convert<'a>(
     operands: &'a [Expression],
     environment: Environment<'a>,
     edition: Edition,
+    catches_missing_format: bool,
 ) -> Evaluation<'a> {
     let [input, to, on_error, on_null, format] = operands else {
         unreachable!("the parser gives five operands");
@@ -217,9 +229,12 @@ fn convert<'a>(
             .map(|format| Format::parse(format.as_ref()))
             .transpose()?;
     }
+    let is_caught = |kind| {
+        kind == ErrorKind::ConversionFailure || catches_missing_format && kind == MISSING_FORMAT
+    };
     match converted(input.as_ref(), target, edition) {
         Ok(value) => Ok(Some(Value::Owned(value))),
-        Err(error) if error.kind == ErrorKind::ConversionFailure && !on_error.is_absent() => {
+        Err(error) if is_caught(error.kind) && !on_error.is_absent() => {
             on_error.evaluate_in(environment)
         }
         Err(error) => Err(error),
@@ -524,9 +539,14 @@ pub(super) fn parse_hashed_index_key(
     Ok(Node::operator("$toHashedIndexKey", operands, evaluate, edition).into())
 }
 
-/// `$toHashedIndexKey`: the value that a hashed index has for the operand; a missing one counts as
+/// `$toHashedIndexKey`: the value that MongoDB's hashed index has for the operand; a missing one counts as
 /// null.
 fn to_hashed_index_key(operands: &Operands<'_>) -> Computation {
     let operand = operands[0].as_ref().map_or(RawBsonRef::Null, Value::as_ref);
-    Ok(Some(RawBson::Int64(document::hashing::hash(operand))))
+    let hash = if operands.edition() >= Edition::Fourth {
+        document::hashing::hash_rounding_decimals(operand)
+    } else {
+        document::hashing::hash(operand)
+    };
+    Ok(Some(RawBson::Int64(hash)))
 }

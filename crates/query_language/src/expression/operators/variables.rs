@@ -8,10 +8,12 @@ use document::{DocumentError, raw};
 
 use super::named::{NamedParameters, Wording};
 use crate::context::check_variable_name;
+use crate::expression::budget;
 use crate::expression::environment::Environment;
 use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::{Computation, Value};
+use crate::resources::TransientMemory;
 
 const LET: NamedParameters = NamedParameters {
     not_object: 16874,
@@ -63,11 +65,13 @@ fn parse_inside(
 
 impl Compute for Let {
     fn compute(&self, environment: Environment<'_>) -> Computation {
-        let values = self
-            .values
-            .iter()
-            .map(|value| value.evaluate_shallow(environment));
-        let values = values.collect::<Result<Vec<_>, _>>()?;
+        let mut memory = TransientMemory::default();
+        let mut values = Vec::with_capacity(self.values.len());
+        for expression in &self.values {
+            let value = expression.evaluate_shallow(environment)?;
+            memory.add(budget::owned_bytes(&value))?;
+            values.push(value);
+        }
         bind(&values, environment, &self.body)
     }
 

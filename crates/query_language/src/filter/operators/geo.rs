@@ -10,7 +10,7 @@ use geometry::{Geometry, Region, Relation};
 
 use crate::filter::node::{GeoCondition, Node, Predicate};
 use crate::filter::place::Operand;
-use crate::{interruption, pattern};
+use crate::interruption;
 
 #[derive(Debug)]
 struct GeoTest(GeoCondition);
@@ -101,9 +101,7 @@ fn interruptibly(test: impl Fn() -> bool) -> bool {
     };
     loop {
         let (outcome, steps) = work::metered(limits, &test);
-        if let Err(interrupted) = interruption::count(usize::try_from(steps).unwrap_or(usize::MAX))
-        {
-            pattern::give_up(interrupted);
+        if interruption::count(usize::try_from(steps).unwrap_or(usize::MAX)).is_err() {
             return false;
         }
         match outcome {

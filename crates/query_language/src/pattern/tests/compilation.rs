@@ -106,7 +106,7 @@ fn a_cached_pattern_is_charged_like_a_compiled_one() {
             rewritten: "shared+".to_owned(),
             flags: String::new(),
             limits_groups: false,
-            may_reduce: false,
+            reduction: Reduction::Forbidden,
         };
         Program::of(source, &mut Admission::begin(0).unwrap()).unwrap()
     };
@@ -115,7 +115,7 @@ fn a_cached_pattern_is_charged_like_a_compiled_one() {
 }
 
 #[test]
-fn a_read_rejects_the_patterns_that_apply_rejects() {
+fn planning_in_the_third_edition_rejects_the_patterns_that_apply_rejects() {
     let compile = || code(Pattern::compile(r"^\p{L}{1,255}$", "", Edition::Third));
     assert_eq!((for_client(compile), compile()), (Some(51091), Some(51091)));
     for item in [
@@ -138,6 +138,38 @@ fn a_read_rejects_the_patterns_that_apply_rejects() {
             assert!(program::build(&parsed, bound).is_ok(), "{item}{repetition}");
         }
     }
+}
+
+#[test]
+fn the_patterns_of_a_validator_are_small_and_explained() {
+    let field = |n| {
+        (
+            format!("f{n}"),
+            doc! { "pattern": format!(r"^[\p{{L}} .-]{{1,{}}}$", 200 + n) }.into(),
+        )
+    };
+    let properties: bson::Document = (0..30).map(field).collect();
+    let validator = crate::testing::raw(doc! { "$jsonSchema": { "properties": properties } });
+    let document = rawdoc! { "f0": "Zoë", "f29": "7" };
+    let details = for_client(|| {
+        let filter = Filter::parse(&validator).unwrap();
+        assert_eq!(filter.validates(&rawdoc! { "f0": "Zoë" }), Ok(true));
+        assert_eq!(filter.validates(&document), Ok(false));
+        crate::filter::why_not(&validator, &document, &crate::Context::none())
+    });
+    let details = bson::Document::try_from(details).unwrap().to_string();
+    assert!(
+        details.contains("f29") && !details.contains("f0"),
+        "{details}"
+    );
+    let source = Source {
+        rewritten: r"^\p{L}{1,255}\z".to_owned(),
+        flags: String::new(),
+        limits_groups: true,
+        reduction: Reduction::Allowed,
+    };
+    let program = Program::of(source, &mut Admission::begin(0).unwrap()).unwrap();
+    assert!(program.bytes() < 128 << 10, "{}", program.bytes());
 }
 
 #[test]
@@ -232,8 +264,11 @@ proptest! {
         let parsed = program::parse(&rewritten, &flags).unwrap();
         let linear = |program| Linear::new(Arc::new(program), Admission::begin(0).unwrap());
         let regex = program::build(&parsed, PROGRAM_BYTES_MAX).unwrap();
-        let exact = linear(Program { regex, alphabet: None });
-        let reduced = Program::reduced(&parsed).map(linear);
+        let exact = linear(Program::new(regex, None, &parsed));
+        let reduced = alphabet::Alphabet::reduce(&parsed).map(|(alphabet, reduced)| {
+            let regex = program::build(&reduced, PROGRAM_BYTES_MAX).unwrap();
+            linear(Program::new(regex, Some(alphabet), &parsed))
+        });
         let groups = |found: regex::bytes::Captures<'_>| -> Groups {
             found.iter().map(|group| Some(group?.range())).collect()
         };

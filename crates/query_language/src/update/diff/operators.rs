@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
+use document::Edition;
 use document::raw::{Element, array_as_document, elements, members};
 
 use super::sections::{Sections, begin_array_diff, is_identical};
@@ -71,7 +72,8 @@ impl<'a> Walk<'a, '_> {
         before: &'a RawDocument,
         after: &'a RawDocument,
     ) {
-        let values = select(fields, before).zip(select(fields, after));
+        let edition = self.of.edition;
+        let values = select(fields, before, edition).zip(select(fields, after, edition));
         for ((_, node), (old, new)) in fields.iter().zip(values) {
             if let Some(name) = old.as_ref().or(new.as_ref()).map(|field| field.name) {
                 self.visit(Part::Field(name), node, old.as_ref(), new.as_ref());
@@ -219,7 +221,9 @@ impl<'a> Walk<'a, '_> {
         let first = Cow::Borrowed(&nodes.next()?.1);
         // A conflict would have failed the update.
         nodes.try_fold(first, |merged, (_, node)| {
-            tree::merge(&merged, node, "").ok().map(Cow::Owned)
+            tree::merge(&merged, node, "", self.of.edition)
+                .ok()
+                .map(Cow::Owned)
         })
     }
 
@@ -282,10 +286,11 @@ impl<'a> Walk<'a, '_> {
 fn select<'a>(
     fields: &[(String, Node)],
     document: &'a RawDocument,
+    edition: Edition,
 ) -> impl Iterator<Item = Option<Element<'a>>> + use<'a> {
     let mut found: Vec<_> = fields.iter().map(|_| None).collect();
     for element in elements(document) {
-        if let Some(position) = tree::find(fields, element.name) {
+        if let Some(position) = tree::find(fields, element.name, edition) {
             found[position].get_or_insert(element);
         }
     }

@@ -4,6 +4,7 @@ use bson::raw::{RawBson, RawBsonRef};
 use document::{DocumentError, display, raw, work};
 
 use crate::context::Comparison;
+use crate::interruption;
 use crate::update::operator::{
     Change, Operator, ParseResult, PathChange, Target, shown_id, type_of,
 };
@@ -121,11 +122,13 @@ impl Operator for Bit {
             ))
         })?;
         work::charge_steps(self.operations.len())?;
+        interruption::count(self.operations.len())?;
         Ok(Change::Owned(self.apply(field)))
     }
 
     fn create<'a>(&'a self, _target: &Target<'a>) -> Result<Change<'a>, DocumentError> {
         work::charge_steps(self.operations.len())?;
+        interruption::count(self.operations.len())?;
         Ok(Change::Owned(self.apply(Operand::Int32(0))))
     }
 }

@@ -8,6 +8,8 @@ use document::value_order::ValueOrder;
 use document::{DocumentError, Edition, raw, work};
 
 use crate::context::Comparison;
+use crate::interruption;
+use crate::resources::TransientMemory;
 use crate::sort::SortSpec;
 use crate::update::operator::{
     Change, Operator, ParseResult, PathChange, Report, Target, require_array, shown_id, type_of,
@@ -114,18 +116,35 @@ impl MemberOrder {
         })
     }
 
-    fn sort(&self, members: &mut Vec<RawBsonRef<'_>>) {
+    fn sort(&self, members: &mut Vec<RawBsonRef<'_>>) -> Result<(), DocumentError> {
         match &self.by {
             By::Whole(direction) => self.order.sort(members, *direction),
             By::Fields(fields) if self.edition == Edition::First => {
                 sort_as_an_index(members, fields);
             }
-            By::Fields(fields) => members.sort_by_cached_key(|member| self.key(*member, fields)),
+            By::Fields(fields) if members.len() > 1 => {
+                // The keys can be as large as the product of the array and the pattern.
+                let mut memory = TransientMemory::default();
+                let mut keyed = Vec::with_capacity(members.len());
+                for member in members.drain(..) {
+                    let key = self.key(member, fields)?;
+                    memory.add(key.len())?;
+                    keyed.push((key, member));
+                }
+                keyed.sort_by(|left, right| left.0.cmp(&right.0));
+                members.extend(keyed.into_iter().map(|(_, member)| member));
+            }
+            By::Fields(_) => {}
         }
+        Ok(())
     }
 
     /// Its byte order is the order of the members.
-    fn key(&self, member: RawBsonRef<'_>, fields: &[(Path, Direction)]) -> Vec<u8> {
+    fn key(
+        &self,
+        member: RawBsonRef<'_>,
+        fields: &[(Path, Direction)],
+    ) -> Result<Vec<u8>, DocumentError> {
         let mut key = Vec::new();
         for (path, direction) in fields {
             let value = member.as_document().and_then(|document| at(document, path));
@@ -135,11 +154,10 @@ impl MemberOrder {
             if *direction == Direction::Descending {
                 key[start..].iter_mut().for_each(|byte| *byte = !*byte);
             }
-            if work::hold(key.len() - start).is_err() {
-                break;
-            }
+            work::hold(key.len() - start)?;
+            interruption::count_bytes(work::value_bytes(member))?;
         }
-        key
+        Ok(key)
     }
 }
 
@@ -212,6 +230,7 @@ impl Push {
         for value in &self.values {
             work::charge_value(value.as_raw_bson_ref())?;
         }
+        interruption::count(self.values.len())?;
         let length = members.len();
         let at = match self.position {
             None => length,
@@ -220,7 +239,7 @@ impl Push {
         };
         members.splice(at..at, self.values.iter().map(RawBson::as_raw_bson_ref));
         if let Some(order) = &self.sort {
-            order.sort(&mut members);
+            order.sort(&mut members)?;
         }
         match self.slice {
             None => {}

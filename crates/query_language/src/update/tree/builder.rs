@@ -28,11 +28,11 @@ struct Members {
 
 /// Sorts as fields of the tree do.
 #[derive(PartialEq, Eq)]
-struct FieldName(String);
+struct FieldName(String, Edition);
 
 impl Ord for FieldName {
     fn cmp(&self, other: &Self) -> Ordering {
-        compare_names(&self.0, &other.0)
+        compare_names(&self.0, &other.0, self.1)
     }
 }
 
@@ -46,6 +46,7 @@ impl PartialOrd for FieldName {
 struct Path<'c> {
     change: &'c PathChange,
     components: Vec<Component<'c>>,
+    edition: Edition,
 }
 
 pub(super) fn build(
@@ -63,7 +64,12 @@ pub(super) fn build(
                 }
             }
         }
-        Path { change, components }.insert_field(&mut root, 0)?;
+        Path {
+            change,
+            components,
+            edition,
+        }
+        .insert_field(&mut root, 0)?;
     }
     Ok(grown_fields(root))
 }
@@ -77,7 +83,7 @@ impl Path<'_> {
             Component::Positional => "$",
             Component::All | Component::Selected(_) => return Err(self.conflict(position - 1)),
         };
-        let name = FieldName(name.to_owned());
+        let name = FieldName(name.to_owned(), self.edition);
         match fields.get_mut(&name) {
             Some(known) => self.insert_below(known, position),
             None => {
@@ -130,7 +136,10 @@ impl Path<'_> {
                     continue;
                 }
             };
-            node = GrowingNode::Fields(Fields::from([(FieldName(name.to_owned()), node)]));
+            node = GrowingNode::Fields(Fields::from([(
+                FieldName(name.to_owned(), self.edition),
+                node,
+            )]));
         }
         node
     }

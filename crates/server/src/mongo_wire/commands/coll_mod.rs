@@ -77,7 +77,15 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             None => None,
         };
         let collection = snapshot.collection(&namespace);
-        let mut changes = collection_options::read(request, view, &snapshot, collection)?;
+        let edition = invocation.server.database.edition();
+        let mut changes = collection_options::read(request, view, &snapshot, collection, edition)?;
+        let changes_validation = ["validator", "validationLevel", "validationAction"]
+            .iter()
+            .any(|name| document::raw::field(&changes, name).is_some());
+        if let Some(collection) = collection.filter(|_| changes_validation) {
+            // MongoDB lists both from then on.
+            collection_options::add_validation_defaults(&mut changes, &collection.options);
+        }
         let limits = capped::limits(request, "cappedSize", "cappedMax")?;
         capped::append_all(&mut changes, &limits)?;
         if let Some(collection) = collection {

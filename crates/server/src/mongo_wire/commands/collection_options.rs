@@ -8,11 +8,9 @@ use std::sync::Arc;
 use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawBson, RawDocumentBuf};
 use database::values;
-use document::work;
-use query_language::Context;
-use query_language::filter::Filter;
+use document::{Edition, raw};
 use state_machine::catalog::View;
-use state_machine::{CollectionEntry, Namespace, OWN_OPTIONS, Snapshot};
+use state_machine::{CollectionEntry, Namespace, OWN_OPTIONS, Snapshot, Validator};
 
 use super::view_definition::ViewDefinition;
 use crate::failure::{Code, Failure};
@@ -31,6 +29,7 @@ pub(super) fn read(
     view: Option<ViewDefinition<'_>>,
     snapshot: &Snapshot,
     changed: Option<&Arc<CollectionEntry>>,
+    edition: Edition,
 ) -> Result<RawDocumentBuf, Failure> {
     let mut options = RawDocumentBuf::new();
     if let Some(validator) = request.document("validator")? {
@@ -43,10 +42,7 @@ pub(super) fn read(
                 ),
             ));
         }
-        // Apply parses the validator for each entry that writes to the collection.
-        let parse = || Filter::parse_in(validator, &Context::checking().without_random());
-        let filter = work::metered(work::Limits::for_input(0), parse).0??;
-        filter.check_no_text()?;
+        Validator::check(validator, edition)?;
         options.append(cstr!("validator"), validator);
     }
     for (name, allowed) in [
@@ -77,6 +73,19 @@ pub(super) fn read(
         return Err(for_collections_only());
     }
     Ok(options)
+}
+
+/// Appends the default `validationLevel` and `validationAction` unless `options` or the `stored`
+/// ones have them.
+pub(super) fn add_validation_defaults(options: &mut RawDocumentBuf, stored: &RawDocument) {
+    for (name, default) in [("validationLevel", "strict"), ("validationAction", "error")] {
+        if raw::field(options, name)
+            .or(raw::field(stored, name))
+            .is_none()
+        {
+            append(options, name, default);
+        }
+    }
 }
 
 fn read_images(request: &Request<'_>, images: &RawDocument) -> Result<RawDocumentBuf, Failure> {

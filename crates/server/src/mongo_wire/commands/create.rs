@@ -1,13 +1,13 @@
 //! `create`.
 
 use bson::RawDocumentBuf;
-use bson::raw::{CStr, RawDocument, cstr};
+use bson::raw::{RawDocument, cstr};
 use database::{catalog, values};
-use document::Collation;
 use document::raw::DocumentWriter;
-use query_language::Context;
-use query_language::filter::Filter;
-use state_machine::{Command as Replicated, Namespace, OWN_OPTIONS, Snapshot, check_index_specs};
+use document::{Collation, Edition};
+use state_machine::{
+    Command as Replicated, Namespace, OWN_OPTIONS, Snapshot, Validator, check_index_specs,
+};
 
 use super::collection_options::{self, IMAGES};
 use super::foreign_collation::{adopted, adopted_index};
@@ -95,7 +95,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         } else {
             invocation.server.node.reader().snapshot()
         };
-        let command = plan(request, namespace, view, &snapshot)?;
+        let edition = invocation.server.database.edition();
+        let command = plan(request, namespace, view, &snapshot, edition)?;
         catalog::change(&invocation.context, &command).await?;
         Ok(DocumentWriter::new().into())
     }))
@@ -107,10 +108,11 @@ pub(super) fn plan(
     namespace: Namespace,
     view: Option<ViewDefinition<'_>>,
     snapshot: &Snapshot,
+    edition: Edition,
 ) -> Result<Replicated, Failure> {
     time_series_options::check_create(request)?;
     let mut options = capped::create_options(request)?;
-    let shared = collection_options::read(request, view, snapshot, None)?;
+    let shared = collection_options::read(request, view, snapshot, None, edition)?;
     capped::append_all(&mut options, &shared)?;
     let collation = match request.document("collation")? {
         Some(given) if !given.is_empty() => Collation::parse(&adopted(given)?)?,
@@ -122,11 +124,21 @@ pub(super) fn plan(
     }
     storage_options::add(request, &mut options)?;
     time_series_options::add(request, &mut options)?;
-    if options.get("validator")?.is_some() {
-        add_default(&mut options, cstr!("validationLevel"), "strict")?;
-        add_default(&mut options, cstr!("validationAction"), "error")?;
+    // Repeating a `create` succeeds also if the stored options spell out the defaults.
+    if let Some(existing) = snapshot.collection(&namespace)
+        && with_validation_defaults(&existing.options) == with_validation_defaults(&options)
+    {
+        options = existing.options.clone();
     }
     Ok(Replicated::CreateCollection { namespace, options })
+}
+
+fn with_validation_defaults(options: &RawDocument) -> RawDocumentBuf {
+    let mut complete = options.to_owned();
+    if options.get_document("validator").is_ok() {
+        collection_options::add_validation_defaults(&mut complete, options);
+    }
+    complete
 }
 
 /// Refuses options that contradict each other or the collection.
@@ -237,13 +249,5 @@ pub fn refused_options(options: &RawDocument) -> Vec<RefusedOption> {
 }
 
 fn check_validator(validator: &RawDocument) -> Result<(), Failure> {
-    let filter = Filter::parse_in(validator, &Context::checking().without_random())?;
-    Ok(filter.check_no_text()?)
-}
-
-fn add_default(options: &mut RawDocumentBuf, name: &CStr, value: &str) -> Result<(), Failure> {
-    if options.get(name)?.is_none() {
-        options.append(name, value);
-    }
-    Ok(())
+    Ok(Validator::check(validator, Edition::CURRENT)?)
 }

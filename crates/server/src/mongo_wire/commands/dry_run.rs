@@ -45,7 +45,13 @@ impl DryRunCollection {
         let request = Request::parse(&body, &[], None, false).map_err(rejected)?;
         let view = ViewDefinition::parse(&request).map_err(rejected)?;
         let snapshot = collection.machine.reader().snapshot();
-        let command = create::plan(&request, collection.namespace.clone(), view, &snapshot);
+        let command = create::plan(
+            &request,
+            collection.namespace.clone(),
+            view,
+            &snapshot,
+            Edition::CURRENT,
+        );
         collection.apply(&command.map_err(rejected)?)?;
         Ok(collection)
     }
@@ -75,7 +81,12 @@ impl DryRunCollection {
         if document.get("_id").map_err(rejected)?.is_none() {
             document.append(cstr!("_id"), ObjectId::new());
         }
-        document::validate::document(&document).map_err(rejected)?;
+        let snapshot = self.machine.reader().snapshot();
+        let validate = match snapshot.catalog().time_series(&self.namespace) {
+            Some(_) => document::validate::measurement_in,
+            None => document::validate::document_in,
+        };
+        validate(&document, Edition::CURRENT).map_err(rejected)?;
         let insert = Command::Write(WriteCommand {
             namespace: self.namespace.clone(),
             session: None,
@@ -90,8 +101,8 @@ impl DryRunCollection {
                 operation: Operation::Insert { document },
             }],
         });
-        let transaction = Transaction::new(self.machine.reader().snapshot());
-        let executed = transaction.execute(insert, Edition::default());
+        let transaction = Transaction::new(snapshot);
+        let executed = transaction.execute(insert, Edition::CURRENT);
         verdict(executed.map_err(rejected)?.reply)
     }
 

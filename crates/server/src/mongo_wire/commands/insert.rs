@@ -126,7 +126,7 @@ pub(super) fn options_on(
     options.keeps_empty_timestamps = request.boolean("bypassEmptyTsReplacement")?;
     options.terms.bypass_validation = request.boolean("bypassDocumentValidation")?;
     if request.document("let")?.is_some() {
-        options.terms.variables = context(request)?.constants();
+        options.terms.variables = context(request)?.constants(invocation.server.database.edition());
     }
     options.interrupt = invocation.context.interrupt();
     Ok(options)

@@ -1,6 +1,8 @@
 //! The proleptic Gregorian calendar over the whole range of a BSON date, in local time and without
 //! zones.
 
+use document::Edition;
+
 pub(crate) const DAY_MS: i64 = 86_400_000;
 
 /// Parts of a local time.
@@ -41,8 +43,11 @@ pub(crate) fn days_in_month(year: i64, month: i64) -> i64 {
 impl Civil {
     /// From milliseconds since the epoch, local.
     pub fn of(millis: i64) -> Civil {
-        let day_number = millis.div_euclid(DAY_MS);
-        let rest = millis.rem_euclid(DAY_MS);
+        Civil::on_day(millis.div_euclid(DAY_MS), millis.rem_euclid(DAY_MS))
+    }
+
+    /// From days since the epoch, and the `rest` in milliseconds.
+    fn on_day(day_number: i64, rest: i64) -> Civil {
         let shifted = day_number + 719_468;
         let era = shifted.div_euclid(146_097);
         let day_of_era = shifted.rem_euclid(146_097);
@@ -98,9 +103,14 @@ impl Civil {
     }
 
     /// ISO 8601: year and week.
-    pub fn iso_week(&self) -> (i64, i64) {
-        // Wraps in the very first week of the range of dates, as in log entries already applied.
-        let thursday = Civil::of((self.day_number() + 4 - self.iso_weekday()).wrapping_mul(DAY_MS));
+    pub fn iso_week(&self, edition: Edition) -> (i64, i64) {
+        let day_number = self.day_number() + 4 - self.iso_weekday();
+        let thursday = if edition >= Edition::Fourth {
+            Civil::on_day(day_number, 0)
+        } else {
+            // Wraps in the very first week of the range of dates.
+            Civil::of(day_number.wrapping_mul(DAY_MS))
+        };
         (thursday.year, (thursday.day_of_year() - 1) / 7 + 1)
     }
 }

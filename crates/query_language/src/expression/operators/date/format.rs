@@ -1,6 +1,6 @@
 //! Dates as text after a format.
 
-use document::DocumentError;
+use document::{DocumentError, Edition};
 
 use super::civil::Civil;
 use super::zone::Zone;
@@ -26,7 +26,12 @@ pub(crate) const ISO_UTC: &str = "%Y-%m-%dT%H:%M:%S.%LZ";
 pub(crate) const ISO_LOCAL: &str = "%Y-%m-%dT%H:%M:%S.%L";
 
 /// The text of an instant in a zone.
-pub(crate) fn format(pattern: &str, instant: i64, zone: &Zone) -> Result<String, DocumentError> {
+pub(crate) fn format(
+    pattern: &str,
+    instant: i64,
+    zone: &Zone,
+    edition: Edition,
+) -> Result<String, DocumentError> {
     let offset = zone.offset(instant);
     let civil = Civil::of(instant.saturating_add(offset));
     let mut text = String::with_capacity(32);
@@ -39,7 +44,7 @@ pub(crate) fn format(pattern: &str, instant: i64, zone: &Zone) -> Result<String,
         let specifier = characters.next();
         text.push_str(&match specifier {
             Some('d') => format!("{:02}", civil.day),
-            Some('G') => year(civil.iso_week().0)?,
+            Some('G') => year(civil.iso_week(edition).0)?,
             Some('H') => format!("{:02}", civil.hour),
             Some('j') => format!("{:03}", civil.day_of_year()),
             Some('L') => format!("{:03}", civil.millisecond),
@@ -48,7 +53,7 @@ pub(crate) fn format(pattern: &str, instant: i64, zone: &Zone) -> Result<String,
             Some('S') => format!("{:02}", civil.second),
             Some('u') => civil.iso_weekday().to_string(),
             Some('U') => format!("{:02}", civil.week()),
-            Some('V') => format!("{:02}", civil.iso_week().1),
+            Some('V') => format!("{:02}", civil.iso_week(edition).1),
             Some('w') => (civil.iso_weekday() % 7 + 1).to_string(),
             Some('Y') => year(civil.year)?,
             Some('z') => {

@@ -75,7 +75,7 @@ fn parse(
     .into())
 }
 
-fn part(operands: &Operands<'_>, part: fn(&Civil) -> i64) -> Computation {
+fn part(operands: &Operands<'_>, part: impl Fn(&Civil) -> i64) -> Computation {
     if operands.nullish(0) {
         return null();
     }
@@ -117,7 +117,16 @@ parts! {
     day_of_week "$dayOfWeek" |civil| civil.iso_weekday() % 7 + 1;
     week "$week" |civil| civil.week();
     iso_day_of_week "$isoDayOfWeek" |civil| civil.iso_weekday();
-    iso_week "$isoWeek" |civil| civil.iso_week().1;
+}
+
+pub(crate) fn iso_week(
+    _: &str,
+    argument: RawBsonRef<'_>,
+    scope: &Scope<'_>,
+) -> Result<Expression, DocumentError> {
+    let evaluate =
+        |operands: &Operands<'_>| part(operands, |civil| civil.iso_week(operands.edition()).1);
+    parse("$isoWeek", evaluate, argument, scope)
 }
 
 pub(crate) fn iso_week_year(
@@ -127,10 +136,12 @@ pub(crate) fn iso_week_year(
 ) -> Result<Expression, DocumentError> {
     // The only part that is a long.
     let evaluate = |operands: &Operands<'_>| {
-        Ok(match part(operands, |civil| civil.iso_week().0)? {
-            Some(RawBson::Int32(year)) => Some(RawBson::Int64(i64::from(year))),
-            other => other,
-        })
+        Ok(
+            match part(operands, |civil| civil.iso_week(operands.edition()).0)? {
+                Some(RawBson::Int32(year)) => Some(RawBson::Int64(i64::from(year))),
+                other => other,
+            },
+        )
     };
     parse("$isoWeekYear", evaluate, argument, scope)
 }
@@ -163,7 +174,7 @@ pub(crate) fn to_parts(operands: &Operands<'_>) -> Computation {
         return null();
     };
     let civil = Civil::of(zone.local(require_instant(operands.value(0), operands.edition())?));
-    let (iso_year, iso_week) = civil.iso_week();
+    let (iso_year, iso_week) = civil.iso_week(operands.edition());
     let dates = match iso {
         true => [
             ("isoWeekYear", iso_year),

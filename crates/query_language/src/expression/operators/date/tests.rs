@@ -10,7 +10,7 @@ use super::format::{ISO_UTC, format};
 use super::zone::{UTC, Zone};
 
 fn parse(text: &str, pattern: Option<&str>, zone: Option<&Zone>) -> Result<i64, DocumentError> {
-    super::parse::parse(text, pattern, zone, Edition::default())
+    super::parse::parse(text, pattern, zone, Edition::CURRENT)
 }
 
 proptest! {
@@ -22,13 +22,13 @@ proptest! {
         prop_assert_eq!(civil.millis(), Some(millis));
         prop_assert!((1..=12).contains(&civil.month));
         prop_assert!((1..=days_in_month(civil.year, civil.month)).contains(&civil.day));
-        let (year, week) = civil.iso_week();
+        let (year, week) = civil.iso_week(document::Edition::CURRENT);
         prop_assert_eq!(iso_days(year, week, civil.iso_weekday()), civil.day_number());
     }
 
     #[test]
     fn what_is_written_is_read(millis in -60_000_000_000_000i64..250_000_000_000_000) {
-        let text = format(ISO_UTC, millis, &UTC).expect("years of four digits");
+        let text = format(ISO_UTC, millis, &UTC, document::Edition::CURRENT).expect("years of four digits");
         prop_assert_eq!(parse(&text, None, None), Ok(millis));
         prop_assert_eq!(parse(&text, Some(ISO_UTC), None), Ok(millis));
     }

@@ -50,7 +50,12 @@ pub(crate) fn to_string(operands: &Operands<'_>) -> Computation {
         Zone::Fixed(0) if operands.is_legacy() || operands.text(2) != Some("GMT") => ISO_UTC,
         _ => ISO_LOCAL,
     };
-    text(format::format(pattern.unwrap_or(default), instant, &zone)?)
+    text(format::format(
+        pattern.unwrap_or(default),
+        instant,
+        &zone,
+        operands.edition(),
+    )?)
 }
 
 pub(crate) const FROM_STRING: NamedParameters = NamedParameters {

@@ -9,9 +9,9 @@ use document::raw::{self, DocumentWriter};
 /// Values that are the same have the same key.
 pub(super) fn key(value: RawBsonRef<'_>, edition: Edition) -> Vec<u8> {
     let mut key = Vec::new();
-    let sorted = match (edition, value) {
+    let sorted = match value {
         // The order of fields once counted.
-        (Edition::Second | Edition::Third, RawBsonRef::Document(_) | RawBsonRef::Array(_)) => {
+        RawBsonRef::Document(_) | RawBsonRef::Array(_) if edition > Edition::First => {
             Some(sorted(value))
         }
         _ => None,

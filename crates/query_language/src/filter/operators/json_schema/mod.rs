@@ -17,8 +17,9 @@ use document::types::element_types;
 use document::{Edition, ErrorKind, display, raw, work};
 
 use crate::field_list::FieldList;
-use crate::filter::node::{Condition, Node};
+use crate::filter::node::{Condition, Node, may_test};
 use crate::filter::place::{Level, Place};
+use crate::interruption;
 use crate::pattern::Pattern;
 use bound::Bound;
 use encryption::EncryptionRule;
@@ -164,10 +165,11 @@ impl Schema {
 
     fn accepts(&self, value: RawBsonRef<'_>) -> bool {
         work::charge_steps(1).is_ok()
+            && interruption::count(1).is_ok()
             && self
                 .rules
                 .iter()
-                .all(|rule| work::charge_value(value).is_ok() && rule.accepts(value))
+                .all(|rule| may_test(value) && rule.accepts(value))
     }
 }
 

@@ -1,0 +1,124 @@
+//! Memory that one evaluation or one parse holds until it returns.
+//!
+//! Each value is bounded, but not their number: every level of an expression holds its operands, and
+//! every reference to a variable is a copy. So large sums are charged to the current operation,
+//! which may wait or fail. Apply has no operation; [`document::work`] bounds it.
+
+use std::cell::RefCell;
+
+use document::{DocumentError, work};
+
+use super::memory::MemoryShare;
+use super::operation::current_pool;
+
+/// Smaller sums are not charged, which keeps ordinary evaluations away from the shared pool.
+const BYTES_FREE: usize = 1 << 20;
+
+/// A sum of bytes, released when dropped.
+#[derive(Default)]
+pub(crate) struct TransientMemory {
+    bytes: usize,
+    share: Option<Box<MemoryShare>>,
+}
+
+impl TransientMemory {
+    /// Accounts for `bytes` more. May wait for memory.
+    #[inline]
+    pub fn add(&mut self, bytes: usize) -> Result<(), DocumentError> {
+        self.bytes += bytes;
+        if self.bytes <= BYTES_FREE {
+            return Ok(());
+        }
+        self.charge()
+    }
+
+    #[cold]
+    fn charge(&mut self) -> Result<(), DocumentError> {
+        if work::is_metered() {
+            return Ok(());
+        }
+        let new_share = || Box::new(MemoryShare::new(current_pool(), usize::MAX));
+        self.share.get_or_insert_with(new_share).require(self.bytes)
+    }
+}
+
+thread_local! {
+    /// The copies of the outermost [`parsing`].
+    static COPIES: RefCell<Option<TransientMemory>> = const { RefCell::new(None) };
+}
+
+/// Ends the outermost [`parsing`], also after a panic.
+struct Release;
+
+impl Drop for Release {
+    fn drop(&mut self) {
+        COPIES.take();
+    }
+}
+
+/// Runs `parse`, and holds what it reports to [`hold_copy`] until the outermost call returns.
+pub(crate) fn parsing<T>(parse: impl FnOnce() -> T) -> T {
+    let _release = COPIES.with_borrow(Option::is_none).then(|| {
+        COPIES.set(Some(TransientMemory::default()));
+        Release
+    });
+    parse()
+}
+
+/// Accounts for `bytes` that a parser has copied, and may copy any number of times.
+pub(crate) fn hold_copy(bytes: usize) -> Result<(), DocumentError> {
+    work::hold(bytes)?;
+    // Waiting for memory can run other code on this thread, so the cell is not kept borrowed.
+    let Some(mut copies) = COPIES.take() else {
+        return Ok(());
+    };
+    let outcome = copies.add(bytes);
+    COPIES.set(Some(copies));
+    outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::{Bson, Document, RawBson, bson, doc};
+
+    use crate::Context;
+    use crate::resources::Overdraft;
+    use crate::resources::testing::FixedOverdraft;
+    use crate::testing::raw;
+    use crate::update::{Update, UpdateContext};
+
+    #[test]
+    fn an_update_is_bounded_by_the_memory_of_its_operation() {
+        let text = "x".repeat(2 << 20);
+        let context = Context::none().with_constants(&raw(doc! { "text": &text }));
+        let document = raw(
+            doc! { "_id": 1, "text": &text, "a": [{ "t": &text }, { "t": &text }, { "t": &text }] },
+        );
+        let copy = bson!({ "$concat": ["$text"] });
+        let many = |value: Bson| (0..24).map(move |n| (format!("v{n}"), value.clone()));
+        let nested = (0..24).fold(
+            bson!(1),
+            |inner, _| bson!({ "$cmp": [copy.clone(), inner] }),
+        );
+        let variables: Document = many(copy.clone()).collect();
+        let references: Vec<Bson> = vec![bson!({ "$strLenBytes": "$$text" }); 24];
+        for update in [
+            bson!([{ "$set": { "x": nested } }]),
+            bson!([{ "$set": { "x": { "$let": { "vars": variables, "in": 1 } } } }]),
+            bson!([{ "$set": { "x": references } }]),
+            bson!({ "$push": { "a": { "$each": [], "$sort": { "t": 1 } } } }),
+        ] {
+            let update = RawBson::try_from(update).expect("BSON");
+            let run = |pool_bytes| {
+                let overdraft = FixedOverdraft::new(pool_bytes, false);
+                let outcome = overdraft.operation(|| {
+                    let parsed = Update::parse_in(update.as_raw_bson_ref(), &[], &context)?;
+                    parsed.apply(&document, &UpdateContext::default())
+                });
+                assert_eq!(overdraft.pool().held_bytes(), 0);
+                outcome.err().map(|error| error.kind.code())
+            };
+            assert_eq!((run(128 << 20), run(4 << 20)), (None, Some(146)));
+        }
+    }
+}

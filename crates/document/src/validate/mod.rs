@@ -33,7 +33,7 @@ pub fn document(document: &RawDocument) -> Result<(), DocumentError> {
     document_in(document, Edition::CURRENT)
 }
 
-/// [`document`] under the rules of `edition`. The frozen editions reject a DBRef as `_id`.
+/// [`document()`] under the rules of `edition`. The frozen editions reject a DBRef as `_id`.
 pub fn document_in(document: &RawDocument, edition: Edition) -> Result<(), DocumentError> {
     check_size(document)?;
     let mut reference = Reference::default();

@@ -20,7 +20,7 @@ impl IndexEntry {
     ///
     /// For documents of any command format: the last frozen edition accepts all that the earlier
     /// ones did, with the same keys. A change to the keys themselves needs a new index version. For
-    /// the one exception, see [`IndexEntry::stored_stemming`].
+    /// the one exception, see `stored_stemming`.
     pub fn keys(&self, document: &RawDocument) -> Keys {
         self.keys_with(document, self.stemming(document))
     }

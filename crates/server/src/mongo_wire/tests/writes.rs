@@ -218,14 +218,14 @@ async fn a_transaction_as_of_an_earlier_time_never_moves_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_validator_too_costly_to_parse_in_apply_is_rejected() {
+async fn a_validator_too_costly_to_parse_in_apply_is_accepted() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     assert_eq!(code(&run(&mut client, doc! {"create": "c"}).await), 0);
     let validator = doc! {"s": {"$regex": r"\p{L}".repeat(2_000)}};
     for mut command in [doc! {"create": "d"}, doc! {"collMod": "c"}] {
         command.insert("validator", &validator);
-        assert_eq!(code(&run(&mut client, command).await), 2);
+        assert_eq!(code(&run(&mut client, command).await), 0);
     }
     server.stop().await;
 }

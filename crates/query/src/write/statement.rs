@@ -276,7 +276,7 @@ impl Change {
     /// Below feature level 9, rejects what apply would not parse, which keeps it out of the log:
     /// newer syntax, and statements that exceed the work limit.
     pub(super) fn check_edition(&self, options: &WriteOptions) -> Result<(), CommandError> {
-        if options.edition >= Edition::Fourth {
+        if options.edition == Edition::CURRENT {
             return Ok(());
         }
         work::metered(work::Limits::for_input(0), || {
@@ -526,6 +526,7 @@ pub(super) fn checking(terms: &WriteTerms) -> Context {
 pub(super) fn prepare_insert(
     document: &mut RawDocumentBuf,
     keeps_empty_timestamps: bool,
+    edition: Edition,
     environment: &mut Environment<'_>,
 ) -> Result<(), CommandError> {
     let id_is_first = match document.iter().next() {
@@ -538,7 +539,7 @@ pub(super) fn prepare_insert(
     if !keeps_empty_timestamps {
         *document = stamped(std::mem::take(document), environment)?;
     }
-    validate::document(document)?;
+    validate::document_in(document, edition)?;
     Ok(())
 }
 

@@ -77,7 +77,7 @@ fn column(database: &Database, field: &str, sort: Document) -> Vec<i32> {
 fn plan(database: &mut Database, planner: &mut WritePlanner) -> Option<WriteCommand> {
     loop {
         match database.next_step(planner).unwrap() {
-            Step::NeedSnapshot => planner.snapshot(&database.reader().snapshot()),
+            Step::NeedSnapshot => database.give_snapshot(planner),
             Step::Propose(command) => return Some(command),
             Step::Finished => return None,
         }
@@ -100,9 +100,13 @@ fn overtaken(
     (outcome.unwrap(), commands)
 }
 
-/// Jobs `{_id: i, n: i}` in a collection whose write journal is recording.
-fn queue(jobs: i32) -> Database {
+/// At level 8 apply ranks the write journal; at level 9 the leader ranks its watch.
+const LEVELS: [u32; 2] = [8, 9];
+
+/// Jobs `{_id: i, n: i}` in a collection whose write journal, if it has one, is recording.
+fn queue(feature_level: u32, jobs: i32) -> Database {
     let mut database = Database::new();
+    database.feature_level = feature_level;
     insert(&mut database, (-1..jobs).map(|n| doc! { "_id": n, "n": n }));
     let first = claim(remove_first(doc! { "n": 1 }));
     overtaken(&mut database, first, |it| {
@@ -113,103 +117,122 @@ fn queue(jobs: i32) -> Database {
 
 #[test]
 fn concurrent_increments_of_the_lowest_counter_spread_evenly_without_retries() {
-    let mut database = queue(0);
-    insert(&mut database, (0..4).map(|id| doc! { "_id": id, "n": 0 }));
-    let request = update_first(doc! { "n": 1 }, doc! { "$inc": { "n": 1 } }, false);
-    let command = plan(&mut database, &mut claim(request)).unwrap();
-    for _ in 0..160 {
-        database.apply(Command::Write(command.clone()));
+    for level in LEVELS {
+        let mut database = queue(level, 0);
+        insert(&mut database, (0..4).map(|id| doc! { "_id": id, "n": 0 }));
+        let request = update_first(doc! { "n": 1 }, doc! { "$inc": { "n": 1 } }, false);
+        let command = plan(&mut database, &mut claim(request)).unwrap();
+        for _ in 0..160 {
+            database.apply(Command::Write(command.clone()));
+        }
+        assert_eq!(column(&database, "n", doc! {}), [40; 4]);
     }
-    assert_eq!(column(&database, "n", doc! {}), [40; 4]);
 }
 
 #[test]
 fn a_document_inserted_ahead_is_taken_without_a_retry() {
-    for sort in [
-        doc! { "n": -1 },
-        doc! { "_id": -1 },
-        doc! { "$natural": -1 },
-    ] {
-        let (outcome, commands) = overtaken(&mut queue(30), claim(remove_first(sort)), |it| {
-            insert(it, [doc! { "_id": 99, "n": 99 }]);
-        });
-        assert_eq!((taken(outcome), commands), (Some(99), 1));
+    for level in LEVELS {
+        for sort in [
+            doc! { "n": -1 },
+            doc! { "_id": -1 },
+            doc! { "$natural": -1 },
+        ] {
+            let (outcome, commands) =
+                overtaken(&mut queue(level, 30), claim(remove_first(sort)), |it| {
+                    insert(it, [doc! { "_id": 99, "n": 99 }]);
+                });
+            assert_eq!((taken(outcome), commands), (Some(99), 1));
+        }
     }
 }
 
 #[test]
 fn later_documents_are_ranked_by_the_collation() {
-    let mut database = queue(0);
-    insert(&mut database, [doc! { "_id": 1, "n": "B" }]);
-    let request = FindAndModifyRequest {
-        collation: Some(raw(&doc! { "locale": "en" })),
-        ..remove_first(doc! { "n": 1 })
-    };
-    let (outcome, _) = overtaken(&mut database, claim(request), |it| {
-        insert(it, [doc! { "_id": 2, "n": "a" }]);
-    });
-    assert_eq!(taken(outcome), Some(2));
+    for level in LEVELS {
+        let mut database = queue(level, 0);
+        insert(&mut database, [doc! { "_id": 1, "n": "B" }]);
+        let request = FindAndModifyRequest {
+            collation: Some(raw(&doc! { "locale": "en" })),
+            ..remove_first(doc! { "n": 1 })
+        };
+        let (outcome, _) = overtaken(&mut database, claim(request), |it| {
+            insert(it, [doc! { "_id": 2, "n": "a" }]);
+        });
+        assert_eq!(taken(outcome), Some(2));
+    }
 }
 
 #[test]
 fn a_document_outside_the_hinted_index_is_not_taken() {
-    let mut database = queue(3);
-    let index = doc! { "key": { "n": 1 }, "name": "n", "sparse": true };
-    database.create_index(raw(&index)).unwrap();
-    let request = FindAndModifyRequest {
-        hint: Some(Hint::Name("n".to_owned())),
-        ..remove_first(doc! { "n": 1 })
-    };
-    let (outcome, _) = overtaken(&mut database, claim(request), |it| {
-        insert(it, [doc! { "_id": 99 }]);
-    });
-    assert_eq!(taken(outcome), Some(0));
+    for level in LEVELS {
+        let mut database = queue(level, 3);
+        let index = doc! { "key": { "n": 1 }, "name": "n", "sparse": true };
+        database.create_index(raw(&index)).unwrap();
+        let request = FindAndModifyRequest {
+            hint: Some(Hint::Name("n".to_owned())),
+            ..remove_first(doc! { "n": 1 })
+        };
+        let (outcome, _) = overtaken(&mut database, claim(request), |it| {
+            insert(it, [doc! { "_id": 99 }]);
+        });
+        assert_eq!(taken(outcome), Some(0));
+    }
 }
 
 #[test]
 fn a_sorted_upsert_inserts_exactly_when_nothing_matches_at_apply() {
-    let upsert = || {
-        claim(update_first(
-            doc! { "n": 1 },
-            doc! { "$inc": { "n": 1 } },
-            true,
-        ))
-    };
-    let mut database = queue(0);
-    overtaken(&mut database, upsert(), |it| insert(it, [doc! { "n": 5 }]));
-    assert_eq!(column(&database, "n", doc! {}), [6]);
-    overtaken(&mut database, upsert(), |it| {
-        it.write(claim(remove_first(doc! { "n": 1 }))).unwrap();
-    });
-    assert_eq!(column(&database, "n", doc! {}), [1]);
+    for level in LEVELS {
+        let upsert = || {
+            claim(update_first(
+                doc! { "n": 1 },
+                doc! { "$inc": { "n": 1 } },
+                true,
+            ))
+        };
+        let mut database = queue(level, 0);
+        overtaken(&mut database, upsert(), |it| insert(it, [doc! { "n": 5 }]));
+        assert_eq!(column(&database, "n", doc! {}), [6]);
+        overtaken(&mut database, upsert(), |it| {
+            it.write(claim(remove_first(doc! { "n": 1 }))).unwrap();
+        });
+        assert_eq!(column(&database, "n", doc! {}), [1]);
+    }
 }
 
 #[test]
 fn a_claim_on_a_recreated_collection_is_planned_again() {
-    let (outcome, _) = overtaken(&mut queue(3), claim(remove_first(doc! { "n": 1 })), |it| {
-        it.apply(Command::DropCollection {
-            namespace: namespace(),
-        });
-        insert(it, (0..3).map(|id| doc! { "_id": id, "n": -id }));
-    });
-    assert_eq!(taken(outcome), Some(2));
+    for level in LEVELS {
+        let (outcome, _) = overtaken(
+            &mut queue(level, 3),
+            claim(remove_first(doc! { "n": 1 })),
+            |it| {
+                it.apply(Command::DropCollection {
+                    namespace: namespace(),
+                });
+                insert(it, (0..3).map(|id| doc! { "_id": id, "n": -id }));
+            },
+        );
+        assert_eq!(taken(outcome), Some(2));
+    }
 }
 
 #[test]
 fn sorted_updates_in_a_bulk_see_later_documents_and_each_other() {
-    let mut database = queue(4);
-    let finish = UpdateStatement {
-        sort: Some(raw(&doc! { "n": 1 })),
-        ..update(doc! { "done": null }, doc! { "$set": { "done": true } })
-    };
-    let bulk = WritePlanner::bulk(
-        options(),
-        vec![BulkStatement::Update(finish, raw(&doc! {})); 3],
-    );
-    overtaken(&mut database, bulk, |it| {
-        insert(it, [doc! { "_id": 9, "n": -9 }])
-    });
-    assert_eq!(column(&database, "_id", doc! { "n": 1 }), [2, 3]);
+    for level in LEVELS {
+        let mut database = queue(level, 4);
+        let finish = UpdateStatement {
+            sort: Some(raw(&doc! { "n": 1 })),
+            ..update(doc! { "done": null }, doc! { "$set": { "done": true } })
+        };
+        let bulk = WritePlanner::bulk(
+            options(),
+            vec![BulkStatement::Update(finish, raw(&doc! {})); 3],
+        );
+        overtaken(&mut database, bulk, |it| {
+            insert(it, [doc! { "_id": 9, "n": -9 }])
+        });
+        assert_eq!(column(&database, "_id", doc! { "n": 1 }), [2, 3]);
+    }
 }
 
 #[derive(Default)]
@@ -237,7 +260,7 @@ fn a_scan_overtaken_by_many_writes_is_repeated_only_if_its_candidates_are_gone()
             ..options()
         };
         let planner = WritePlanner::find_and_modify(counted, remove_first(doc! { "n": 1 }));
-        let (outcome, commands) = overtaken(&mut queue(JOBS), planner, |it| {
+        let (outcome, commands) = overtaken(&mut queue(8, JOBS), planner, |it| {
             let moved = doc! { "n": { "$gte": moved_from, "$lt": JOBS - 10 } };
             let statement = UpdateStatement {
                 multi: true,
@@ -252,9 +275,42 @@ fn a_scan_overtaken_by_many_writes_is_repeated_only_if_its_candidates_are_gone()
 }
 
 #[test]
+fn the_leader_ranks_later_writes_without_a_second_search() {
+    const JOBS: i32 = CLAIM_WRITES_MAX as i32 + 100;
+    let planner = claim(remove_first(doc! { "n": 1 }));
+    let (outcome, commands) = overtaken(&mut queue(9, JOBS), planner, |it| {
+        let statement = UpdateStatement {
+            multi: true,
+            ..update(
+                doc! { "n": { "$gte": 50 } },
+                doc! { "$inc": { "n": -JOBS } },
+            )
+        };
+        it.write(WritePlanner::update(options(), vec![statement]))
+            .unwrap();
+    });
+    assert_eq!((taken(outcome), commands), (Some(50), 1));
+}
+
+#[test]
+fn natural_order_is_insertion_order_beside_updates() {
+    let mut database = Database::new();
+    insert(&mut database, (0..40).rev().map(|id| doc! { "_id": id }));
+    for oldest in (1..40).rev() {
+        let planner = claim(remove_first(doc! { "$natural": 1 }));
+        let (outcome, _) = overtaken(&mut database, planner, |it| {
+            let touch = update(doc! { "_id": 0 }, doc! { "$inc": { "n": 1 } });
+            it.write(WritePlanner::update(options(), vec![touch]))
+                .unwrap();
+        });
+        assert_eq!(taken(outcome), Some(oldest));
+    }
+}
+
+#[test]
 fn a_restarted_strict_transaction_reads_all_that_its_claim_depends_on() {
     // Enough for the planner to keep the result of its search.
-    let mut database = queue(600);
+    let mut database = queue(8, 600);
     let mut transaction = Transaction::strict(database.reader().snapshot());
     let mut planner = claim(remove_first(doc! { "n": 1 }));
     let mut search = |database: &mut Database, transaction: &Transaction| {

@@ -230,6 +230,8 @@ const THIRD_PARTY: &[(&str, &[&str])] = &[
             "sha2",
             "crc32c",
             "lz4_flex",
+            "memchr",
+            "xxhash-rust",
         ],
     ),
     ("query", &["bson", "thiserror", "parking_lot", "md-5"]),
@@ -379,6 +381,22 @@ fn deterministic_crates_touch_no_clock_no_chance_no_machine() {
                     assert!(!named, "{}:{}: {banned}", path.display(), number + 1);
                 }
             }
+        }
+    }
+}
+
+/// Otherwise the query language would be part of the log format again.
+#[test]
+fn only_the_frozen_part_of_apply_knows_the_query_language() {
+    let apply = crate_dir("state_machine").join("src/apply");
+    let mut files = Vec::new();
+    sources(&apply, &mut files);
+    files.retain(|path| !path.starts_with(apply.join("legacy")));
+    assert!(files.contains(&apply.join("results.rs")));
+    for path in files {
+        let text = std::fs::read_to_string(&path).expect("readable");
+        for name in ["query_language", "evaluation::", "document_rules"] {
+            assert!(!text.contains(name), "{} names {name}", path.display());
         }
     }
 }

@@ -1,9 +1,16 @@
 //! Writes whose cost is not linear: they fail in bounded memory, or are split over several entries.
 
+use std::sync::Arc;
+
 use bson::{Bson, Document, doc};
+use document::{DocumentError, ErrorKind};
 use query::write::{InsertRequest, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner};
+use query_language::interruption::{self, Requester};
+use query_language::resources::{MemoryPool, OperationMemory, Overdraft, Permit};
 use state_machine::limits::ENTRY_BYTES_MAX;
-use state_machine::{Command, CommandError, Edition, Reply, SessionStamp, Transaction};
+use state_machine::{
+    Command, CommandError, Edition, FEATURE_LEVEL_RESULTS, Reply, SessionStamp, Transaction,
+};
 
 use super::support::{Database, delete, namespace, raw, update_one};
 use super::{Case, array, execute, fields, number, prepare, run, update, word};
@@ -28,24 +35,73 @@ fn pipeline(before: Document, set: Document) -> Case {
     }
 }
 
+/// A client that never gives up, and whose operation may not exceed its pool.
+struct Client(Arc<MemoryPool>);
+
+impl Requester for Client {
+    fn has_given_up(&self) -> bool {
+        false
+    }
+}
+
+impl Overdraft for Client {
+    fn pool(&self) -> &Arc<MemoryPool> {
+        &self.0
+    }
+
+    fn acquire(&self) -> Result<Option<Permit>, DocumentError> {
+        let message = "no memory for intermediate values";
+        Err(DocumentError::new(ErrorKind::ExceededMemoryLimit, message))
+    }
+}
+
+fn for_client<T>(work: impl FnOnce() -> T) -> T {
+    let client = Arc::new(Client(MemoryPool::new(128 * MIB)));
+    OperationMemory::new(client.clone()).during(|| interruption::during(client, work))
+}
+
+/// At this level apply evaluates statements, within the work limit.
+const METERED_LEVEL: u32 = 8;
+
 #[track_caller]
-fn failure(case: Case) -> CommandError {
-    let mut database = prepare(&case);
+fn failure_at(feature_level: u32, case: &Case) -> CommandError {
+    let mut database = prepare(case);
+    database.feature_level = feature_level;
     database.history_bytes.clear();
     let mut outcome = None;
-    let allocated = allocation_counter::measure(|| outcome = Some(execute(&case, &mut database)));
-    assert!(allocated.bytes_max < PEAK_BYTES_MAX, "{allocated:?}");
+    let write = || outcome = Some(for_client(|| execute(case, &mut database)));
+    let allocated = allocation_counter::measure(write);
+    assert!(
+        allocated.bytes_max < PEAK_BYTES_MAX,
+        "level {feature_level}: {allocated:?}"
+    );
     assert!(database.history_bytes.iter().all(|bytes| *bytes == 0));
     match outcome {
         Some(StatementOutcome::Failed(error)) => error,
-        other => panic!("{other:?}"),
+        other => panic!("level {feature_level}: {other:?}"),
     }
 }
 
 #[track_caller]
+fn failure(case: Case) -> CommandError {
+    failure_at(FEATURE_LEVEL_RESULTS, &case)
+}
+
+#[track_caller]
+fn assert_fails_at(feature_level: u32, case: &Case, message: &str) {
+    let error = failure_at(feature_level, case).to_string();
+    assert!(error.contains(message), "level {feature_level}: {error}");
+}
+
+#[track_caller]
 fn assert_fails(case: Case, message: &str) {
-    let error = failure(case).to_string();
-    assert!(error.contains(message), "{error}");
+    assert_fails_at(METERED_LEVEL, &case, message);
+    assert_fails_at(FEATURE_LEVEL_RESULTS, &case, message);
+}
+
+#[track_caller]
+fn assert_exceeds_work_limit(case: Case) {
+    assert_fails_at(METERED_LEVEL, &case, "work limit");
 }
 
 fn insert_all(database: &mut Database, documents: impl Iterator<Item = Document>) {
@@ -128,9 +184,8 @@ fn a_statement_that_expands_while_parsed_is_not_proposed() {
     let stage = raw(&doc! { "$set": { "x": vec!["$$v"; 3_000] } });
     let statement = update_one(&doc! { "_id": 1 }, bson::rawbson!([stage]));
     let mut database = Database::new();
-    let outcome = database
-        .write(WritePlanner::update(options, vec![statement]))
-        .expect("a reply");
+    let outcome = for_client(|| database.write(WritePlanner::update(options, vec![statement])));
+    let outcome = outcome.expect("a reply");
     let [StatementOutcome::Failed(CommandError::Document(error))] = &outcome.statements[..] else {
         panic!("{outcome:?}");
     };
@@ -138,29 +193,23 @@ fn a_statement_that_expands_while_parsed_is_not_proposed() {
 }
 
 #[test]
-fn quadratic_filters_updates_and_validators_exceed_the_work_limit() {
+fn quadratic_filters_updates_and_validators_exceed_the_work_limit_at_level_8() {
     let before = || doc! { "_id": 1, "a": array(3_000, number), "v": blob(MIB) };
     let set = || doc! { "$set": { "x": 1 } };
     let loops = doc! { "$map": { "input": "$a", "in": { "$binarySize": "$v" } } };
-    assert_fails(pipeline(before(), doc! { "x": &loops }), "work limit");
+    assert_exceeds_work_limit(pipeline(before(), doc! { "x": &loops }));
     let filter = doc! { "_id": 1, "$and": vec![doc! { "v": { "$ne": 1 } }; 3_000] };
-    assert_fails(
-        Case {
-            filter,
-            ..update(before(), set())
-        },
-        "work limit",
-    );
+    assert_exceeds_work_limit(Case {
+        filter,
+        ..update(before(), set())
+    });
     let options = doc! { "validator": { "$expr": { "$cond": ["$x", loops, true] } } };
-    assert_fails(
-        Case {
-            options,
-            ..update(before(), set())
-        },
-        "work limit",
-    );
+    assert_exceeds_work_limit(Case {
+        options,
+        ..update(before(), set())
+    });
     let unset = doc! { "$unset": { format!("a.$[].{}", "n".repeat(MIB)): 1 } };
-    assert_fails(update(before(), unset), "work limit");
+    assert_exceeds_work_limit(update(before(), unset));
 }
 
 #[test]
@@ -344,7 +393,7 @@ fn a_quadratic_partial_filter_exceeds_the_work_limit() {
         index: Some((doc! { "k": 1 }, options)),
         ..update(doc! { "k": 1 }, doc! { "$set": { "v": blob(MIB) } })
     };
-    assert_fails(case, "work limit");
+    assert_exceeds_work_limit(case);
 }
 
 /// Each document alone is far below the work limit.
@@ -373,6 +422,7 @@ fn explanations_with_a_costly_pattern_are_complete_and_split_over_entries() {
         upsert: true,
         ..update(doc! {}, doc! {})
     });
+    database.feature_level = METERED_LEVEL;
     let mut options = WriteOptions::new(namespace());
     options.ordered = false;
     let documents = vec![raw(&doc! { "s": "short" }); 10];
@@ -389,7 +439,7 @@ fn explanations_with_a_costly_pattern_are_complete_and_split_over_entries() {
 
 /// Each of these patterns compiles to about 10 MB.
 #[test]
-fn short_patterns_with_large_programs_exceed_the_work_limit() {
+fn short_patterns_with_large_programs_exceed_the_work_limit_at_level_8() {
     let patterns = (0..60).map(|number| format!(r"\p{{L}}{{100}}{number}"));
     let clauses: Vec<_> = patterns
         .clone()
@@ -399,13 +449,13 @@ fn short_patterns_with_large_programs_exceed_the_work_limit() {
         filter: doc! { "_id": 1, "$nor": clauses },
         ..update(doc! { "_id": 1 }, doc! { "$set": { "k": 1 } })
     };
-    assert_fails(constant, "work limit");
+    assert_exceeds_work_limit(constant);
     let search = doc! { "$regexMatch": { "input": "x", "regex": "$$this" } };
     let computed = pipeline(
         doc! { "a": patterns.collect::<Vec<_>>() },
         doc! { "x": { "$map": { "input": "$a", "in": search } } },
     );
-    assert_fails(computed, "work limit");
+    assert_exceeds_work_limit(computed);
 }
 
 /// The system's math library and the pinned one differ in the last bit of some results.

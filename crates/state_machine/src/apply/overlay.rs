@@ -6,10 +6,10 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use document::Edition;
-use query_language::filter::Filter;
 use storage_engine::{Engine, Slice, StorageFault};
 
 use super::budget::Budget;
+use super::legacy::ParsedValidator;
 use super::shadow_entries::AddedEntry;
 use super::write_buffer::WriteBuffer;
 use super::{Effect, KeyCeilings, ValidationWarning, record_ids};
@@ -73,8 +73,7 @@ pub(super) struct Overlay<'a> {
     pub(super) budget: Budget,
     /// What those will be told who watch.
     pub(super) changes: ChangeRecord,
-    /// The validator of a collection, parsed for this command.
-    pub(super) validator: Option<(u32, Filter)>,
+    pub(super) validator: Option<ParsedValidator>,
     pub(super) validation_warning: Option<ValidationWarning>,
     /// Set during a commit, which checks `prepareUnique` after its last write.
     pub(super) added_by_commit: Option<Vec<AddedEntry>>,

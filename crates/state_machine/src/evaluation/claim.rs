@@ -209,13 +209,13 @@ impl Order {
             let mut arrival = position << 32;
             for writes in entry.writes_to(target) {
                 let versions = writes.versions.iter().cloned();
-                let versions = versions.filter(|(id, _)| *id != sequence_id());
+                let versions = versions.filter(|it| it.id != sequence_id());
                 let inserted = writes.inserted.iter().filter_map(|document| {
                     let id = IdKey::of_document(document.as_bytes())?;
                     let copy = (!is_settled).then(|| Slice::from(document.as_bytes()));
                     Some((id, copy, true))
                 });
-                let versions = versions.map(|(id, document)| (id, document, false));
+                let versions = versions.map(|it| (it.id, it.document, it.is_insert));
                 for (id, document, is_insert) in versions.chain(inserted) {
                     if !written.contains_key(&id) {
                         let stored = self.collection.find_by_id(&id, |key| state.get_key(key))?;
@@ -230,25 +230,25 @@ impl Order {
                     }
                     let versions = written.get_mut(&id).expect("inserted above");
                     arrival += 1;
-                    if is_insert && versions.last().is_some_and(|it| it.document.is_some()) {
-                        // Most likely a duplicate, or applied by now.
-                        let key = self.new_key(&id, arrival);
-                        versions.insert(0, Version { key, document });
-                    } else {
+                    if !is_insert {
                         self.push(versions, &id, document, arrival);
+                        continue;
                     }
+                    let key = self.new_key(&id, arrival);
+                    // Beside an existing document it is most likely a duplicate, or applied by now.
+                    let exists = versions.last().is_some_and(|it| it.document.is_some());
+                    let at = if exists { 0 } else { versions.len() };
+                    versions.insert(at, Version { key, document });
                 }
             }
         }
         Ok(written)
     }
 
-    /// Makes `document` the predicted version.
+    /// Makes an update or deletion the predicted version.
     fn push(&self, versions: &mut Vec<Version>, id: &IdKey, document: Option<Slice>, at: u64) {
-        let key = match versions.last() {
-            Some(last) if last.document.is_some() => last.key.clone(),
-            _ => self.new_key(id, at),
-        };
+        let stored = versions.iter().rfind(|it| it.document.is_some());
+        let key = stored.map_or_else(|| self.new_key(id, at), |it| it.key.clone());
         versions.push(Version { key, document });
     }
 

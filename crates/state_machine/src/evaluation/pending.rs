@@ -91,12 +91,21 @@ pub(super) struct PendingEntry {
 /// What a proposal writes to one collection, if it is applied whole.
 pub(super) struct CollectionWrites {
     pub target: Target,
-    /// In order; `None` for a deletion.
-    pub versions: Vec<(IdKey, Option<Slice>)>,
+    /// In order.
+    pub versions: Vec<NewVersion>,
     /// Inserted without a lookup, so each may turn out to be a duplicate.
     pub inserted: Vec<RawDocumentBuf>,
     /// The writes are not known.
     pub is_opaque: bool,
+}
+
+/// One write of a document.
+#[derive(Clone)]
+pub(super) struct NewVersion {
+    pub id: IdKey,
+    /// `None` for a deletion.
+    pub document: Option<Slice>,
+    pub is_insert: bool,
 }
 
 /// The writes of a transaction, for [`PendingWrites::submit_commit`].
@@ -171,7 +180,7 @@ impl CollectionWrites {
     }
 
     fn version_bytes(&self) -> usize {
-        let documents = self.versions.iter().flat_map(|(_, document)| document);
+        let documents = self.versions.iter().flat_map(|it| &it.document);
         documents.map(|document| document.len()).sum()
     }
 }
@@ -203,19 +212,22 @@ impl CommitWrites {
             };
             let mut writes = CollectionWrites::new(Target::new(&changes.namespace, id));
             for change in changes.documents {
-                match change {
-                    DocumentChange::Insert(document) => writes.inserted.push(document),
+                let (id, document) = match change {
+                    DocumentChange::Insert(document) => {
+                        writes.inserted.push(document);
+                        continue;
+                    }
                     DocumentChange::Replace(document) => {
                         let bytes = document.as_bytes();
-                        let version = |id| (id, Some(Slice::from(bytes)));
-                        writes
-                            .versions
-                            .extend(IdKey::of_document(bytes).map(version));
+                        (IdKey::of_document(bytes), Some(Slice::from(bytes)))
                     }
-                    DocumentChange::Delete(id) => {
-                        writes.versions.push((IdKey::from_bytes(id), None));
-                    }
-                }
+                    DocumentChange::Delete(id) => (Some(IdKey::from_bytes(id)), None),
+                };
+                writes.versions.extend(id.map(|id| NewVersion {
+                    id,
+                    document,
+                    is_insert: false,
+                }));
             }
             writes
         });
@@ -455,7 +467,7 @@ impl Writer {
         else {
             unreachable!("a write has one collection");
         };
-        let keys: Vec<LatchKey> = versions.iter().map(|(id, _)| target.key(id)).collect();
+        let keys: Vec<LatchKey> = versions.iter().map(|it| target.key(&it.id)).collect();
         let state = &mut *self.pending.0.lock();
         if self.keys.iter().any(|key| state.latches[key].is_outdated) {
             return Err(NotSubmitted::Outdated);
@@ -470,7 +482,7 @@ impl Writer {
         assert!(keys.iter().all(is_held), "a write holds its latches");
         let in_flight = self.pending.register(state, writes.clone(), keys);
         let ticket = in_flight.ticket;
-        for (key, (_, document)) in in_flight.keys.iter().zip(versions) {
+        for (key, NewVersion { document, .. }) in in_flight.keys.iter().zip(versions) {
             let latest = state.latest.entry(*key).or_insert(Latest {
                 first: ticket,
                 last: ticket,

@@ -65,14 +65,18 @@ impl Evaluator<'_> {
             none => none.insert(Filter::parse_in(&validator.filter, &context())?),
         };
         // A moderate validator does not apply to documents that failed it before.
-        let is_exempt = || {
-            validator.level == ValidationLevel::Moderate
-                && before.is_some_and(|before| !filter.matches(before))
-        };
-        if filter.matches(document) || is_exempt() {
+        let is_accepted = filter.validates(document).and_then(|is_valid| {
+            match before.filter(|_| !is_valid && validator.level == ValidationLevel::Moderate) {
+                Some(before) => filter.validates(before).map(|was_valid| !was_valid),
+                None => Ok(is_valid),
+            }
+        });
+        if is_accepted == Ok(true) {
             return Ok(());
         }
+        // In `warn` mode, not even a validator that cannot be evaluated fails the write.
         if validator.refuses {
+            is_accepted?;
             let details = why_not(&validator.filter, document, &context());
             return Err(validation_failure(document, details).into());
         }

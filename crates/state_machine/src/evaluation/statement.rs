@@ -375,11 +375,13 @@ impl<'a> Evaluator<'a> {
             self.view.write(id.clone(), None);
             return Ok(Some(MatchChange::Delete));
         };
-        let positional = update.is_positional().then_some(before);
+        let positional = update
+            .is_positional()
+            .then(|| change.filter.try_matched_element(before));
         let context = UpdateContext {
             now_ms: self.write.now_ms,
             inserting: false,
-            matched_element: positional.and_then(|it| change.filter.matched_element(it)),
+            matched_element: positional.transpose()?.flatten(),
         };
         let after = match update.apply(before, &context)? {
             Some(after) => after,
@@ -429,7 +431,7 @@ impl<'a> Evaluator<'a> {
         let constants = terms.constants.get(position).filter(|_| terms.supplied);
         if let Some(Ok(supplied)) = constants.map(|it| it.get_document("new")) {
             document::validate::document(supplied)?;
-            return Ok(supplied.to_owned());
+            return with_id_first(supplied);
         }
         let context = UpdateContext {
             now_ms: self.write.now_ms,
@@ -447,7 +449,7 @@ impl<'a> Evaluator<'a> {
         if is_read && self.series().is_none() {
             let id = IdKey::of(id_of(&document)?);
             if self.view.read(&id)?.is_none() {
-                self.view.write(id, Some(document.as_bytes()));
+                self.view.insert(id, document.as_bytes());
                 is_recorded = true;
             }
         }
@@ -498,6 +500,18 @@ impl Candidates {
         }
         candidates
     }
+}
+
+fn with_id_first(document: &RawDocument) -> Result<RawDocumentBuf, DocumentError> {
+    let mut ordered = RawDocumentBuf::new();
+    ordered.append(bson::raw::cstr!("_id"), id_of(document)?);
+    for element in document {
+        let (name, value) = element?;
+        if name != "_id" {
+            ordered.append(name, value);
+        }
+    }
+    Ok(ordered)
 }
 
 fn raw(stored: &[u8]) -> Result<&RawDocument, DocumentError> {

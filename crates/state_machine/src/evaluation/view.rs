@@ -8,7 +8,7 @@ use query_language::interruption;
 use storage_engine::Slice;
 
 use super::Halt;
-use super::pending::{CollectionWrites, Latched, Target, Watch, Writer};
+use super::pending::{CollectionWrites, Latched, NewVersion, Target, Watch, Writer};
 use crate::apply::{encode_next, read_next};
 use crate::catalog::{CollectionEntry, IdKey, Namespace, Sequence};
 use crate::keyspace;
@@ -113,7 +113,7 @@ impl<'a> View<'a> {
 
     /// The writer's own version of a document, if it has changed it.
     pub(super) fn own(&self, id: &IdKey) -> Option<Option<Slice>> {
-        Some(self.writes.versions[*self.own.get(id)?].1.clone())
+        Some(self.writes.versions[*self.own.get(id)?].document.clone())
     }
 
     /// Returns the predicted version, unless that is the applied one.
@@ -132,11 +132,24 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Records a new version of a latched document.
+    /// Records the update or deletion of a latched document.
     pub(super) fn write(&mut self, id: IdKey, document: Option<&[u8]>) {
+        self.record(id, document, false);
+    }
+
+    /// Records the insert of a latched document.
+    pub(super) fn insert(&mut self, id: IdKey, document: &[u8]) {
+        self.record(id, Some(document), true);
+    }
+
+    fn record(&mut self, id: IdKey, document: Option<&[u8]>, is_insert: bool) {
         self.bytes += document.map_or(0, <[u8]>::len);
         self.own.insert(id.clone(), self.writes.versions.len());
-        self.writes.versions.push((id, document.map(Slice::from)));
+        self.writes.versions.push(NewVersion {
+            id,
+            document: document.map(Slice::from),
+            is_insert,
+        });
     }
 
     /// Latches the auto-increment counter and reads it.

@@ -226,32 +226,30 @@ enum Request {
     Claim(Document),
 }
 
-fn any_request() -> impl Strategy<Value = Request> {
-    (0..9, 0..IDS, 0..4).prop_map(|(kind, id, n)| {
-        let by_id = doc! {"_id": id};
-        Request::Direct(match kind {
-            0 => insert(doc! {"_id": id, "n": 0, "u": n, "rank": n * IDS + id}),
-            1 => upsert(
-                by_id,
-                doc! {"$inc": {"n": 1}, "$set": {"rank": n * IDS + id}},
-                None,
-            ),
-            2 => update(
-                doc! {"_id": id, "n": n},
-                doc! {"$set": {"n": 0, "u": n}},
-                Vec::new(),
-            ),
-            3 => delete(by_id, Vec::new()),
-            4 => update(
-                by_id,
-                doc! {"$set": {"n": 0, "rank": n * IDS + id}},
-                Vec::new(),
-            ),
-            5 => update(by_id, doc! {"$set": {"u.field": n}}, Vec::new()),
-            6 => return Request::Claim(doc! {"rank": 1}),
-            7 => return Request::Claim(doc! {"$natural": 1}),
-            _ => return Request::Claim(doc! {"$natural": -1}),
-        })
+fn request((kind, id, n): (i32, i32, i32)) -> Request {
+    let by_id = doc! {"_id": id};
+    Request::Direct(match kind {
+        0 => insert(doc! {"_id": id, "n": 0, "u": n, "rank": n * IDS + id}),
+        1 => upsert(
+            by_id,
+            doc! {"$inc": {"n": 1}, "$set": {"rank": n * IDS + id}},
+            None,
+        ),
+        2 => update(
+            doc! {"_id": id, "n": n},
+            doc! {"$set": {"n": 0, "u": n}},
+            Vec::new(),
+        ),
+        3 => delete(by_id, Vec::new()),
+        4 => update(
+            by_id,
+            doc! {"$set": {"n": 0, "rank": n * IDS + id}},
+            Vec::new(),
+        ),
+        5 => update(by_id, doc! {"$set": {"u.field": n}}, Vec::new()),
+        6 => return Request::Claim(doc! {"rank": 1}),
+        7 => return Request::Claim(doc! {"$natural": 1}),
+        _ => return Request::Claim(doc! {"$natural": -1}),
     })
 }
 
@@ -330,7 +328,7 @@ proptest! {
     /// The model runs each statement in log order, through the frozen code of format 6.
     #[test]
     fn replies_and_state_are_those_of_serial_execution(
-        actions in vec((0..10, 0..4usize, vec(any_request(), 1..4)), 0..150),
+        actions in vec((0..10, 0..4usize, vec((0..9, 0..IDS, 0..4), 1..4)), 0..150),
     ) {
         let documents = || (0..IDS).map(|id| doc! {"_id": id, "n": 0, "rank": id});
         let (mut leader, mut model) = (Leader::with(documents()), Leader::with(documents()).host);
@@ -357,7 +355,7 @@ proptest! {
                     }
                     prop_assert_eq!(leader.host.documents(), model.documents());
                 }
-                (_, None) => clients[at] = Some(Client::plan(&leader, requests)),
+                (_, None) => clients[at] = Some(Client::plan(&leader, requests.into_iter().map(request).collect())),
                 (_, Some(mut client)) => {
                     let watch = Some(&client.watch);
                     if let Some((mut writer, evaluated)) = client.evaluated.take() {

@@ -14,6 +14,7 @@ mod cursor_limits;
 mod depths;
 mod dialogues;
 mod encryption;
+mod evaluation;
 mod exhaust;
 mod garbage;
 mod harness;

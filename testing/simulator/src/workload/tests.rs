@@ -81,7 +81,7 @@ impl Lone {
         let mut open = self.transactions.remove(&client)?;
         let executed = open
             .transaction
-            .execute(command, Default::default())
+            .execute(command, state_machine::Edition::CURRENT)
             .unwrap();
         let written = executed.written.clone();
         let read_index = open.transaction.view().read_index();

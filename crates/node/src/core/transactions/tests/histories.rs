@@ -470,7 +470,9 @@ impl Member {
         };
         loop {
             let command = change.command(open.transaction.view());
-            let executed = open.transaction.execute(command, Default::default());
+            let executed = open
+                .transaction
+                .execute(command, state_machine::Edition::CURRENT);
             let executed = executed.expect("memory has no faults");
             let written = executed.written.clone();
             let read_index = open.transaction.view().read_index();
@@ -498,7 +500,9 @@ impl Member {
                     // So it may not fail again.
                     open.is_settled = true;
                     let command = change.command(open.transaction.view());
-                    let executed = open.transaction.execute(command, Default::default());
+                    let executed = open
+                        .transaction
+                        .execute(command, state_machine::Edition::CURRENT);
                     let written = executed.expect("memory has no faults").written;
                     let read_index = open.transaction.view().read_index();
                     let again = self.hold(open.id, Some(read_index), &written);

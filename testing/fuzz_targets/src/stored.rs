@@ -351,7 +351,20 @@ pub(crate) fn command_seeds() -> Vec<Vec<u8>> {
         Reply::Committed,
         "the transaction fits the state"
     );
-    commands().iter().map(Command::encode).collect()
+    let (commands, reader) = (commands(), seed_machine().reader());
+    let writes = commands.iter().filter(|it| matches!(it, Command::Write(_)));
+    let results = writes.map(|write| {
+        let mut writer = state_machine::PendingWrites::default().writer();
+        match writer.evaluate(write, &reader, None) {
+            Ok(state_machine::Evaluation::Ready(evaluated)) => evaluated.command().encode(),
+            _ => unreachable!("there is no other writer, and no fault"),
+        }
+    });
+    commands
+        .iter()
+        .map(Command::encode)
+        .chain(results)
+        .collect()
 }
 
 /// A state with a collection, an index, a session and a document, as of `INDEX`.

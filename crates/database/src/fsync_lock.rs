@@ -82,6 +82,11 @@ impl FsyncLock {
         }
     }
 
+    /// [`FsyncLock::admit`], unless that would wait.
+    pub(crate) fn try_admit(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        self.gate.try_read().ok()
+    }
+
     /// Locks the member, once the writes under way have ended and all is flushed; waits at most so
     /// long for those. Returns how many times it is locked now.
     pub async fn lock(&self, database: &Database, patience: Duration) -> Result<u32, Error> {

@@ -14,6 +14,7 @@ mod catalog_gate;
 mod claim_queue;
 mod claim_watch;
 mod evaluation;
+mod gates;
 mod parts;
 mod proposal;
 mod steps;
@@ -36,8 +37,9 @@ use state_machine::{
     StatementResult, Upsert, WriteCommand, WriteSet, WriteTerms,
 };
 
-use self::claim_queue::{Admission, ClaimTurn};
+use self::claim_queue::ClaimTurn;
 use self::claim_watch::ClaimWatch;
+use self::gates::Gates;
 use crate::runtime::ask;
 use crate::{
     Acknowledgement, Database, Error, ErrorKind, OperationContext, Resource, Runtime, WriteConcern,
@@ -304,13 +306,19 @@ async fn propose_noting(
 ) -> Result<Attempt, Error> {
     await_announcements(database).await;
     let feature_level = database.node.status().feature_level;
-    let mut start = None;
+    let (mut start, mut last_applied) = (None, None);
     let mut term = match on_lock {
         OnLock::Return { term } => term,
         OnLock::Wait => None,
     };
+    let gates = Gates {
+        database,
+        command,
+        context,
+        on_lock,
+    };
     let mut evaluation = (feature_level >= FEATURE_LEVEL_RESULTS && command.needs_evaluation())
-        .then(|| evaluation::Attempts::new(database, command, context, on_lock));
+        .then(|| evaluation::Attempts::new(gates));
     term = term.or(evaluation.as_ref().and_then(|it| it.term()));
     loop {
         let encoded = match (&evaluation, command) {
@@ -325,21 +333,22 @@ async fn propose_noting(
             _ => encoded.len(),
         };
         take_turn(database, bytes).await;
-        let unpaused = await_claims(database, command, context, on_lock).await;
-        let ended = || context.and_then(ended_before);
-        let admitted = database.fsync_lock.admit(database, ended).await?;
+        let passed = gates.pass().await?;
         cluster_time::catch_up(database).await;
         if changes_catalog(command) {
             cluster_time::mark(database).await;
         }
         let (asked_in, outcome) = if let Some(evaluation) = &mut evaluation {
-            let proposed = evaluation.submit(term).await?;
+            let Some(proposed) = evaluation.submit(term, passed).await? else {
+                continue;
+            };
             let outcome = propose_in_time(context, proposed.outcome.wait()).await;
             let Some(outcome) = evaluation.resolve(proposed.outcomes, outcome) else {
                 continue;
             };
             (proposed.asked_in, outcome)
         } else {
+            let _passed = passed;
             let blocked = blocked_write(database, command, &encoded, context, on_lock)?;
             let gate = &database.catalog_gate;
             let _passage = match gate.enter(database, command, feature_level).await {
@@ -350,12 +359,10 @@ async fn propose_noting(
             let proposing = propose_once(database, command, encoded, blocked, term);
             (asked_in, propose_in_time(context, proposing).await)
         };
-        drop((admitted, unpaused));
         // Measured from the first rejection, because evaluation may take any time.
-        let mut waited = || {
-            database
-                .runtime
-                .since(*start.get_or_insert_with(|| database.runtime.now()))
+        let waited = |start: &mut Option<_>| {
+            let runtime = &database.runtime;
+            runtime.since(*start.get_or_insert_with(|| runtime.now()))
         };
         match outcome {
             ProposeOutcome::Applied { reply, .. } => return Ok(Attempt::Applied(reply)),
@@ -369,7 +376,7 @@ async fn propose_noting(
             }
             ProposeOutcome::NotLeader { .. } => {
                 database.topology.settle(&asked_in).await;
-                if !database.topology.view().is_primary() || waited() >= REFUSAL_TIMEOUT {
+                if !database.topology.view().is_primary() || waited(&mut start) >= REFUSAL_TIMEOUT {
                     return Err(ErrorKind::NotLeader.into());
                 }
             }
@@ -382,7 +389,12 @@ async fn propose_noting(
             }
             ProposeOutcome::DiskFull { what } => return Err(ErrorKind::DiskFull(what).into()),
             ProposeOutcome::Overloaded => {
-                if waited() >= OVERLOAD_TIMEOUT {
+                // A small entry can be much work for apply. Its writer waits while apply progresses.
+                let applied = Some(database.node.reader().applied_index());
+                if evaluation.is_some() && std::mem::replace(&mut last_applied, applied) < applied {
+                    start = None;
+                }
+                if waited(&mut start) >= OVERLOAD_TIMEOUT {
                     return Err(Resource::Queue.into());
                 }
                 let _queued = database.queue.writer();
@@ -411,30 +423,6 @@ fn blocked_write(
         no_op: database.runtime.blocking(true, prove)?,
         timeout: left.map_or(HOLDER_PATIENCE, |left| left.min(HOLDER_PATIENCE)),
     }))
-}
-
-/// Waits while another request's claim has paused the collection. A write that waits for a lock
-/// must neither hold nor delay a pause, which would block the commit that releases the lock.
-async fn await_claims(
-    database: &Database,
-    command: &Command,
-    context: Option<&OperationContext<'_>>,
-    on_lock: OnLock,
-) -> Admission {
-    let turn = context.map(|it| &it.write.claim_turn);
-    match (on_lock, command) {
-        (OnLock::Wait, _) => turn.into_iter().for_each(ClaimTurn::release),
-        (OnLock::Return { .. }, Command::Write(write))
-            if !turn.is_some_and(ClaimTurn::holds_pause) =>
-        {
-            return database
-                .claims
-                .admit(std::slice::from_ref(&write.namespace))
-                .await;
-        }
-        (OnLock::Return { .. }, _) => {}
-    }
-    Admission::new()
 }
 
 /// Whether it changes collections or indexes, for which it does not say when it was planned.

@@ -343,17 +343,19 @@ proptest! {
     /// Claims are planned, and applied any number of steps later.
     #[test]
     fn every_interleaving_takes_the_first_match(
+        level in prop::sample::select(&LEVELS[..]),
         jobs in 0..40,
         is_indexed in any::<bool>(),
         steps in prop::collection::vec((0..10, 0..40, -5..40), 150),
     ) {
         let sort = || doc! { "n": 1, "_id": 1 };
         let mut database = Database::new();
+        database.feature_level = level;
         insert(&mut database, (0..jobs).map(|n| doc! { "_id": n, "n": n }));
         if is_indexed {
             database.create_index(raw(&doc! { "key": sort(), "name": "order" })).unwrap();
         }
-        let mut planned: Vec<(WritePlanner, WriteCommand)> = Vec::new();
+        let mut planned: Vec<(WritePlanner, WriteCommand, _)> = Vec::new();
         for (kind, id, n) in steps {
             let first = column(&database, "_id", sort()).first().copied();
             let mut planner = match kind {
@@ -361,7 +363,8 @@ proptest! {
                 1 => claim(update_first(sort(), doc! { "$set": { "done": true } }, false)),
                 2 | 3 => claim(update_first(sort(), doc! { "$inc": { "n": n } }, false)),
                 4..=7 if !planned.is_empty() => {
-                    let (mut planner, mut command) = planned.remove(id as usize % planned.len());
+                    let (mut planner, mut command, watch) = planned.remove(id as usize % planned.len());
+                    database.watch = watch;
                     command.terms.claims.as_mut().unwrap().may_pick_unnamed &= kind > 5;
                     if kind == 4 {
                         // As when a transaction has locked one of the candidates.
@@ -382,7 +385,7 @@ proptest! {
                 }
             };
             match plan(&mut database, &mut planner) {
-                Some(command) => planned.push((planner, command)),
+                Some(command) => planned.push((planner, command, database.watch.take())),
                 None => prop_assert_eq!(taken(planner.outcome()), first),
             }
         }

@@ -13,6 +13,7 @@ use document::{DocumentError, ErrorKind, work};
 use crate::expression::{Evaluation, Expression, budget};
 use crate::field_list::FieldList;
 use crate::resources::MEMORY_BYTES_MAX;
+use crate::resources::TransientMemory;
 
 /// No stage passes on a larger document, so writing one can stop early.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
@@ -197,8 +198,11 @@ impl<L> Assignment<L> {
         match existing {
             Some(RawBsonRef::Array(array)) => {
                 let begun = out.begin_array(name);
+                let mut memory = TransientMemory::default();
                 for (index, member) in raw::members(array).enumerate() {
+                    let before = out.len();
                     self.write(&index.to_string(), Some(member), evaluate, out)?;
+                    memory.add(out.len() - before)?;
                 }
                 out.end(begun);
             }

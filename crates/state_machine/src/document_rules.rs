@@ -3,7 +3,7 @@
 
 use bson::raw::CString;
 use bson::{DateTime, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
-use document::DocumentError;
+use document::{DocumentError, Edition};
 use query_language::Context;
 use query_language::filter::why_not;
 
@@ -99,11 +99,10 @@ impl Sequence {
         Ok((document, advanced.transpose()?))
     }
 
-    /// Whether an update leaves a document's number as it was.
-    pub(crate) fn is_kept(&self, before: &RawDocument, after: &RawDocument) -> bool {
-        let number = field(after, &self.field);
-        matches!(number, Some(RawBsonRef::Int32(_) | RawBsonRef::Int64(_)))
-            && number == field(before, &self.field)
+    /// The number that a document brings, if it is valid.
+    pub(crate) fn number_of(&self, document: &RawDocument) -> Option<i64> {
+        let number = field(document, &self.field)?;
+        number.as_i64().or(number.as_i32().map(i64::from))
     }
 
     /// The next number once `count` numbers from `first` on are used.
@@ -170,7 +169,11 @@ fn missing(required: &[String], document: &RawDocument, first: &str) -> RawDocum
             details.append(bson::raw::cstr!("reason"), format!("'{first}' is null"));
             details
         }
-        None => why_not(&filter, document, &Context::none()),
+        None => why_not(
+            &filter,
+            document,
+            &Context::none().in_edition(Edition::LAST_FROZEN),
+        ),
     }
 }
 

@@ -23,8 +23,6 @@ pub const COMMAND_DOCUMENT_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const ENTRY_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bytes of results after which the leader leaves the remaining documents to the next log entry.
 pub const RESULTS_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Bytes of new document versions in flight on the leader, above which writers wait.
-pub const PENDING_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Writes to its collection since its snapshot that a sorted write considers; with more, it is stale.
 pub const WATCHED_WRITES_MAX: usize = 16_384;
 /// Bytes of the documents of those writes.

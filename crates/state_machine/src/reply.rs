@@ -58,7 +58,7 @@ pub struct ResultsReply {
     pub results: Vec<(i32, StatementResult)>,
     /// The statement after these, if apply began it.
     pub partial: Option<StatementProgress>,
-    /// Every step was performed, so the documents are as the leader predicted.
+    /// Every step was performed, apart from rejected inserts: the leader's predictions hold.
     pub is_complete: bool,
 }
 

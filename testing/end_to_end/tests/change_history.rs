@@ -188,13 +188,14 @@ async fn a_record_larger_than_a_peer_frame_is_fetched() {
         .await
         .expect("it is created");
     let large = client.database("test").collection::<Document>("large");
-    let documents = (0..2).map(|id| doc! { "_id": id, "x": "x".repeat(11 << 20) });
+    let documents =
+        (0..2).map(|id| doc! { "_id": id, "x": "x".repeat(7 << 20), "z": "z".repeat(8 << 20) });
     large
         .insert_many(documents)
         .await
         .expect("they are inserted");
     // One log entry, with a difference and two images of each document.
-    let update = doc! { "$set": { "x": "y".repeat(11 << 20) } };
+    let update = doc! { "$set": { "x": "y".repeat(7 << 20) } };
     large
         .update_many(doc! {}, update)
         .await

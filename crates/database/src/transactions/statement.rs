@@ -195,10 +195,12 @@ pub(super) async fn hold(
     read_index: Option<u64>,
     written: &WriteSet,
 ) -> HoldOutcome {
-    database
-        .blocked_writers
-        .yield_to(database, id, written)
-        .await;
+    // With a snapshot to keep, a write that is about to change a document is a conflict.
+    let timeout = read_index.map_or(database.transactions.lifetime(), |_| CONFLICT_PAUSE);
+    let writers = &database.blocked_writers;
+    if !writers.yield_to(database, id, written, timeout).await && read_index.is_some() {
+        return HoldOutcome::Changed;
+    }
     loop {
         let outcome = ask(|done| {
             database

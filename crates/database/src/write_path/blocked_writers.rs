@@ -17,13 +17,11 @@ use tokio::sync::Notify;
 use super::OVERLOAD_PERIOD;
 use crate::Database;
 
-/// How long a transaction gives way. The write may itself be waiting, for example for `fsyncLock`.
-const YIELD_TIMEOUT: Duration = Duration::from_secs(5);
-
 #[derive(Default)]
 pub(crate) struct BlockedWriters {
-    /// The transaction that each waiter last found in its way, by document and waiter.
-    holders: Mutex<BTreeMap<(u64, u64), TransactionId>>,
+    /// The transaction that each waiter last found in its way, by document and waiter. `None`
+    /// for a write that commits have invalidated.
+    holders: Mutex<BTreeMap<(u64, u64), Option<TransactionId>>>,
     changed: Notify,
     issued: AtomicU64,
 }
@@ -47,20 +45,22 @@ impl BlockedWriters {
         }
     }
 
-    /// Waits while a write of one of these documents is about to take its turn.
+    /// Waits while a write of one of these documents is about to take its turn. False if one still is
+    /// after `timeout`.
     pub(crate) async fn yield_to(
         &self,
         database: &Database,
         own: TransactionId,
         written: &WriteSet,
-    ) {
+        timeout: Duration,
+    ) -> bool {
         let must_yield = || {
-            let holders = self.holders_of(written).into_iter();
-            let mut others = holders.filter(|holder| *holder != own);
-            others.any(|holder| !database.transactions.keeps_locks(holder))
+            let is_in_the_way = |holder| holder == own || database.transactions.keeps_locks(holder);
+            let mut holders = self.holders_of(written).into_iter();
+            holders.any(|holder| !holder.is_some_and(is_in_the_way))
         };
         if !must_yield() {
-            return;
+            return true;
         }
         let turns = async {
             loop {
@@ -72,10 +72,10 @@ impl BlockedWriters {
                 changed.await;
             }
         };
-        database.runtime.timeout(YIELD_TIMEOUT, turns).await.ok();
+        database.runtime.timeout(timeout, turns).await.is_ok()
     }
 
-    fn holders_of(&self, written: &WriteSet) -> Vec<TransactionId> {
+    fn holders_of(&self, written: &WriteSet) -> Vec<Option<TransactionId>> {
         let holders = self.holders.lock();
         let waiters = |document: &u64| holders.range((*document, 0)..=(*document, u64::MAX));
         let waiters = written.documents.iter().flat_map(waiters);
@@ -101,14 +101,17 @@ impl Waiter<'_> {
         }
     }
 
+    /// Keeps transactions from locking these documents.
+    pub(super) fn reserve(&mut self, documents: Vec<u64>) {
+        self.register(documents, None);
+    }
+
     fn register(&mut self, documents: Vec<u64>, holder: Option<TransactionId>) {
         let mut holders = self.writers.holders.lock();
         for document in std::mem::replace(&mut self.documents, documents) {
             holders.remove(&(document, self.id));
         }
-        if let Some(holder) = holder {
-            holders.extend(self.documents.iter().map(|it| ((*it, self.id), holder)));
-        }
+        holders.extend(self.documents.iter().map(|it| ((*it, self.id), holder)));
         drop(holders);
         self.writers.changed.notify_waiters();
     }

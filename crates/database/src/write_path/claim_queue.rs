@@ -1,4 +1,4 @@
-//! Progress for claims: writes that change the first match in a sort order. Apply alone decides
+//! Progress for claims: writes that change the first match in a sort order. Evaluation decides
 //! whether a claim is correct; this module only bounds how often it is planned again.
 //!
 //! At most [`RUNNING_MAX`] claims on one collection run at a time, in arrival order. A claim that
@@ -19,7 +19,7 @@ use tokio::sync::{
     OnceCell, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, OwnedSemaphorePermit, RwLock, Semaphore,
 };
 
-/// Apply checks a claim against every write that overlaps it, so the total cost grows with the
+/// A claim is checked against every write that overlaps it, so the total cost grows with the
 /// square of this.
 const RUNNING_MAX: usize = 64;
 const STALE_ATTEMPTS_MAX: u32 = 2;
@@ -63,6 +63,14 @@ impl ClaimQueues {
             }
         }
         admission
+    }
+
+    /// [`ClaimQueues::admit`] for one collection, unless that would wait.
+    pub(crate) fn try_admit(&self, namespace: &Namespace) -> Option<Admission> {
+        match self.existing(namespace) {
+            Some(queue) => Some(vec![queue.writers.clone().try_read_owned().ok()?]),
+            None => Some(Admission::new()),
+        }
     }
 
     fn existing(&self, namespace: &Namespace) -> Option<Arc<Queue>> {

@@ -5,63 +5,68 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use node::{ProposalKind, ProposeOutcome, Term};
+use state_machine::limits::DOCUMENT_BYTES_MAX;
 use state_machine::{
     Command, Evaluation, FEATURE_LEVEL_RESULTS, LatchKey, Outcomes, Watch, WriteSet, Writer,
 };
 use tokio::sync::oneshot;
 
+use super::blocked_writers::Waiter;
+use super::gates::{Gates, Passed};
 use super::proposal::{Outcome, Proposal, Proposed};
 use super::{HOLDER_PATIENCE, OVERLOAD_PERIOD, OnLock, ended_before};
 use crate::topology::View;
-use crate::{Database, Error, ErrorKind, OperationContext, Runtime};
+use crate::{Error, ErrorKind, OperationContext, Runtime};
 
 /// Evaluations of a claim that other writes invalidate before it is stale. Planning it again ends in
 /// a pause of those writers.
 const CLAIM_EVALUATIONS_MAX: u32 = 8;
 
+/// Evaluations that are in vain before a write keeps others from causing that again.
+const SETBACKS_MAX: u32 = 2;
+/// The least bound on the pending versions: two of the largest documents.
+const PENDING_BYTES_MIN: usize = 2 * DOCUMENT_BYTES_MAX;
+
 /// The attempts to get the results of one command into the log.
 pub(super) struct Attempts<'a> {
-    database: &'a Database,
-    command: &'a Command,
-    context: Option<&'a OperationContext<'a>>,
+    gates: Gates<'a>,
     watch: Option<(Term, Arc<Watch>)>,
+    /// Evaluations that other writes have invalidated.
     invalidated: u32,
-    waits_for_locks: bool,
-    /// What the last attempt changes, if it waits for locks.
+    /// Evaluations after which a gate was closed.
+    denied: u32,
+    /// What the last attempt changes; known if it waits for locks or was invalidated before.
     documents: Vec<u64>,
+    reservation: Option<Waiter<'a>>,
 }
 
 /// An entry on its way.
-pub(super) struct Submitted {
+pub(super) struct Submitted<'a> {
     pub outcome: Outcome,
     pub outcomes: Outcomes,
     pub asked_in: Arc<View>,
+    _passed: Passed<'a>,
 }
 
 /// The result of one evaluation.
-enum Step {
-    Queued(Proposed, Outcomes),
+enum Step<'a> {
+    Queued(Proposed, Outcomes, Passed<'a>),
     Busy(LatchKey),
     Outdated,
+    Denied,
 }
 
 impl<'a> Attempts<'a> {
-    pub(super) fn new(
-        database: &'a Database,
-        command: &'a Command,
-        context: Option<&'a OperationContext<'a>>,
-        on_lock: OnLock,
-    ) -> Self {
-        let has_claims = matches!(command, Command::Write(it) if it.terms.claims.is_some());
-        let watch = context.filter(|_| has_claims);
+    pub(super) fn new(gates: Gates<'a>) -> Self {
+        let has_claims = matches!(gates.command, Command::Write(it) if it.terms.claims.is_some());
+        let context = gates.context.filter(|_| has_claims);
         Attempts {
-            database,
-            command,
-            context,
-            watch: watch.and_then(|context| context.write.claim_watch.get()),
+            gates,
+            watch: context.and_then(|context| context.write.claim_watch.get()),
             invalidated: 0,
-            waits_for_locks: matches!(on_lock, OnLock::Wait),
+            denied: 0,
             documents: Vec::new(),
+            reservation: None,
         }
     }
 
@@ -70,65 +75,93 @@ impl<'a> Attempts<'a> {
         self.watch.as_ref().map(|(term, _)| *term)
     }
 
-    /// Evaluates the command until its results are queued for `term`.
-    pub(super) async fn submit(&mut self, term: Option<Term>) -> Result<Submitted, Error> {
-        let database = self.database;
-        while database.pending_writes.is_full() {
-            let _queued = database.queue.writer();
-            database.runtime.sleep(OVERLOAD_PERIOD).await;
-            self.check_not_ended()?;
-        }
+    /// Evaluates the command until its results are queued for `term`. `None` if the caller must pass
+    /// the gates again.
+    pub(super) async fn submit(
+        &mut self,
+        term: Option<Term>,
+        passed: Passed<'a>,
+    ) -> Result<Option<Submitted<'a>>, Error> {
+        let database = self.gates.database;
+        // A slow evaluation inside the gates would stop every writer that queues behind a pause.
+        let mut passed = Some(passed).filter(|_| self.denied >= SETBACKS_MAX);
+        let bytes_max = PENDING_BYTES_MIN.max(database.config.memory.query_bytes() / 2);
         let mut writer = database.pending_writes.writer();
         loop {
+            while database.pending_writes.bytes() > bytes_max {
+                let _queued = database.queue.writer();
+                database.runtime.sleep(OVERLOAD_PERIOD).await;
+                self.check_not_ended()?;
+            }
             let asked_in = database.topology.view();
-            match database
-                .runtime
-                .query(|| self.evaluate(&mut writer, term))?
-            {
-                Step::Queued(proposed, outcomes) => {
+            let evaluate = || self.evaluate(&mut writer, term, &mut passed);
+            match database.runtime.query(evaluate)? {
+                Step::Queued(proposed, outcomes, passed) => {
                     drop(writer);
-                    return Ok(Submitted {
+                    return Ok(Some(Submitted {
                         outcome: proposed.start(database),
                         outcomes,
                         asked_in,
-                    });
+                        _passed: passed,
+                    }));
                 }
                 Step::Busy(latch) => self.await_latch(&mut writer, latch).await?,
                 Step::Outdated => self.invalidated += 1,
+                Step::Denied => {
+                    self.denied += 1;
+                    return Ok(None);
+                }
             }
             self.check_not_ended()?;
         }
     }
 
-    fn evaluate(&mut self, writer: &mut Writer, term: Option<Term>) -> Result<Step, Error> {
-        let (database, reader) = (self.database, self.database.node.reader());
+    fn evaluate(
+        &mut self,
+        writer: &mut Writer,
+        term: Option<Term>,
+        passed: &mut Option<Passed<'a>>,
+    ) -> Result<Step<'a>, Error> {
+        let Gates {
+            database,
+            command,
+            context,
+            on_lock,
+        } = self.gates;
+        let reader = database.node.reader();
         let watch = self.watch.as_ref().filter(|(watched_in, _)| {
             term == Some(*watched_in) && self.invalidated < CLAIM_EVALUATIONS_MAX
         });
         let watch = watch.map(|(_, watch)| &**watch);
-        let evaluated = match writer.evaluate(self.command, &reader, watch)? {
+        let evaluated = match writer.evaluate(command, &reader, watch)? {
             Evaluation::Ready(evaluated) => evaluated,
             Evaluation::Busy(latch) => return Ok(Step::Busy(latch)),
         };
-        self.context.map_or(Ok(()), check_not_cut_short)?;
+        context.map_or(Ok(()), check_not_cut_short)?;
         let payload = evaluated.command().encode_for(FEATURE_LEVEL_RESULTS)?;
-        let is_named = self.waits_for_locks || database.node.has_open_transactions();
+        let is_contended = self.invalidated > 0 || matches!(on_lock, OnLock::Wait);
+        let is_named = is_contended || database.node.has_open_transactions();
         let written = is_named.then(|| WriteSet::of(evaluated.command()));
-        if let Some(written) = written.as_ref().filter(|_| self.waits_for_locks) {
+        if let Some(written) = written.as_ref().filter(|_| is_contended) {
             self.documents.clone_from(&written.documents);
         }
+        let Some(passed) = passed.take().or_else(|| self.gates.try_pass()) else {
+            return Ok(Step::Denied);
+        };
         let kind = ProposalKind::Write { term, written };
         let (proposal, proposed) = Proposal::new(payload.into(), kind);
         let enqueue = |in_flight| proposal.enqueue(database, in_flight);
         let outcomes = evaluated.submit(writer, &reader, watch, enqueue)?;
-        Ok(outcomes.map_or(Step::Outdated, |outcomes| Step::Queued(proposed, outcomes)))
+        Ok(outcomes.map_or(Step::Outdated, |outcomes| {
+            Step::Queued(proposed, outcomes, passed)
+        }))
     }
 
     async fn await_latch(&self, writer: &mut Writer, latch: LatchKey) -> Result<(), Error> {
-        let _queued = self.database.queue.writer();
+        let _queued = self.gates.database.queue.writer();
         let (sender, mut granted) = oneshot::channel();
         writer.await_latch(latch, Box::new(move || sender.send(()).unwrap_or(())));
-        let runtime = &self.database.runtime;
+        let runtime = &self.gates.database.runtime;
         while runtime
             .timeout(HOLDER_PATIENCE, &mut granted)
             .await
@@ -151,8 +184,14 @@ impl<'a> Attempts<'a> {
         let warning = outcomes.take_warning();
         let reply = outcomes.resolve(reply);
         self.invalidated += u32::from(reply.is_none());
+        if reply.is_none() && self.invalidated >= SETBACKS_MAX {
+            // Transactions take no latches, so their commits could invalidate a slow write forever.
+            let writers = &self.gates.database.blocked_writers;
+            let reservation = self.reservation.get_or_insert_with(|| writers.waiter());
+            reservation.reserve(self.documents.clone());
+        }
         if let Some(warning) = warning.filter(|_| reply.is_some()) {
-            let notices = &self.database.notices;
+            let notices = &self.gates.database.notices;
             notices.warn(node::Part::Command, warning.to_string());
         }
         reply.map(|reply| ProposeOutcome::Applied { index, reply })
@@ -164,7 +203,10 @@ impl<'a> Attempts<'a> {
     }
 
     fn check_not_ended(&self) -> Result<(), Error> {
-        self.context.and_then(ended_before).map_or(Ok(()), Err)
+        self.gates
+            .context
+            .and_then(ended_before)
+            .map_or(Ok(()), Err)
     }
 }
 

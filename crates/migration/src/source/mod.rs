@@ -134,7 +134,7 @@ impl Deployment {
         match self.driver.run(self.only_database().unwrap_or("admin"), read) {
             Ok(_) => Ok(()),
             Err(Failure { code: Some(code), .. }) if UNCONFIRMED_CODES.contains(&code) => Err(Error::Unavailable(
-                "source: the primary cannot reach a majority, so another member may have newer writes".to_owned(),
+                "source: the primary cannot reach a majority or is under fsyncLock, so another member may have newer writes".to_owned(),
             )),
             Err(failure) => Err(failure.into()),
         }

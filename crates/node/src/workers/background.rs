@@ -69,7 +69,11 @@ impl<D: Disk> BackgroundWorker<D> {
     fn process(&mut self, work: BackgroundWork) -> Result<(), Fault> {
         match work {
             BackgroundWork::Fetch(fetch) => {
-                let entries = self.fetch(fetch.from, fetch.bytes_max)?;
+                let mut entries = self.fetch(fetch.from, fetch.bytes_max)?;
+                if fetch.from == LogIndex(1) && self.are_unsafe_to_replay(&entries) {
+                    // Consensus then sends a snapshot.
+                    entries.clear();
+                }
                 let to = fetch.to;
                 self.core.push(Event::Fetched { to, entries });
             }
@@ -88,6 +92,14 @@ impl<D: Disk> BackgroundWorker<D> {
             BackgroundWork::RaiseFeatureFloor(level) => (self.raise_feature_floor)(level),
         }
         Ok(())
+    }
+
+    /// Whether an empty member must copy the state instead. Statements that another program or
+    /// platform has applied may replay differently, and two new members could then outvote the
+    /// correct copy when checksums are compared.
+    fn are_unsafe_to_replay(&self, entries: &[Entry]) -> bool {
+        let has_statements = |entry: &Entry| matches!(&entry.kind, consensus::EntryKind::Command(command) if state_machine::Command::has_statements(command));
+        self.reader.read().checksum().is_some() && entries.iter().any(has_statements)
     }
 
     fn fetch(&self, from: LogIndex, bytes_max: usize) -> Result<Vec<Entry>, Fault> {

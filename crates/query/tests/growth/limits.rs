@@ -140,7 +140,9 @@ fn a_value_repeated_for_each_member_fails_early() {
         update(before(), doc! { "$set": { "a.$[]": blob(MIB) } }),
         "larger than 16777216",
     );
-    assert_fails(pipeline(before(), doc! { "a.x": "$v" }), "64MB");
+    let below_array = pipeline(before(), doc! { "a.x": "$v" });
+    assert_fails_at(METERED_LEVEL, &below_array, "64MB");
+    assert_fails_at(FEATURE_LEVEL_RESULTS, &below_array, "intermediate values");
     let zip = doc! { "inputs": ["$a", []], "useLongestLength": true, "defaults": [0, "$v"] };
     assert_fails(pipeline(before(), doc! { "x": { "$zip": zip } }), "64MB");
 }

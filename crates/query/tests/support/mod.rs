@@ -21,7 +21,7 @@ pub struct Database {
     machine: StateMachine,
     pending: PendingWrites,
     /// Of the write that took the last snapshot.
-    watch: Option<Arc<Watch>>,
+    pub watch: Option<Arc<Watch>>,
     next_object_id: u64,
     next_increment: u32,
     /// What was proposed, in order.

@@ -162,7 +162,10 @@ impl Explainer<'_> {
                         append(&mut details, annotation, text);
                     }
                 }
-                let rules = unsatisfied(schema, RawBsonRef::Document(self.document), depth);
+                // Entries of all frozen editions have explained schemas in the last of them.
+                let edition = self.context.edition().max(Edition::LAST_FROZEN);
+                let rules =
+                    unsatisfied(schema, RawBsonRef::Document(self.document), depth, edition);
                 details.append(cstr!("schemaRulesNotSatisfied"), rules);
                 details
             }
@@ -263,7 +266,7 @@ fn split(clause: &raw::Element<'_>) -> Vec<RawDocumentBuf> {
 }
 
 /// Whether `value` satisfies one keyword of a schema, with the siblings it depends on.
-fn satisfies(value: RawBsonRef<'_>, schema: &RawDocument, keyword: &str) -> bool {
+fn satisfies(value: RawBsonRef<'_>, schema: &RawDocument, keyword: &str, edition: Edition) -> bool {
     if work::charge(schema.as_bytes().len() + work::value_bytes(value)).is_err() {
         return true;
     }
@@ -285,7 +288,8 @@ fn satisfies(value: RawBsonRef<'_>, schema: &RawDocument, keyword: &str) -> bool
     let properties = single("v", &*alone);
     let query = single("$jsonSchema", &*single("properties", &*properties));
     let document = single("v", value);
-    Filter::parse(&query).is_ok_and(|filter| filter.matches(&document))
+    Filter::parse_in(&query, &Context::none().in_edition(edition))
+        .is_ok_and(|filter| filter.matches(&document))
 }
 
 fn without_rules(properties: &raw::Element<'_>) -> RawDocumentBuf {
@@ -299,7 +303,12 @@ fn without_rules(properties: &raw::Element<'_>) -> RawDocumentBuf {
 }
 
 /// The keywords of a schema that `value` does not satisfy, each with its reason.
-fn unsatisfied(schema: &RawDocument, value: RawBsonRef<'_>, depth: usize) -> RawArrayBuf {
+fn unsatisfied(
+    schema: &RawDocument,
+    value: RawBsonRef<'_>,
+    depth: usize,
+    edition: Edition,
+) -> RawArrayBuf {
     let mut rules = RawArrayBuf::new();
     if depth >= DEPTH_MAX {
         return rules;
@@ -309,8 +318,8 @@ fn unsatisfied(schema: &RawDocument, value: RawBsonRef<'_>, depth: usize) -> Raw
             field.name,
             "title" | "description" | "exclusiveMinimum" | "exclusiveMaximum"
         );
-        if !annotation && !satisfies(value, schema, field.name) {
-            rules.push(keyword(&field, schema, value, depth));
+        if !annotation && !satisfies(value, schema, field.name, edition) {
+            rules.push(keyword(&field, schema, value, depth, edition));
         }
     }
     rules
@@ -321,11 +330,12 @@ fn keyword(
     schema: &RawDocument,
     value: RawBsonRef<'_>,
     depth: usize,
+    edition: Edition,
 ) -> RawDocumentBuf {
     let mut details = named(field.name);
     match (field.name, field.value(), value) {
         ("properties", RawBsonRef::Document(properties), RawBsonRef::Document(document)) => {
-            let failed = failed_properties(properties, document, depth);
+            let failed = failed_properties(properties, document, depth, edition);
             details.append(cstr!("propertiesNotSatisfied"), failed);
             return details;
         }
@@ -373,6 +383,7 @@ fn failed_properties(
     properties: &RawDocument,
     document: &RawDocument,
     depth: usize,
+    edition: Edition,
 ) -> RawArrayBuf {
     let mut failed = RawArrayBuf::new();
     for property in raw::elements(properties) {
@@ -382,7 +393,7 @@ fn failed_properties(
         ) else {
             continue;
         };
-        let rules = unsatisfied(schema, value, depth + 1);
+        let rules = unsatisfied(schema, value, depth + 1, edition);
         if rules.is_empty() {
             continue;
         }
@@ -495,6 +506,32 @@ mod tests {
                 { "operatorName": "additionalProperties", "specifiedAs": { "additionalProperties": false },
                   "additionalProperties": ["other"] },
             ] }
+        );
+    }
+
+    /// The steps decide where an old entry ends. Only the current edition backtracks here.
+    #[test]
+    fn a_frozen_edition_does_not_explain_with_the_current_one() {
+        let query = raw(
+            bson::doc! { "$jsonSchema": { "properties": { "s": { "pattern": "(?m)^a*$", "maxLength": 1 } } } },
+        );
+        let steps = |text: &str, edition| {
+            let (document, context) = (
+                raw(bson::doc! { "s": text }),
+                Context::checking().in_edition(edition),
+            );
+            work::metered(work::Limits::for_input(0), || {
+                why_not(&query, &document, &context)
+            })
+            .1
+        };
+        assert_eq!(
+            steps("aaa\n", Edition::Third),
+            steps("aaaa", Edition::Third)
+        );
+        assert_ne!(
+            steps("aaa\n", Edition::CURRENT),
+            steps("aaaa", Edition::CURRENT)
         );
     }
 }

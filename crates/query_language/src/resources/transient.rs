@@ -106,6 +106,8 @@ mod tests {
             bson!([{ "$set": { "x": nested } }]),
             bson!([{ "$set": { "x": { "$let": { "vars": variables, "in": 1 } } } }]),
             bson!([{ "$set": { "x": references } }]),
+            bson!([{ "$set": { "a.t": "$text" } }]),
+            bson!([{ "$set": { "x": { "$size": { "$map": { "input": "$a", "in": "$text" } } } } }]),
             bson!({ "$push": { "a": { "$each": [], "$sort": { "t": 1 } } } }),
         ] {
             let update = RawBson::try_from(update).expect("BSON");

@@ -55,14 +55,19 @@ pub(super) fn run(
             image: None,
         };
         let outcome = execution.run(overlay, statement.steps);
-        steps_left -= execution.progress.steps;
+        steps_left = steps_left.saturating_sub(execution.progress.steps);
         let result = match outcome {
             Ok(Some(result)) => result,
             Ok(None) => {
                 reply.partial = Some(execution.progress);
                 break;
             }
-            Err(Stop::Refused(error)) => StatementResult::Failed(error),
+            Err(Stop::Refused(error)) => {
+                // Duplicates are routine, and the leader predicts no version for a plain insert.
+                steps_left =
+                    steps_left.saturating_sub(usize::from(statement.ending == Ending::Inserted));
+                StatementResult::Failed(error)
+            }
             Err(fault) => return Err(fault),
         };
         let failed = matches!(result, StatementResult::Failed(_) | StatementResult::Stale);

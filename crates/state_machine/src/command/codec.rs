@@ -261,6 +261,11 @@ impl Command {
         }
     }
 
+    /// Whether an encoded command is a [`Command::Write`].
+    pub fn has_statements(bytes: &[u8]) -> bool {
+        matches!(bytes, [_, kind::WRITE, ..])
+    }
+
     /// Whether an encoded command is a [`Command::time_mark`].
     pub fn is_time_mark(bytes: &[u8]) -> bool {
         matches!(bytes, [_, kind::EXPIRE_DOCUMENTS, index_id @ ..] if index_id.starts_with(&NO_INDEX.to_le_bytes()))

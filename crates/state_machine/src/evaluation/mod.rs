@@ -51,7 +51,7 @@ const CATCH_UPS_MAX: usize = 8;
 pub enum Evaluation {
     /// At least the first statement has results.
     Ready(Evaluated),
-    /// Another writer is evaluating a document that the first statement needs.
+    /// A document that the first statement needs is being evaluated, or its version is unknown.
     Busy(LatchKey),
 }
 
@@ -201,7 +201,7 @@ fn evaluate<'a>(write: &'a WriteCommand, source: Source<'a>) -> Result<Evaluatio
                 Ending::Rejected
             }
             Err(Halt::Busy(latch)) if position == 0 => return Ok(Evaluation::Busy(latch)),
-            // A writer never waits while it holds latches: the earlier statements go ahead.
+            // The earlier statements go ahead, and so release their latches.
             Err(Halt::Busy(_)) => {
                 evaluator.view.writes.versions.truncate(versions);
                 evaluator.guards.truncate(guards);

@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::catalog::{Catalog, IdKey, Namespace};
 use crate::command::{DocumentChange, KnownCollection, TransactionCommit};
-use crate::limits::{PENDING_BYTES_MAX, WATCHED_BYTES_MAX, WATCHED_WRITES_MAX};
+use crate::limits::{WATCHED_BYTES_MAX, WATCHED_WRITES_MAX};
 use crate::reply::Reply;
 use crate::transaction::WriteSet;
 
@@ -61,10 +61,15 @@ struct Latch {
 type Wake = Box<dyn FnOnce() + Send>;
 
 /// The end of a chain of versions, each computed from the one before it.
+#[derive(Default)]
 struct Latest {
-    first: Ticket,
-    last: Ticket,
     document: Option<Slice>,
+    /// How many versions of the chain are in flight.
+    versions: usize,
+    /// One of them was not applied, so the document is unknown until the others are settled.
+    is_broken: bool,
+    /// Called then. At most one per connection.
+    waiters: Vec<Wake>,
 }
 
 struct Watched {
@@ -200,6 +205,11 @@ impl PendingEntry {
         let writes = self.writes.iter();
         writes.map(CollectionWrites::version_bytes).sum()
     }
+
+    fn bytes(&self) -> usize {
+        let inserted = self.writes.iter().flat_map(|writes| &writes.inserted);
+        self.version_bytes() + inserted.map(|it| it.as_bytes().len()).sum::<usize>()
+    }
 }
 
 impl CommitWrites {
@@ -245,9 +255,10 @@ impl PendingWrites {
         }
     }
 
-    /// Whether writers must wait for entries to be applied before they evaluate.
-    pub fn is_full(&self) -> bool {
-        self.0.lock().bytes > PENDING_BYTES_MAX
+    /// The size of the document versions in flight. The caller bounds it, by waiting before it
+    /// evaluates.
+    pub fn bytes(&self) -> usize {
+        self.0.lock().bytes
     }
 
     /// Call before taking the snapshot of a sorted write, and propose that write only in the term of
@@ -336,11 +347,13 @@ impl Watched {
         let (mut is_relevant, mut is_opaque) = (false, false);
         for writes in entry.writes_to(self.target) {
             let count = writes.versions.len() + writes.inserted.len();
-            let inserted = writes.inserted.iter().map(|it| it.as_bytes().len());
             self.writes += count;
-            self.bytes += writes.version_bytes() + inserted.sum::<usize>();
             is_relevant |= count > 0;
             is_opaque |= writes.is_opaque;
+        }
+        if is_relevant {
+            // It keeps the entry's writes to other collections alive, too.
+            self.bytes += entry.bytes();
         }
         if is_opaque || self.writes > WATCHED_WRITES_MAX || self.bytes > WATCHED_BYTES_MAX {
             self.entries = None;
@@ -381,36 +394,45 @@ impl Drop for InFlight {
     fn drop(&mut self) {
         self.entry.is_settled.store(true, Ordering::Release);
         let bytes = self.entry.version_bytes();
-        let state = &mut *self.pending.0.lock();
+        let mut woken = Vec::new();
+        let mut guard = self.pending.0.lock();
+        let state = &mut *guard;
         let registered = state.in_flight.remove(&self.ticket);
         assert!(registered.is_some(), "an entry is removed once");
         state.bytes -= bytes;
         for key in &self.keys {
-            let Slot::Occupied(latest) = state.latest.entry(*key) else {
-                continue;
+            let Slot::Occupied(mut slot) = state.latest.entry(*key) else {
+                unreachable!("a chain lasts as long as its versions");
             };
-            let Latest { first, last, .. } = *latest.get();
-            if !self.is_as_predicted && (first..=last).contains(&self.ticket) {
-                // The later versions will fail their preconditions. No writer may extend them.
-                latest.remove();
+            let latest = slot.get_mut();
+            latest.versions -= 1;
+            if !self.is_as_predicted {
+                latest.is_broken = true;
                 if let Some(latch) = state.latches.get_mut(key) {
                     latch.is_outdated = true;
                 }
-            } else if last == self.ticket {
-                latest.remove();
+            }
+            if latest.versions == 0 {
+                woken.append(&mut slot.remove().waiters);
             }
         }
         assert!(
             !state.in_flight.is_empty() || (state.latest.is_empty() && state.bytes == 0),
             "every pending version belongs to an entry in flight"
         );
+        drop(guard);
+        woken.into_iter().for_each(|wake| wake());
     }
 }
 
 impl Writer {
-    /// Takes a latch if it is free. Never waits, so writers cannot deadlock.
+    /// Takes a latch if it is free and the document's version is known.
     pub(super) fn latch(&mut self, key: LatchKey) -> Latched {
         let state = &mut *self.pending.0.lock();
+        let latest = state.latest.get(&key);
+        if latest.is_some_and(|latest| latest.is_broken) {
+            return Latched::Busy;
+        }
         match state.latches.entry(key) {
             Slot::Occupied(latch) if latch.get().owner != self.ticket => return Latched::Busy,
             Slot::Occupied(_) => {}
@@ -419,17 +441,21 @@ impl Writer {
                 self.keys.push(key);
             }
         }
-        match state.latest.get(&key) {
+        match latest {
             Some(latest) => Latched::Pending(latest.document.clone()),
             None => Latched::Applied,
         }
     }
 
-    /// Releases all latches, and queues for one. Calls `wake` once the writer holds it.
+    /// Waits for a busy latch, and calls `wake` when evaluation can continue. The writer keeps only
+    /// its latches with lower keys: that order prevents deadlocks, and each wait gets it further.
     pub fn await_latch(&mut self, key: LatchKey, wake: Box<dyn FnOnce() + Send>) {
-        self.release();
-        self.keys.push(key);
+        self.release_from(key);
         let mut state = self.pending.0.lock();
+        if let Some(latest) = state.latest.get_mut(&key).filter(|it| it.is_broken) {
+            return latest.waiters.push(wake);
+        }
+        self.keys.push(key);
         if let Some(latch) = state.latches.get_mut(&key) {
             return latch.waiters.push_back((self.ticket, wake));
         }
@@ -481,27 +507,23 @@ impl Writer {
         let is_held = |key| state.latches.get(key).map(|it| it.owner) == Some(self.ticket);
         assert!(keys.iter().all(is_held), "a write holds its latches");
         let in_flight = self.pending.register(state, writes.clone(), keys);
-        let ticket = in_flight.ticket;
-        for (key, NewVersion { document, .. }) in in_flight.keys.iter().zip(versions) {
-            let latest = state.latest.entry(*key).or_insert(Latest {
-                first: ticket,
-                last: ticket,
-                document: None,
-            });
-            (latest.last, latest.document) = (ticket, document.clone());
+        for (key, version) in in_flight.keys.iter().zip(versions) {
+            let latest = state.latest.entry(*key).or_default();
+            latest.document.clone_from(&version.document);
+            latest.versions += 1;
         }
         enqueue(in_flight);
         Ok(())
     }
 
-    /// Passes each latch to its first waiter.
-    fn release(&mut self) {
+    /// Passes each latch from `first` on to its first waiter.
+    fn release_from(&mut self, first: LatchKey) {
         if self.keys.is_empty() {
             return;
         }
         let mut woken = Vec::new();
         let mut state = self.pending.0.lock();
-        for key in self.keys.drain(..) {
+        for key in self.keys.extract_if(.., |key| *key >= first) {
             let Slot::Occupied(mut slot) = state.latches.entry(key) else {
                 unreachable!("a latch exists while it is held or waited for");
             };
@@ -532,6 +554,6 @@ impl Latch {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.release();
+        self.release_from(LatchKey(0));
     }
 }

@@ -28,9 +28,8 @@ impl Evaluator<'_> {
             Some(before) => rules.stamp_replaced(before, document, now_ms)?,
             None => rules.stamp_inserted(document, now_ms)?,
         };
-        // An update that keeps its number cannot move the sequence, and need not wait for it.
         if let Some(sequence) = &rules.sequence
-            && !before.is_some_and(|before| sequence.is_kept(before, &document))
+            && !self.view.has_passed(collection.id, sequence, &document)?
         {
             let from = self.view.next_number(collection.id, sequence)?;
             let advanced;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bson::RawDocument;
 use query_language::interruption;
 use storage_engine::Slice;
 
@@ -150,6 +151,22 @@ impl<'a> View<'a> {
             document: document.map(Slice::from),
             is_insert,
         });
+    }
+
+    /// Whether the document has a number that the counter has passed. The counter never falls, so
+    /// such a write needs neither its latch nor a precondition.
+    pub(super) fn has_passed(
+        &mut self,
+        id: u32,
+        sequence: &Sequence,
+        document: &RawDocument,
+    ) -> Result<bool, Halt> {
+        let Some(number) = sequence.number_of(document) else {
+            return Ok(false);
+        };
+        let stored = self.applied().get_key(&keyspace::sequence_key(id));
+        let next = stored.and_then(|it| it.map_or(Ok(sequence.start), |it| read_next(&it)));
+        Ok(number < next.map_err(Halt::Fault)?)
     }
 
     /// Latches the auto-increment counter and reads it.

@@ -11,8 +11,8 @@ use proptest::prelude::*;
 use super::host::*;
 use crate::command::{MatchChange, WriteStep};
 use crate::{
-    ClaimOrder, Claims, Command, Edition, Evaluated, Evaluation, Image, InFlight, Operation,
-    Outcomes, PendingWrites, Reply, StatementResult, Watch, WriteCommand, Writer,
+    ClaimOrder, Claims, Command, Edition, Evaluated, Evaluation, Image, InFlight, LatchKey,
+    Operation, Outcomes, PendingWrites, Reply, StatementResult, Watch, WriteCommand, Writer,
 };
 
 /// A leader whose log the test advances by hand.
@@ -93,6 +93,13 @@ fn ready(evaluation: Evaluation) -> Evaluated {
     }
 }
 
+fn await_latch(writer: &mut Writer, latch: LatchKey) -> Arc<AtomicBool> {
+    let is_woken = Arc::new(AtomicBool::new(false));
+    let flag = is_woken.clone();
+    writer.await_latch(latch, Box::new(move || flag.store(true, Ordering::Relaxed)));
+    is_woken
+}
+
 fn increment(id: i32) -> Operation {
     update(doc! {"_id": id}, doc! {"$inc": {"n": 1}}, Vec::new())
 }
@@ -127,11 +134,17 @@ fn nothing_rests_on_a_write_that_is_lost() {
     let evaluated = ready(leader.evaluate(&mut late, &write(vec![increment(1)]), None));
     drop(lost);
     assert!(leader.submit(&mut late, evaluated, None).is_none());
-    drop(late);
-    let next = leader.propose(increment(1));
+    let Evaluation::Busy(latch) = leader.evaluate(&mut late, &write(vec![increment(1)]), None)
+    else {
+        panic!("the version is unknown");
+    };
+    let is_woken = await_latch(&mut late, latch);
     for dependent in dependents {
+        assert!(!is_woken.load(Ordering::Relaxed));
         assert_eq!(leader.apply(dependent), []);
     }
+    assert!(is_woken.load(Ordering::Relaxed));
+    let next = leader.propose(increment(1));
     let last = leader.propose(increment(1));
     assert_eq!(
         [next, last].map(|it| leader.apply(it)),
@@ -150,17 +163,13 @@ fn a_latch_delays_only_writers_of_its_document_and_passes_in_order() {
     let evaluated = ready(leader.evaluate(&mut bulk, &both, None));
     assert!(matches!(evaluated.command(), Command::Results(it) if it.statements.len() == 1));
     let [first, gives_up, last] = [(); 3].map(|()| {
-        let (mut writer, is_granted) = (leader.pending.writer(), Arc::new(AtomicBool::new(false)));
+        let mut writer = leader.pending.writer();
         let Evaluation::Busy(latch) =
             leader.evaluate(&mut writer, &write(vec![increment(1)]), None)
         else {
             panic!("the latch is held");
         };
-        let granted = is_granted.clone();
-        writer.await_latch(
-            latch,
-            Box::new(move || granted.store(true, Ordering::Relaxed)),
-        );
+        let is_granted = await_latch(&mut writer, latch);
         (writer, is_granted)
     });
     drop((gives_up, slow));
@@ -169,6 +178,51 @@ fn a_latch_delays_only_writers_of_its_document_and_passes_in_order() {
     assert!(last.1.load(Ordering::Relaxed));
     drop((last, bulk));
     assert!(leader.pending.is_idle());
+}
+
+/// Each latch goes from one short writer straight to the next, so neither is ever free.
+#[test]
+fn a_statement_that_needs_two_hot_latches_gets_both() {
+    let leader = Leader::with([doc! {"_id": 1}, doc! {"_id": 2}]);
+    let queue_for = |id: i32| {
+        let mut writer = leader.pending.writer();
+        let is_granted = match leader.evaluate(&mut writer, &write(vec![increment(id)]), None) {
+            Evaluation::Busy(latch) => await_latch(&mut writer, latch),
+            Evaluation::Ready(_) => Arc::new(AtomicBool::new(true)),
+        };
+        (writer, is_granted)
+    };
+    let mut others = [1, 2].map(|id| (id, queue_for(id)));
+    let both = write(vec![delete(
+        doc! {"_id": {"$in": [1, 2]}, "on": true},
+        Vec::new(),
+    )]);
+    let (mut writer, mut waits) = (leader.pending.writer(), 0);
+    while let Evaluation::Busy(latch) = leader.evaluate(&mut writer, &both, None) {
+        waits += 1;
+        assert!(waits <= 3, "it starves");
+        let is_granted = await_latch(&mut writer, latch);
+        for (id, other) in &mut others {
+            if other.1.load(Ordering::Relaxed) {
+                *other = queue_for(*id);
+            }
+        }
+        assert!(is_granted.load(Ordering::Relaxed));
+    }
+}
+
+#[test]
+fn an_update_moves_a_new_sequence_past_the_number_that_it_keeps() {
+    let mut host = Host::new();
+    host.one(insert(doc! {"_id": 1, "k": 50}));
+    host.apply(&Command::ModifyCollection {
+        namespace: places(),
+        changes: raw(doc! {crate::OWN_OPTIONS: {"autoIncrement": {"field": "k"}}}),
+        index: None,
+    });
+    host.one(increment(1));
+    host.one(insert(doc! {"_id": 2}));
+    assert_eq!(host.documents()[1], doc! {"_id": 2, "k": 51_i64});
 }
 
 #[test]

@@ -16,6 +16,7 @@ use crate::expression::operands::{fail, null};
 use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::{Computation, Value, is_nullish};
+use crate::resources::TransientMemory;
 
 const MAP: NamedParameters = NamedParameters {
     not_object: 16878,
@@ -97,15 +98,17 @@ impl Compute for Map {
         let Some(array) = members_of(&input, refusal)? else {
             return null();
         };
-        let mut mapped = RawArrayBuf::new();
+        let (mut mapped, mut memory) = (RawArrayBuf::new(), TransientMemory::default());
         let held = work::held();
         for member in raw::metered_members(array) {
-            work::release_to(held + mapped.as_bytes().len())?;
+            let before = mapped.as_bytes().len();
+            work::release_to(held + before)?;
             budget::round()?;
             let frame = environment.bind(Some(Value::Borrowed(member)));
             let value = self.body.evaluate_in(environment.inside(&frame))?;
             mapped.push(value.as_ref().map_or(RawBsonRef::Null, Value::as_ref));
             budget::check_bytes(mapped.as_bytes().len())?;
+            memory.add(mapped.as_bytes().len() - before)?;
         }
         Ok(Some(RawBson::Array(mapped)))
     }

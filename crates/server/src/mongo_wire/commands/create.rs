@@ -124,6 +124,10 @@ pub(super) fn plan(
     }
     storage_options::add(request, &mut options)?;
     time_series_options::add(request, &mut options)?;
+    if edition < Edition::Fourth {
+        // An older leader compares a repeated `create` with these options.
+        options = with_validation_defaults(&options);
+    }
     // Repeating a `create` succeeds also if the stored options spell out the defaults.
     if let Some(existing) = snapshot.collection(&namespace)
         && with_validation_defaults(&existing.options) == with_validation_defaults(&options)

@@ -512,6 +512,7 @@ mod tests {
     /// The steps decide where an old entry ends. Only the current edition backtracks here.
     #[test]
     fn a_frozen_edition_does_not_explain_with_the_current_one() {
+        let raw = crate::testing::raw;
         let query = raw(
             bson::doc! { "$jsonSchema": { "properties": { "s": { "pattern": "(?m)^a*$", "maxLength": 1 } } } },
         );

@@ -118,7 +118,8 @@ impl World {
         });
         let consumer = &mut self.consumers[number];
         let next = Consumed::starting_at(consumer.consumed.collection, start);
-        (consumer.token, consumer.open) = (None, None);
+        // The reply to a request that is under way belongs to the old start.
+        (consumer.token, consumer.open, consumer.pending) = (None, None, None);
         let consumed = std::mem::replace(&mut consumer.consumed, next);
         self.consumed.push(consumed);
     }

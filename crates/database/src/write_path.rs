@@ -52,6 +52,8 @@ const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a write waits for a place in the node's queue before it is turned away.
 pub(super) const OVERLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const OVERLOAD_PERIOD: Duration = Duration::from_millis(5);
+/// With its backoff, an evaluated write then waits about half a minute more.
+const EVALUATED_OVERLOADS_MAX: u32 = 100;
 /// How long a write waits for the members to say what they read.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const ANNOUNCEMENT_PERIOD: Duration = Duration::from_millis(5);
@@ -306,7 +308,7 @@ async fn propose_noting(
 ) -> Result<Attempt, Error> {
     await_announcements(database).await;
     let feature_level = database.node.status().feature_level;
-    let (mut start, mut last_applied) = (None, None);
+    let (mut start, mut last_applied, mut overloads) = (None, None, 0);
     let mut term = match on_lock {
         OnLock::Return { term } => term,
         OnLock::Wait => None,
@@ -389,16 +391,23 @@ async fn propose_noting(
             }
             ProposeOutcome::DiskFull { what } => return Err(ErrorKind::DiskFull(what).into()),
             ProposeOutcome::Overloaded => {
-                // A small entry can be much work for apply. Its writer waits while apply progresses.
+                // A small entry can be much work for apply. Its writer waits longer while apply
+                // progresses, and backs off, because each attempt is an evaluation.
                 let applied = Some(database.node.reader().applied_index());
-                if evaluation.is_some() && std::mem::replace(&mut last_applied, applied) < applied {
-                    start = None;
+                if evaluation.is_some()
+                    && overloads < EVALUATED_OVERLOADS_MAX
+                    && std::mem::replace(&mut last_applied, applied) < applied
+                {
+                    (start, overloads) = (None, overloads + 1);
                 }
                 if waited(&mut start) >= OVERLOAD_TIMEOUT {
                     return Err(Resource::Queue.into());
                 }
                 let _queued = database.queue.writer();
-                database.runtime.sleep(OVERLOAD_PERIOD).await;
+                database
+                    .runtime
+                    .sleep(OVERLOAD_PERIOD * overloads.max(1))
+                    .await;
             }
         }
     }

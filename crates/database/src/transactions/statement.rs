@@ -31,6 +31,8 @@ const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a first statement waits for one other transaction. Who means to commit is done by then;
 /// who is not may well wait for this very client.
 const FIRST_PATIENCE: Duration = Duration::from_millis(500);
+/// How long a first statement gives way to a slow write outside transactions.
+const FIRST_YIELD_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a first statement begins anew behind others.
 const FIRST_TRIES_MAX: u32 = 100;
 /// Documents up to which a write is evaluated at once.
@@ -196,7 +198,7 @@ pub(super) async fn hold(
     written: &WriteSet,
 ) -> HoldOutcome {
     // With a snapshot to keep, a write that is about to change a document is a conflict.
-    let timeout = read_index.map_or(database.transactions.lifetime(), |_| CONFLICT_PAUSE);
+    let timeout = read_index.map_or(FIRST_YIELD_TIMEOUT, |_| CONFLICT_PAUSE);
     let writers = &database.blocked_writers;
     if !writers.yield_to(database, id, written, timeout).await && read_index.is_some() {
         return HoldOutcome::Changed;

@@ -23,6 +23,8 @@ use tokio::sync::{
 /// square of this.
 const RUNNING_MAX: usize = 64;
 const STALE_ATTEMPTS_MAX: u32 = 2;
+/// A claim that a pause does not help must let the other writers run.
+const ATTEMPTS_PER_TURN_MAX: u32 = 128;
 
 /// Ends when the last claim that shares it drops it.
 type Pause = Arc<OnceCell<OwnedRwLockWriteGuard<()>>>;
@@ -141,7 +143,8 @@ impl ClaimTurn {
         namespace: &Namespace,
         stale_attempts: u32,
     ) -> usize {
-        let kept = self.0.lock().take().filter(|_| stale_attempts > 0);
+        let keeps_turn = !stale_attempts.is_multiple_of(ATTEMPTS_PER_TURN_MAX);
+        let kept = self.0.lock().take().filter(|_| keeps_turn);
         let mut turn = match kept {
             Some(turn) => turn,
             None => {

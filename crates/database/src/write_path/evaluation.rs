@@ -35,7 +35,7 @@ pub(super) struct Attempts<'a> {
     invalidated: u32,
     /// Evaluations after which a gate was closed.
     denied: u32,
-    /// What the last attempt changes; known if it waits for locks or was invalidated before.
+    /// What the last attempt has read; known if it waits for locks or was invalidated before.
     documents: Vec<u64>,
     reservation: Option<Waiter<'a>>,
 }
@@ -139,12 +139,11 @@ impl<'a> Attempts<'a> {
         };
         context.map_or(Ok(()), check_not_cut_short)?;
         let payload = evaluated.command().encode_for(FEATURE_LEVEL_RESULTS)?;
-        let is_contended = self.invalidated > 0 || matches!(on_lock, OnLock::Wait);
-        let is_named = is_contended || database.node.has_open_transactions();
-        let written = is_named.then(|| WriteSet::of(evaluated.command()));
-        if let Some(written) = written.as_ref().filter(|_| is_contended) {
-            self.documents.clone_from(&written.documents);
+        if self.invalidated > 0 || matches!(on_lock, OnLock::Wait) {
+            self.documents = WriteSet::documents_read_by(evaluated.command());
         }
+        let is_named = database.node.has_open_transactions();
+        let written = is_named.then(|| WriteSet::of(evaluated.command()));
         let Some(passed) = passed.take().or_else(|| self.gates.try_pass()) else {
             return Ok(Step::Denied);
         };
@@ -168,6 +167,10 @@ impl<'a> Attempts<'a> {
             .is_err()
         {
             self.check_not_ended()?;
+            // A claim must not keep its collection paused behind a slow write.
+            if let Some(context) = self.gates.context {
+                context.write.claim_turn.release();
+            }
         }
         Ok(())
     }
@@ -197,7 +200,7 @@ impl<'a> Attempts<'a> {
         reply.map(|reply| ProposeOutcome::Applied { index, reply })
     }
 
-    /// The hashes of the documents that the last attempt was to change.
+    /// The hashes of the documents that the last attempt has read.
     pub(super) fn into_documents(self) -> Vec<u64> {
         self.documents
     }

@@ -509,30 +509,21 @@ mod tests {
         );
     }
 
-    /// The steps decide where an old entry ends. Only the current edition backtracks here.
+    /// The steps of an explanation decide where an old entry ends.
     #[test]
     fn a_frozen_edition_does_not_explain_with_the_current_one() {
         let raw = crate::testing::raw;
-        let query = raw(
-            bson::doc! { "$jsonSchema": { "properties": { "s": { "pattern": "(?m)^a*$", "maxLength": 1 } } } },
-        );
-        let steps = |text: &str, edition| {
-            let (document, context) = (
-                raw(bson::doc! { "s": text }),
-                Context::checking().in_edition(edition),
-            );
-            work::metered(work::Limits::for_input(0), || {
-                why_not(&query, &document, &context)
-            })
-            .1
+        let rules = bson::doc! { "pattern": "(?m)^a*$", "maxLength": 1 };
+        let query = raw(bson::doc! { "$jsonSchema": { "properties": { "s": rules } } });
+        // Frozen editions find an empty line after the final newline.
+        let document = raw(bson::doc! { "s": "bb\n" });
+        let blames_pattern = |edition| {
+            let details = why_not(&query, &document, &Context::checking().in_edition(edition));
+            let details = bson::Document::try_from(details).expect("BSON");
+            details
+                .to_string()
+                .contains("regular expression did not match")
         };
-        assert_eq!(
-            steps("aaa\n", Edition::Third),
-            steps("aaaa", Edition::Third)
-        );
-        assert_ne!(
-            steps("aaa\n", Edition::CURRENT),
-            steps("aaaa", Edition::CURRENT)
-        );
+        assert!(!blames_pattern(Edition::Third) && blames_pattern(Edition::CURRENT));
     }
 }

@@ -206,6 +206,10 @@ impl Order {
         let state = state.get();
         let mut written = Versions::new();
         for ((entry, is_settled), position) in entries.iter().zip(settled).zip(start as u64..) {
+            // Above all the claim's own attempt that met a lock, which must not outdate its candidate.
+            if entry.is_rejected() {
+                continue;
+            }
             let mut arrival = position << 32;
             for writes in entry.writes_to(target) {
                 let versions = writes.versions.iter().cloned();

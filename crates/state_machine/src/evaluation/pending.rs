@@ -91,6 +91,7 @@ pub(super) struct Target {
 pub(super) struct PendingEntry {
     writes: Arc<[CollectionWrites]>,
     is_settled: AtomicBool,
+    is_rejected: AtomicBool,
 }
 
 /// What a proposal writes to one collection, if it is applied whole.
@@ -194,6 +195,11 @@ impl PendingEntry {
     /// Whether the applied state shows all that it will ever write.
     pub(super) fn is_settled(&self) -> bool {
         self.is_settled.load(Ordering::Acquire)
+    }
+
+    /// Whether it has no place in the log of this term.
+    pub(super) fn is_rejected(&self) -> bool {
+        self.is_rejected.load(Ordering::Acquire)
     }
 
     pub(super) fn writes_to(&self, target: Target) -> impl Iterator<Item = &CollectionWrites> {
@@ -309,6 +315,7 @@ impl PendingWrites {
         let entry = Arc::new(PendingEntry {
             writes,
             is_settled: AtomicBool::new(false),
+            is_rejected: AtomicBool::new(false),
         });
         for watched in state.watches.values_mut() {
             watched.add(&entry);
@@ -381,6 +388,9 @@ impl Drop for Watch {
 impl InFlight {
     /// Reports the outcome: the reply, or `None` if this member has not applied the entry.
     pub fn settle(&mut self, reply: Option<&Reply>) {
+        self.entry
+            .is_rejected
+            .store(reply.is_none(), Ordering::Release);
         self.entry.is_settled.store(true, Ordering::Release);
         self.is_as_predicted = match reply {
             Some(Reply::Results(reply)) => reply.is_complete,

@@ -376,6 +376,27 @@ impl Client {
     }
 }
 
+/// A stale claim would keep the collection paused, and so block the commit that releases the lock.
+#[test]
+fn a_claim_that_met_a_lock_keeps_its_only_candidate() {
+    let mut leader = Leader::with((0..IDS).map(|id| doc! {"_id": id, "n": 0, "rank": id}));
+    let mut client = Client::plan(&leader, vec![Request::Claim(doc! {"rank": 1})]);
+    let propose = |leader: &Leader, client: &Client| {
+        let (mut writer, watch) = (leader.pending.writer(), Some(&client.watch));
+        let evaluated = ready(leader.evaluate(&mut writer, &client.command, watch));
+        leader
+            .submit(&mut writer, evaluated, watch)
+            .expect("it is current")
+    };
+    propose(&leader, &client).in_flight.settle(None);
+    assert_eq!(client.command.split(), Some(crate::Split::Narrowed));
+    let results = leader.apply(propose(&leader, &client));
+    assert!(
+        matches!(results[..], [StatementResult::Updated { modified: 1, .. }]),
+        "{results:?}"
+    );
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { max_shrink_iters: 10_000, ..ProptestConfig::default() })]
 
@@ -392,7 +413,8 @@ proptest! {
             match (action, clients[at].take()) {
                 (0, client) => {
                     clients[at] = client;
-                    log.remove(at + 1);
+                    if let Some((_, mut rejected)) = log.remove(at + 1) {
+ rejected.in_flight.settle(None); }
                 }
                 (1 | 2, client) => {
                     clients[at] = client;

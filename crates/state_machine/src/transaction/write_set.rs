@@ -120,7 +120,17 @@ impl WriteSet {
         }
     }
 
-    /// The same of an encoded command; of what is none, nothing: it is refused when it is applied.
+    /// The hashes of the documents that results depend on, whether they change them or not.
+    pub fn documents_read_by(command: &Command) -> Vec<u64> {
+        let Command::Results(results) = command else {
+            return Vec::new();
+        };
+        let hashes = Hashes::of(&results.namespace);
+        let ids = results.steps().filter_map(WriteStep::document);
+        ids.map(|id| hashes.document(id.as_bytes())).collect()
+    }
+
+    /// [`WriteSet::of`] an encoded command; of what is none, nothing: it is refused when it is applied.
     pub fn of_encoded(command: &[u8]) -> WriteSet {
         Command::decode(command)
             .map(|command| WriteSet::of(&command))

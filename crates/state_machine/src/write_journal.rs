@@ -2,9 +2,9 @@
 //! changed last. It answers "which documents may have moved since this snapshot?" from replicated
 //! state, so every member gets the same answer, also after a restart or a snapshot transfer.
 //!
-//! Only claims read it, and only their collections pay for it: recording starts with the first
-//! claim that overlaps another log entry, and stops after [`LEASE_WRITES`] writes without one.
-//! Deletions are not recorded, because they move no document ahead.
+//! Only claims of command format 6 read it, and only their collections pay for it: recording starts
+//! with the first claim that overlaps another log entry, and stops after [`LEASE_WRITES`] writes
+//! without one. Deletions are not recorded, because they move no document ahead.
 //!
 //! ```text
 //! head:  prefix                → version u8 · next sequence u64 · end of the lease u64

@@ -1,8 +1,8 @@
 //! The candidates of a *claim*: a statement that changes the first match in a sort order.
 //!
-//! Apply checks a claim against a limited number of later writes, and a long search beside busy
-//! writers would exceed that limit every time. So the next attempt does not search again: it merges
-//! the collection's write journal into the previous result.
+//! Below feature level 9, apply checks a claim against few later writes, and a long search beside
+//! busy writers would exceed that limit every time. So the next attempt does not search again: it
+//! merges the collection's write journal into the previous result.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! From a client's write to replicated commands, on the leader, before anything is proposed.
+//! From a client's write to commands that name their documents, on the leader. `state_machine`
+//! evaluates those: on the leader or, below feature level 9, in apply.
 //!
 //! A [`WritePlanner`] is a pure state machine the server drives:
 //!
@@ -14,7 +15,7 @@
 //!
 //! Commands name the documents they may touch. Inserts and statements that name their `_id`s need
 //! no read. For others the documents are searched in a snapshot that shows the effects of all
-//! earlier commands of this write, and named as candidates; applying asks the filter again on each.
+//! earlier commands of this write, and named as candidates; evaluation tests the filter on each.
 //!
 //! # Which statements share a command
 //!
@@ -28,7 +29,7 @@
 //!   report no match, or insert a second document; one that changes all matches would miss some.
 //! - An earlier statement changes the *order* of a sorted search, or of the index in which a
 //!   statement looks for its first match.
-//! - An earlier statement takes *all* candidates away. Applying notices that
+//! - An earlier statement takes *all* candidates away. Evaluation notices that
 //!   ([`StatementResult::Stale`]), and an ordered command ends there; in an unordered one the
 //!   statement would come after later ones.
 //!
@@ -46,10 +47,10 @@
 //! statement is searched for again; a new match may be missed, as if that client had come later. An
 //! upsert that finds its document put in by another meanwhile runs into the unique index and is
 //! searched for again. Duplicates, validators and errors of expressions are judged when the command
-//! is applied, in the order of the statements.
+//! runs, in the order of the statements.
 //!
 //! A *claim*, which changes the first match in a sort order, misses nothing: its command carries the
-//! sort and the snapshot's position, and apply also ranks the documents written since.
+//! sort and the snapshot's position, and evaluation also ranks the documents written since.
 //!
 //! Retryable writes keep their statement ids whatever command they go in, and every statement is
 //! proposed, also one without a match: a retry has to reach the session's record. A command may

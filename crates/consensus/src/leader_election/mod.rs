@@ -124,12 +124,12 @@ impl Replica {
         }
     }
 
-    /// Whether this replica counts, and could serve as leader. While its removal is not known to be committed it still
-    /// campaigns, without counting itself: its log may be the only one that can win (Raft thesis §4.2.2).
+    /// Whether this replica counts, and could serve as leader. Until its removal or demotion is known to be committed it
+    /// still campaigns, without counting itself: its log may be the only one that can win (Raft thesis §4.2.2).
     pub(crate) fn may_campaign(&self) -> bool {
         let own = self.config.id;
         let latest = self.memberships.latest();
-        let membership = if latest.members.contains_key(&own) {
+        let membership = if latest.is_voter(own) {
             latest
         } else {
             self.committed_membership()

@@ -20,6 +20,8 @@ const INPUT_MULTIPLE: usize = 16;
 const INPUT_BYTES_MIN: usize = 1 << 10;
 /// How often an explanation may parse the query, whose regular expressions can be costly.
 const PARSES_MAX: u64 = 8;
+/// Added for what a match compiles besides: some are repeated by the backtracking engine.
+const MATCH_STEPS: u64 = 1 << 22;
 /// Keeps an explanation well below the size limit of a reply.
 const QUOTED_BYTES_MAX: usize = 8 << 20;
 /// The BSON overhead of one quoted array member, rounded up.
@@ -35,13 +37,15 @@ pub fn why_not(query: &RawDocument, document: &RawDocument, context: &Context) -
     let input_bytes = query.as_bytes().len() + document.as_bytes().len() + INPUT_BYTES_MIN;
     let parse = || Filter::parse_in(query, context);
     let mut parse_limits = work::Limits::for_input(0);
+    let mut match_steps = 0;
     if context.edition() >= Edition::Fourth {
         // The validator was parsed without a limit, and its patterns are cached.
         parse_limits.steps = u64::MAX / (2 * PARSES_MAX);
+        match_steps = MATCH_STEPS;
     }
     let parse_steps = work::metered(parse_limits, parse).1;
     let limits = work::Limits {
-        steps: (INPUT_MULTIPLE * input_bytes) as u64 + PARSES_MAX * parse_steps,
+        steps: (INPUT_MULTIPLE * input_bytes) as u64 + PARSES_MAX * parse_steps + match_steps,
         bytes: (INPUT_MULTIPLE * input_bytes).min(QUOTED_BYTES_MAX),
     };
     let (details, steps) = work::metered(limits, || seen.query(query, 0));

@@ -23,7 +23,7 @@ pub struct WriteResults {
     pub namespace: Namespace,
     /// See [`super::WriteTerms::collection_id`].
     pub collection_id: Option<u32>,
-    /// [`Digest::of_definition`] of the collection; `None` if there was none.
+    /// `Digest::of_definition` of the collection; `None` if there was none.
     pub definition: Option<Digest>,
     /// Set for retryable writes: a statement that the session has recorded is skipped.
     pub session: Option<SessionStamp>,

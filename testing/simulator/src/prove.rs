@@ -59,7 +59,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     };
     place.copy(&root)?;
     place.build()?;
-    if let Some((seed, finding)) = place.hunt(SOUND_SEEDS)? {
+    if let Some((seed, finding)) = place.hunt(SOUND_SEEDS, None)? {
         return Err(format!(
             "without any planted fault seed {seed} finds: {finding}"
         ));
@@ -121,9 +121,14 @@ impl Place {
     }
 
     /// The first seed that finds something, and what.
-    fn hunt(&self, seeds_max: u64) -> Result<Option<(u64, String)>, String> {
+    fn hunt(
+        &self,
+        seeds_max: u64,
+        workload: Option<&str>,
+    ) -> Result<Option<(u64, String)>, String> {
         let mut child = Command::new(self.build.join("sim/simulator"))
             .args(["--seeds", &format!("0..{seeds_max}")])
+            .args(workload.into_iter().flat_map(|name| ["--workload", name]))
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
@@ -161,7 +166,7 @@ impl Place {
         let began = Instant::now();
         let found = built
             .map_err(|errors| format!("{} does not compile:\n{errors}", patch.name))
-            .and_then(|()| self.hunt(seeds_max));
+            .and_then(|()| self.hunt(seeds_max, patch.workload.as_deref()));
         let seconds = began.elapsed().as_secs_f64();
         for (path, original) in originals {
             write_if_different(&path, &original)?;

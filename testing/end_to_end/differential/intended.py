@@ -1,6 +1,7 @@
 """The only list of intended differences from MongoDB, and the known bugs that the generators reach. Each rule is
 matched against the shrunk case."""
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from decimal import Context
@@ -125,9 +126,44 @@ def _lacks_only_null(difference: Difference) -> bool:
     return isinstance(expected, list) and render([it for it in expected if it is not None]) == render(actual)
 
 
+def _differs_in_last_place(expected: Any, actual: Any) -> bool:
+    """Whether the results differ only in doubles that are adjacent."""
+
+    def is_close(left: Any, right: Any) -> bool:
+        if isinstance(left, dict) and isinstance(right, dict):
+            return list(left) == list(right) and is_close(list(left.values()), list(right.values()))
+        if isinstance(left, list) and isinstance(right, list):
+            return len(left) == len(right) and all(map(is_close, left, right))
+        if all(isinstance(it, float) and math.isfinite(it) and it != 0 for it in (left, right)):
+            return math.nextafter(left, right) == right
+        return render(left) == render(right)
+
+    return is_close(expected, actual)
+
+
+def _also_matches_center_at_seam(difference: Difference) -> bool:
+    """Whether the only documents in dispute hold the center of a circle of radius 0 at a pole or on the antimeridian."""
+    if difference.family.name != "geo" or difference.codes != (None, None):
+        return False
+    request, expected, actual = difference.case.request, set(difference.expected), set(difference.actual)
+    missed, extra = (actual - expected, expected - actual) if _uses(difference, "$not") else (expected - actual, actual - expected)
+    match [it["$centerSphere"] for it in walk(request) if isinstance(it, dict) and "$centerSphere" in it]:
+        case [[[longitude, latitude] as center, 0]] if abs(latitude) == 90 or abs(longitude) == 180:
+            forms = (center, {"x": longitude, "y": latitude})
+            holders = {it["_id"] for it in difference.case.documents if any(value in forms for value in walk(it))}
+            return not missed and extra <= holders
+    return False
+
+
 def _uses(difference: Difference, *operators: str) -> bool:
     return not names(difference.case.request).isdisjoint(operators)
 
+
+# IEEE 754 does not require these functions to be correctly rounded, unlike $sqrt and basic arithmetic.
+_LIBRARY_FUNCTIONS = (
+    *("$pow", "$exp", "$ln", "$log", "$log10", "$sin", "$cos", "$tan", "$asin", "$acos", "$atan", "$atan2"),
+    *("$sinh", "$cosh", "$tanh", "$asinh", "$acosh", "$atanh"),
+)
 
 RULES = [
     Rule(
@@ -155,6 +191,15 @@ RULES = [
     Rule(
         "A decimal $pow is an approximation on both servers, so its last digits and trailing zeros can differ.",
         lambda it: _uses(it, "$pow") and _equal_after(it, _rounded_decimal),
+    ),
+    Rule(
+        "Math functions come from a portable library, so that all members compute the same bits. MongoDB uses the system's "
+        "library, whose result can differ by one unit in the last place.",
+        lambda it: _uses(it, *_LIBRARY_FUNCTIONS) and _differs_in_last_place(it.expected, it.actual),
+    ),
+    Rule(
+        "A $centerSphere of radius 0 contains its center. At a pole or on the antimeridian, MongoDB can miss it.",
+        _also_matches_center_at_seam,
     ),
     Rule(
         "A constant subexpression fails only if it is evaluated. MongoDB evaluates it while optimizing.",

@@ -10,6 +10,8 @@
 
 mod merge;
 
+use std::collections::VecDeque;
+
 use bson::raw::{RawDocument, RawDocumentBuf, cstr};
 use bson::rawdoc;
 use query::Row;
@@ -267,6 +269,22 @@ pub async fn run<E: From<Error>>(
     Ok(())
 }
 
+/// How one result is written.
+struct RowWrite {
+    statement: BulkStatement,
+    /// Runs instead if `statement` is an invalid update, or cannot be applied to its document.
+    fallback: Option<BulkStatement>,
+}
+
+impl From<BulkStatement> for RowWrite {
+    fn from(statement: BulkStatement) -> RowWrite {
+        RowWrite {
+            statement,
+            fallback: None,
+        }
+    }
+}
+
 /// What becomes of failures.
 #[derive(Clone, Copy)]
 struct Mode<'a> {
@@ -281,14 +299,14 @@ async fn write(
     into: &Namespace,
     terms: WriteTerms,
     mut rows: Rows,
-    make: &mut (dyn FnMut(Row) -> Result<BulkStatement, Error> + Send),
+    make: &mut (dyn FnMut(Row) -> Result<RowWrite, Error> + Send),
     mode: Mode<'_>,
 ) -> Result<(), Error> {
     let mut anything_applied = false;
     let mut failure = None;
     let (mut documents, mut bytes) = (0, 0);
     loop {
-        let (batch, batch_bytes) = context
+        let (mut batch, batch_bytes) = context
             .database
             .runtime
             .blocking(true, || next_batch(&mut rows, make))?;
@@ -302,30 +320,46 @@ async fn write(
         }
         documents += batch.len();
         bytes += batch_bytes;
-        let mut options = WriteOptions::new(into.clone());
-        options.terms = terms.clone();
-        options.ordered = !mode.goes_on;
-        options.interrupt = context.interrupt();
-        let planner = WritePlanner::bulk(options, batch);
-        let outcome = write_path::run_after(context, planner, anything_applied).await?;
-        anything_applied = true;
-        let mut checked = outcome.statements.iter().map(mode.check);
-        failure = failure.or_else(|| checked.find_map(Result::err));
+        while !batch.is_empty() {
+            // The statements after a failure must wait for its fallback, which keeps their order.
+            let may_fall_back = batch.iter().any(|it| it.fallback.is_some());
+            let statements = if may_fall_back {
+                batch.iter().map(|it| it.statement.clone()).collect()
+            } else {
+                batch.drain(..).map(|it| it.statement).collect()
+            };
+            let mut options = WriteOptions::new(into.clone());
+            options.terms = terms.clone();
+            options.ordered = !mode.goes_on || may_fall_back;
+            options.interrupt = context.interrupt();
+            let planner = WritePlanner::bulk(options, statements);
+            let outcome = write_path::run_after(context, planner, anything_applied).await?;
+            assert!(!outcome.statements.is_empty(), "the first statement ran");
+            anything_applied = true;
+            for result in &outcome.statements {
+                match (result, batch.pop_front().and_then(|it| it.fallback)) {
+                    (StatementOutcome::Failed(CommandError::Document(_)), Some(fallback)) => {
+                        batch.push_front(fallback.into());
+                    }
+                    _ => failure = failure.or_else(|| (mode.check)(result).err()),
+                }
+            }
+        }
     }
 }
 
 /// The next statements, and the bytes of their documents.
 fn next_batch(
     rows: &mut Rows,
-    make: &mut dyn FnMut(Row) -> Result<BulkStatement, Error>,
-) -> Result<(Vec<BulkStatement>, usize), Error> {
-    let mut batch = Vec::new();
+    make: &mut dyn FnMut(Row) -> Result<RowWrite, Error>,
+) -> Result<(VecDeque<RowWrite>, usize), Error> {
+    let mut batch = VecDeque::new();
     let mut bytes = 0;
     while batch.len() < BATCH_DOCUMENTS_MAX && bytes < BATCH_BYTES_MAX {
         let Some(row) = rows.next() else { break };
         let row = row?;
         bytes += row.as_bytes().len();
-        batch.push(make(row)?);
+        batch.push_back(make(row)?);
     }
     Ok((batch, bytes))
 }
@@ -419,7 +453,7 @@ async fn fill(
         };
         catalog::change(context, &create).await?;
     }
-    let mut insert = |row: Row| Ok(BulkStatement::Insert(row.into_document()));
+    let mut insert = |row: Row| Ok(BulkStatement::Insert(row.into_document()).into());
     let check = |outcome: &StatementOutcome| match outcome {
         StatementOutcome::Failed(error) => Err(as_of_target(error.clone(), target).into()),
         _ => Ok(()),

@@ -10,7 +10,7 @@ use query_language::update::{Update, compare_field_names};
 use query_language::{Context, check_path};
 use state_machine::{CommandError, IndexEntry, Namespace, Snapshot};
 
-use super::{Effects, TargetErrors, checked};
+use super::{Effects, RowWrite, TargetErrors, checked};
 use crate::{Error, Runtime, values};
 
 const MERGE: TargetErrors = TargetErrors {
@@ -208,14 +208,14 @@ impl Merge {
         context: &Context,
         collation: Option<&Collation>,
         runtime: &Runtime,
-    ) -> Result<BulkStatement, Error> {
+    ) -> Result<RowWrite, Error> {
         let is_by_id = self.on.iter().any(|name| name == "_id");
         let document = match is_by_id {
             true => with_id(row, runtime)?,
             false => row.to_owned(),
         };
         if self.matched == WhenMatched::Fail {
-            return Ok(BulkStatement::Insert(document));
+            return Ok(BulkStatement::Insert(document).into());
         }
         let document = match self.matched {
             WhenMatched::Merge | WhenMatched::Keep => self.in_update_order(&document),
@@ -239,19 +239,60 @@ impl Merge {
             sort: None,
             collation: self.collation(collation),
         };
-        let variables = context.evaluate_over(&self.variables, &document)?;
+        let by_paths = self
+            .update_by_paths(&document)
+            .map(|update| UpdateStatement {
+                update: RawBson::Document(update),
+                ..statement.clone()
+            });
+        let by_names =
+            BulkStatement::Update(statement, self.constants(&document, context, runtime)?);
+        Ok(match by_paths {
+            None => by_names.into(),
+            // MongoDB fails if a path is invalid or blocked. Earlier releases accepted such results.
+            Some(by_paths) => RowWrite {
+                statement: BulkStatement::Update(by_paths, RawDocumentBuf::new()),
+                fallback: Some(by_names),
+            },
+        })
+    }
+
+    /// The update that takes the result's field names for paths, if one of them contains a dot.
+    fn update_by_paths(&self, document: &RawDocument) -> Option<RawDocumentBuf> {
+        let modifier = match self.matched {
+            WhenMatched::Merge => cstr!("$set"),
+            WhenMatched::Keep => cstr!("$setOnInsert"),
+            WhenMatched::Replace | WhenMatched::Fail | WhenMatched::Pipeline => return None,
+        };
+        raw::elements(document)
+            .any(|it| it.name.contains('.'))
+            .then(|| {
+                let mut update = RawDocumentBuf::new();
+                update.append(modifier, document);
+                update
+            })
+    }
+
+    /// The variables of the update pipeline for one result.
+    fn constants(
+        &self,
+        document: &RawDocument,
+        context: &Context,
+        runtime: &Runtime,
+    ) -> Result<RawDocumentBuf, Error> {
+        let variables = context.evaluate_over(&self.variables, document)?;
         if document.get("_id")?.is_some() {
-            return Ok(BulkStatement::Update(statement, variables));
+            return Ok(variables);
         }
         // The first `new` is what an upsert inserts, and needs an `_id`; the last one is what the
         // pipeline sees, and must not change the `_id` of the document that it meets.
         let mut constants = RawDocumentBuf::new();
-        constants.append(cstr!("new"), with_id(&document, runtime)?);
+        constants.append(cstr!("new"), with_id(document, runtime)?);
         for variable in &variables {
             let (name, value) = variable?;
             constants.append(name, value);
         }
-        Ok(BulkStatement::Update(statement, constants))
+        Ok(constants)
     }
 
     /// The result with its fields in the order in which MongoDB adds them: it upserts with `$set` or

@@ -47,7 +47,7 @@ impl Civil {
     }
 
     /// From days since the epoch, and the `rest` in milliseconds.
-    fn on_day(day_number: i64, rest: i64) -> Civil {
+    pub fn on_day(day_number: i64, rest: i64) -> Civil {
         let shifted = day_number + 719_468;
         let era = shifted.div_euclid(146_097);
         let day_of_era = shifted.rem_euclid(146_097);

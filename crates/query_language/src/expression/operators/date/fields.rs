@@ -1,5 +1,6 @@
 //! The parts of a date that a parser has found in a text.
 
+use super::relative::Relative;
 use super::zone::Zone;
 
 /// Parts as written; their ranges are checked when they become an instant.
@@ -19,4 +20,11 @@ pub(super) struct DateFields {
     pub second: i64,
     pub millisecond: i64,
     pub zone: Option<Zone>,
+    pub relative: Option<Relative>,
+}
+
+impl DateFields {
+    pub fn reset_time(&mut self) {
+        (self.hour, self.minute, self.second, self.millisecond) = (0, 0, 0, 0);
+    }
 }

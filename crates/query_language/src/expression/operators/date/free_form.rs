@@ -1,11 +1,15 @@
-//! Dates from text without a format, in the absolute notations that MongoDB accepts.
+//! Dates from text without a format, in the notations that MongoDB accepts.
 //!
 //! A text is a sequence of a date, a time, a year, a weekday and a zone in any order. At each position
-//! the longest pattern wins. Relative notations such as "+1 day" are rejected.
+//! the longest pattern wins. From the fourth edition on, the terms of [`super::relative`] can appear
+//! between them.
+
+use document::Edition;
 
 use super::civil::Civil;
 use super::fields::DateFields;
 use super::format::MONTHS;
+use super::relative::Term;
 use super::zone::Zone;
 
 // What a pattern sets; each at most once in a text.
@@ -14,6 +18,9 @@ const DAY: u8 = 2;
 const TIME: u8 = 4;
 const ZONE: u8 = 8;
 const WEEKDAY: u8 = 16;
+
+/// Relative terms can repeat, and parsing is not interruptible.
+const TERMS_MAX: usize = 64;
 
 /// [`Scanner::step`] defines the symbols. Of equally long matches the first wins.
 const PATTERNS: [(u8, &[&str]); 7] = [
@@ -38,7 +45,7 @@ const PATTERNS: [(u8, &[&str]); 7] = [
     (ZONE, &["z", "(z)"]),
 ];
 
-const WEEKDAYS: [&str; 7] = [
+pub(super) const WEEKDAYS: [&str; 7] = [
     "Monday",
     "Tuesday",
     "Wednesday",
@@ -62,41 +69,85 @@ const ABBREVIATIONS: &[(&str, i64)] = &[
     ("HST", -600),
 ];
 
+/// Abbreviations that the fourth edition added, with the offsets in seconds that MongoDB 8.0 returns
+/// for them. Most are historical: "KST" is +08:30.
+#[rustfmt::skip]
+const RARE_ABBREVIATIONS: &[(&str, i64)] = &[
+    ("ADDT", -7200), ("AHDT", -32400), ("AHST", -36000), ("AMT", -13840), ("APT", -10800),
+    ("AWDT", 32400), ("AWT", -10800), ("BDST", 7200), ("BDT", -36000), ("BMT", -14309),
+    ("CAST", 34200), ("CDDT", -14400), ("CEMT", 10800), ("CHST", 36000), ("CMT", -15408),
+    ("CPT", -18000), ("CWT", -18000), ("DMT", -1521), ("EDDT", -10800), ("EMT", -26248),
+    ("EPT", -14400), ("EWT", -14400), ("FFMT", -14660), ("FMT", -4056), ("GDT", 39600),
+    ("GST", 36000), ("HDT", -34200), ("HKST", 32400), ("HMT", -19776), ("HPT", -34200),
+    ("HWT", -34200), ("IDDT", 14400), ("IMT", 25025), ("JDT", 36000), ("JMT", 8440), ("KDT", 36000),
+    ("KMT", 5736), ("KST", 30600), ("LST", 9394), ("MDDT", -18000), ("MDST", 16279), ("MMT", 9017),
+    ("MPT", -21600), ("MSD", 14400), ("MWT", -21600), ("NDDT", -5400), ("NDT", -9052),
+    ("NPT", -9000), ("NWT", -9000), ("NZMT", 41400), ("PDDT", -21600), ("PKST", 21600),
+    ("PLMT", 25590), ("PMT", -13236), ("PPMT", -17340), ("PPT", -25200), ("PWT", -25200),
+    ("QMT", -18840), ("RMT", 5794), ("SDMT", -16800), ("SJMT", -20173), ("SMT", -13884),
+    ("SST", -39600), ("TBMT", 10751), ("TMT", 12344), ("UCT", 0), ("WAST", 7200), ("WEMT", 7200),
+    ("WIT", 32400), ("WITA", 28800), ("WMT", 5040), ("YDDT", -25200), ("YDT", -28800),
+    ("YPT", -28800), ("YST", -32400), ("YWT", -28800),
+];
+
 /// The parts of the date in `text`; `None` if it has an unknown notation.
-pub(super) fn parse(text: &str) -> Option<DateFields> {
+pub(super) fn parse(text: &str, edition: Edition) -> Option<DateFields> {
     const SEPARATORS: [char; 8] = [' ', '\u{a0}', '\t', '\n', '\r', '\0', ',', '.'];
     let mut rest = text.trim_matches(|c: char| c.is_ascii() && c.is_whitespace());
     if let Some(seconds) = rest.strip_prefix('@') {
-        return unix_time(seconds);
+        return unix_time(seconds, edition);
     }
     let (mut fields, mut seen) = (DateFields::default(), 0);
-    loop {
+    for _ in 0..=TERMS_MAX {
         rest = rest.trim_start_matches(SEPARATORS);
         if rest.is_empty() {
             return Some(fields);
         }
         let open = PATTERNS.iter().filter(|(sets, _)| sets & seen == 0);
         let matches = open.flat_map(|(sets, patterns)| {
-            let scan = |pattern: &&str| Some((*sets, Scanner::scan(pattern, rest, &fields)?));
+            let scan =
+                |pattern: &&str| Some((*sets, Scanner::scan(pattern, rest, &fields, edition)?));
             patterns.iter().filter_map(scan)
         });
-        let (sets, longest) = matches.min_by_key(|(_, scanner)| scanner.rest.len())?;
+        let absolute = matches.min_by_key(|(_, scanner)| scanner.rest.len());
+        let rest_bytes = absolute
+            .as_ref()
+            .map_or(rest.len(), |(_, it)| it.rest.len());
+        if edition >= Edition::Fourth
+            && let Some((term, after)) = Term::scan(rest)
+            && after.len() <= rest_bytes
+        {
+            if term.resets_time() {
+                fields.reset_time();
+                seen &= !TIME;
+            }
+            if matches!(term, Term::Noon) {
+                fields.hour = 12;
+                seen |= TIME;
+            }
+            fields.relative.get_or_insert_default().add(term)?;
+            rest = after;
+            continue;
+        }
+        let (sets, longest) = absolute?;
         (rest, fields) = (longest.rest, longest.fields);
         seen |= sets;
     }
+    None
 }
 
 /// The zone at the start of `text`, and the text after it.
-pub(super) fn zone(text: &str) -> Option<(Zone, &str)> {
-    let scanner = Scanner::scan("z", text, &DateFields::default())?;
+pub(super) fn zone(text: &str, edition: Edition) -> Option<(Zone, &str)> {
+    let scanner = Scanner::scan("z", text, &DateFields::default(), edition)?;
     Some((scanner.fields.zone?, scanner.rest))
 }
 
 /// Seconds since the epoch, with an optional fraction.
-fn unix_time(text: &str) -> Option<DateFields> {
+fn unix_time(text: &str, edition: Edition) -> Option<DateFields> {
     let mut scanner = Scanner {
         rest: text,
         fields: DateFields::default(),
+        edition,
     };
     let sign = if scanner.skip('-').is_some() { -1 } else { 1 };
     let seconds = scanner.number(1, 15, i64::MAX)?;
@@ -122,14 +173,21 @@ fn unix_time(text: &str) -> Option<DateFields> {
 struct Scanner<'t> {
     rest: &'t str,
     fields: DateFields,
+    edition: Edition,
 }
 
 impl<'t> Scanner<'t> {
     /// Matches `pattern` at the start of `text`. A match cannot end inside a number.
-    fn scan(pattern: &str, text: &'t str, fields: &DateFields) -> Option<Scanner<'t>> {
+    fn scan(
+        pattern: &str,
+        text: &'t str,
+        fields: &DateFields,
+        edition: Edition,
+    ) -> Option<Scanner<'t>> {
         let mut scanner = Scanner {
             rest: text,
             fields: fields.clone(),
+            edition,
         };
         pattern
             .chars()
@@ -165,13 +223,7 @@ impl<'t> Scanner<'t> {
             'w' => {
                 self.fields.weekday = Some(self.name(&WEEKDAYS)?);
                 // MongoDB discards a time that precedes the weekday.
-                let fields = &mut self.fields;
-                (
-                    fields.hour,
-                    fields.minute,
-                    fields.second,
-                    fields.millisecond,
-                ) = (0, 0, 0, 0);
+                self.fields.reset_time();
             }
             'H' | 'h' => self.fields.hour = self.two_digits(symbol, 24)?,
             'I' | 'i' => self.fields.minute = self.two_digits(symbol, 59)?,
@@ -285,11 +337,11 @@ impl<'t> Scanner<'t> {
         let word = self.take(usize::MAX, u8::is_ascii_alphabetic);
         let has_offset = word.is_empty() || word == "GMT" && self.rest.starts_with(['+', '-']);
         if !has_offset {
-            let known = ABBREVIATIONS
-                .iter()
-                .find(|(name, _)| name.eq_ignore_ascii_case(word));
-            return known
-                .map(|(_, minutes)| minutes * 60)
+            return look_up(ABBREVIATIONS, word)
+                .map(|minutes| minutes * 60)
+                .or_else(|| {
+                    look_up(RARE_ABBREVIATIONS, word).filter(|_| self.edition >= Edition::Fourth)
+                })
                 .or_else(|| military_hours(word).map(|it| it * 3600));
         }
         let sign = self.sign()?;
@@ -308,6 +360,14 @@ impl<'t> Scanner<'t> {
         let [hours, minutes, seconds] = parts;
         (hours <= 24 && minutes <= 59).then_some(sign * (hours * 3600 + minutes * 60 + seconds))
     }
+}
+
+/// The value of `word` in `table`, ignoring case.
+pub(super) fn look_up<T: Copy>(table: &[(&str, T)], word: &str) -> Option<T> {
+    let found = table
+        .iter()
+        .find(|(name, _)| name.eq_ignore_ascii_case(word));
+    found.map(|(_, value)| *value)
 }
 
 fn military_hours(word: &str) -> Option<i64> {

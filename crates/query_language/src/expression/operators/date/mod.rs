@@ -10,6 +10,7 @@ mod free_form;
 pub(crate) mod instant;
 pub(crate) mod parse;
 pub(crate) mod parts;
+mod relative;
 #[cfg(test)]
 mod tests;
 mod text;

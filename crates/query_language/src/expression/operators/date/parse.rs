@@ -122,12 +122,27 @@ pub(crate) fn parse(
     zone: Option<&Zone>,
     edition: Edition,
 ) -> Result<i64, DocumentError> {
+    let parsed = parse_in(written, pattern, zone, edition);
+    if parsed.is_err() && pattern.is_none() && edition >= Edition::Fourth {
+        // A relative term can take a number that earlier releases read as a year or an offset, as
+        // in "June 15 10:00 2024 Saturday". Such a text remains valid.
+        return parse_in(written, pattern, zone, Edition::Third).or(parsed);
+    }
+    parsed
+}
+
+fn parse_in(
+    written: &str,
+    pattern: Option<&str>,
+    zone: Option<&Zone>,
+    edition: Edition,
+) -> Result<i64, DocumentError> {
     let is_legacy = edition < Edition::Third;
     let unknown = || failure(written, "0: Unexpected character");
     let read = match pattern {
-        Some(pattern) => formatted(written, pattern, is_legacy)?,
+        Some(pattern) => formatted(written, pattern, edition)?,
         None if is_legacy => legacy_free_form(written).ok_or_else(unknown)?,
-        None => free_form::parse(written).ok_or_else(unknown)?,
+        None => free_form::parse(written, edition).ok_or_else(unknown)?,
     };
     if !is_legacy && (read.hour > 23 || read.second > 59) {
         return Err(failure(written, "the parsed time was invalid"));
@@ -142,7 +157,14 @@ pub(crate) fn parse(
     }
     let local = local(&read, written, is_legacy)?;
     let zone = read.zone.as_ref().or(zone).unwrap_or(&UTC);
-    Ok(zone.instant(local))
+    match read.relative {
+        None => Ok(zone.instant(local)),
+        Some(_) if read.iso_year.is_some() => Err(unknown()),
+        Some(relative) => relative
+            .apply(local)
+            .map(|moved| zone.instant(moved))
+            .ok_or_else(|| failure(written, "the parsed date was invalid")),
+    }
 }
 
 fn local(read: &DateFields, written: &str, is_legacy: bool) -> Result<i64, DocumentError> {
@@ -335,7 +357,7 @@ fn month_day_year(text: &str) -> Option<DateFields> {
     )
 }
 
-fn formatted(written: &str, pattern: &str, is_legacy: bool) -> Result<DateFields, DocumentError> {
+fn formatted(written: &str, pattern: &str, edition: Edition) -> Result<DateFields, DocumentError> {
     let mut reader = Reader { rest: written };
     let mut read = DateFields::default();
     let mut characters = pattern.chars();
@@ -358,8 +380,8 @@ fn formatted(written: &str, pattern: &str, is_legacy: bool) -> Result<DateFields
                 "Unmatched '%' at end of format string",
             ));
         };
-        if specifier == 'z' && !is_legacy {
-            let (zone, rest) = free_form::zone(reader.rest).ok_or(unmatched)?;
+        if specifier == 'z' && edition >= Edition::Third {
+            let (zone, rest) = free_form::zone(reader.rest, edition).ok_or(unmatched)?;
             (read.zone, reader.rest) = (Some(zone), rest);
             continue;
         }

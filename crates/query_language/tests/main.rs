@@ -1,6 +1,7 @@
 //! The crate's integration tests, in one executable: they are linked once and run in parallel.
 
 mod collation;
+mod decimal_nan;
 mod golden_filter;
 mod golden_scripts;
 mod wrong_uses;

@@ -50,7 +50,7 @@ pub(super) fn encode_double(double: f64, key: &mut Vec<u8>) {
 
 pub(super) fn encode_decimal(decimal: Decimal128, key: &mut Vec<u8>) {
     match Decimal::from_bits(decimal) {
-        Decimal::NaN => key.push(tag::NAN),
+        Decimal::NaN { .. } => key.push(tag::NAN),
         Decimal::Infinity { negative } => key.push(infinity_tag(negative)),
         finite => encode_finite(&finite, key),
     }

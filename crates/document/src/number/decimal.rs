@@ -1,6 +1,6 @@
 //! decimal128 arithmetic (IEEE 754-2008, round half to even, 34 digits): what `$inc`, `$mul`, sums,
 //! averages and arithmetic expressions need. Exact intermediate results as decimal digits, rounded
-//! once at the end.
+//! once at the end. The first operand that is a NaN is the result.
 
 use bson::Decimal128;
 
@@ -15,10 +15,19 @@ const EXPONENT_MAX: i32 = 6111;
 /// Operands further apart than this cannot change each other's rounded digits except by direction.
 const ALIGNMENT_MAX: i32 = 2 * DIGITS_MAX as i32 + 4;
 
-/// The bits of `decimal`.
+/// The bits of `decimal`. A NaN is positive, as the frozen editions require.
 pub fn to_bits(decimal: Decimal) -> Decimal128 {
+    to_signed_bits(if decimal.is_nan() {
+        Decimal::NAN
+    } else {
+        decimal
+    })
+}
+
+/// The bits of `decimal`, including the sign of a NaN.
+pub(super) fn to_signed_bits(decimal: Decimal) -> Decimal128 {
     let (negative, body) = match decimal {
-        Decimal::NaN => (false, 0x1f << 122),
+        Decimal::NaN { negative } => (negative, 0x1f << 122),
         Decimal::Infinity { negative } => (negative, 0x1e << 122),
         Decimal::Finite {
             negative,
@@ -38,7 +47,8 @@ pub fn to_bits(decimal: Decimal) -> Decimal128 {
 /// single values).
 pub fn from_double(double: f64, digits: usize) -> Decimal {
     if double.is_nan() {
-        return Decimal::NaN;
+        // The sign of a computed double NaN depends on the CPU.
+        return Decimal::NAN;
     }
     if double.is_infinite() {
         return Decimal::Infinity {
@@ -114,7 +124,7 @@ pub fn add(left: Decimal, right: Decimal) -> Decimal {
 /// −decimal.
 pub fn negate(decimal: Decimal) -> Decimal {
     match decimal {
-        Decimal::NaN => Decimal::NaN,
+        Decimal::NaN { .. } => decimal,
         Decimal::Infinity { negative } => Decimal::Infinity {
             negative: !negative,
         },
@@ -134,10 +144,10 @@ pub fn negate(decimal: Decimal) -> Decimal {
 pub fn multiply(left: Decimal, right: Decimal) -> Decimal {
     let negative = is_negative(left) != is_negative(right);
     match (left, right) {
-        (Decimal::NaN, _) | (_, Decimal::NaN) => Decimal::NaN,
+        (nan @ Decimal::NaN { .. }, _) | (_, nan @ Decimal::NaN { .. }) => nan,
         (Decimal::Infinity { .. }, other) | (other, Decimal::Infinity { .. }) => {
             if is_zero(other) {
-                Decimal::NaN
+                Decimal::NAN
             } else {
                 Decimal::Infinity { negative }
             }
@@ -166,8 +176,8 @@ pub fn multiply(left: Decimal, right: Decimal) -> Decimal {
 pub fn divide(left: Decimal, right: Decimal) -> Decimal {
     let negative = is_negative(left) != is_negative(right);
     match (left, right) {
-        (Decimal::NaN, _) | (_, Decimal::NaN) => Decimal::NaN,
-        (Decimal::Infinity { .. }, Decimal::Infinity { .. }) => Decimal::NaN,
+        (nan @ Decimal::NaN { .. }, _) | (_, nan @ Decimal::NaN { .. }) => nan,
+        (Decimal::Infinity { .. }, Decimal::Infinity { .. }) => Decimal::NAN,
         (Decimal::Infinity { .. }, _) => Decimal::Infinity { negative },
         (_, Decimal::Infinity { .. }) => zero(negative, EXPONENT_MIN),
         (
@@ -184,7 +194,7 @@ pub fn divide(left: Decimal, right: Decimal) -> Decimal {
         ) => {
             if divisor == 0 {
                 return if dividend == 0 {
-                    Decimal::NaN
+                    Decimal::NAN
                 } else {
                     Decimal::Infinity { negative }
                 };
@@ -212,11 +222,12 @@ pub fn remainder(left: Decimal, right: Decimal) -> Decimal {
     else {
         return match (left, right) {
             (Decimal::Finite { .. }, Decimal::Infinity { .. }) => left,
-            _ => Decimal::NaN,
+            (nan @ Decimal::NaN { .. }, _) | (_, nan @ Decimal::NaN { .. }) => nan,
+            _ => Decimal::NAN,
         };
     };
     if divisor == 0 {
-        return Decimal::NaN;
+        return Decimal::NAN;
     }
     let finite = |coefficient, exponent| Decimal::Finite {
         negative,
@@ -388,9 +399,9 @@ fn divide_finite(negative: bool, dividend: u128, divisor: u128, preferred: i32) 
 
 fn add_special(left: Decimal, right: Decimal) -> Decimal {
     match (left, right) {
-        (Decimal::NaN, _) | (_, Decimal::NaN) => Decimal::NaN,
+        (nan @ Decimal::NaN { .. }, _) | (_, nan @ Decimal::NaN { .. }) => nan,
         (Decimal::Infinity { negative: l }, Decimal::Infinity { negative: r }) if l != r => {
-            Decimal::NaN
+            Decimal::NAN
         }
         (infinity @ Decimal::Infinity { .. }, _) | (_, infinity) => infinity,
     }
@@ -415,7 +426,7 @@ fn add_to_zero(left: Decimal, right: Decimal, preferred: i32) -> Decimal {
 
 fn is_negative(decimal: Decimal) -> bool {
     match decimal {
-        Decimal::NaN => false,
+        Decimal::NaN { .. } => false,
         Decimal::Infinity { negative } | Decimal::Finite { negative, .. } => negative,
     }
 }

@@ -7,6 +7,7 @@ mod tests;
 
 use bson::raw::{RawBson, RawBsonRef};
 
+use crate::Edition;
 use crate::order::{Decimal, Number};
 
 /// Significant digits a double keeps when it meets a decimal.
@@ -104,7 +105,7 @@ impl Numeric {
             Numeric::Int32(integer) => f64::from(integer),
             Numeric::Int64(integer) => integer as f64,
             Numeric::Double(double) => double,
-            Numeric::Decimal(Decimal::NaN) => f64::NAN,
+            Numeric::Decimal(Decimal::NaN { .. }) => f64::NAN,
             Numeric::Decimal(Decimal::Infinity { negative: false }) => f64::INFINITY,
             Numeric::Decimal(Decimal::Infinity { negative: true }) => f64::NEG_INFINITY,
             Numeric::Decimal(Decimal::Finite {
@@ -146,6 +147,18 @@ impl Numeric {
                 i64::try_from(if negative { -magnitude } else { magnitude }).ok()
             }
             Numeric::Decimal(_) => None,
+        }
+    }
+
+    /// The result of arithmetic in `edition`. The frozen editions drop the sign of a decimal NaN, as
+    /// the conversion with `From` does.
+    #[inline]
+    pub fn to_bson(self, edition: Edition) -> RawBson {
+        match self {
+            Numeric::Decimal(decimal) if edition >= Edition::Fourth => {
+                RawBson::Decimal128(decimal::to_signed_bits(decimal))
+            }
+            other => other.into(),
         }
     }
 

@@ -31,8 +31,11 @@ pub enum Number {
 /// A decimal128 taken apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decimal {
-    /// Any NaN; sign and payload do not matter.
-    NaN,
+    /// Any NaN; the payload does not matter.
+    NaN {
+        /// Arithmetic propagates the sign, and comparisons ignore it.
+        negative: bool,
+    },
     /// Either infinity.
     Infinity {
         /// Whether it is the lower one.
@@ -77,7 +80,7 @@ impl Number {
         match self {
             Number::Integer(_) => false,
             Number::Double(double) => double.is_nan(),
-            Number::Decimal(decimal) => *decimal == Decimal::NaN,
+            Number::Decimal(decimal) => decimal.is_nan(),
         }
     }
 
@@ -131,13 +134,21 @@ fn compare_integer_to_double(integer: i64, double: f64) -> Ordering {
 }
 
 impl Decimal {
+    /// The result of an invalid operation.
+    pub const NAN: Decimal = Decimal::NaN { negative: false };
+
+    /// Whether this is a NaN of either sign.
+    pub fn is_nan(&self) -> bool {
+        matches!(self, Decimal::NaN { .. })
+    }
+
     /// Reads the bits.
     pub fn from_bits(decimal: Decimal128) -> Decimal {
         let bits = u128::from_le_bytes(decimal.bytes());
         let negative = bits >> 127 == 1;
         let combination = (bits >> 122) & 0x1f;
         match combination {
-            0x1f => Decimal::NaN,
+            0x1f => Decimal::NaN { negative },
             0x1e => Decimal::Infinity { negative },
             // The significand would have an implied leading 0b100, which is above 10^34: not
             // canonical.
@@ -230,7 +241,7 @@ impl Decimal {
 
     pub(crate) fn signum(&self) -> Signum {
         match *self {
-            Decimal::NaN => Signum::NaN,
+            Decimal::NaN { .. } => Signum::NaN,
             Decimal::Finite { coefficient: 0, .. } => Signum::Zero,
             Decimal::Finite { negative: true, .. } | Decimal::Infinity { negative: true } => {
                 Signum::Negative

@@ -131,7 +131,7 @@ impl Stretch {
 
     /// The result for a window that documents can leave. MongoDB then returns the narrowest integer
     /// for a sum, an integer 0 for the deviation of one number, and null instead of a NaN
-    /// deviation.
+    /// deviation. A decimal NaN loses its sign.
     pub fn sliding_value(self) -> RawBson {
         match self {
             Stretch::Sum(total) => match total.sum() {
@@ -140,6 +140,9 @@ impl Stretch {
                 }
                 sum => sum.into(),
             },
+            Stretch::Average(total, _) if matches!(total.sum(), Numeric::Decimal(sum) if sum.is_nan()) => {
+                total.sum().into()
+            }
             Stretch::Deviation { moments, .. } if !moments.mean.is_finite() => RawBson::Null,
             Stretch::Deviation {
                 sample: false,
@@ -152,7 +155,7 @@ impl Stretch {
     /// What the accumulator gives for it.
     pub fn value(self) -> RawBson {
         match self {
-            Stretch::Sum(total) => total.sum().into(),
+            Stretch::Sum(total) => total.value(),
             Stretch::Average(_, 0) => RawBson::Null,
             Stretch::Average(total, count) => total.average(count),
             Stretch::Extreme(_, value) => value.unwrap_or(RawBson::Null),

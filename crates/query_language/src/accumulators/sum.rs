@@ -22,11 +22,11 @@ impl Accumulator for Sum {
     }
 
     fn so_far(&self) -> Option<RawBson> {
-        Some(self.0.sum().into())
+        Some(self.0.value())
     }
 
     fn finish(self: Box<Self>) -> RawBson {
-        self.0.sum().into()
+        self.0.value()
     }
 
     fn bytes(&self) -> usize {

@@ -27,7 +27,7 @@ pub(crate) struct Total {
     integers: i128,
     doubles: CompensatedSum,
     decimals: Decimal,
-    is_legacy: bool,
+    edition: Edition,
 }
 
 impl Total {
@@ -37,7 +37,7 @@ impl Total {
 
     pub fn in_edition(edition: Edition) -> Total {
         Total {
-            is_legacy: edition < Edition::Third,
+            edition,
             widest: Widest::Int32,
             integers: 0,
             doubles: CompensatedSum::default(),
@@ -56,7 +56,7 @@ impl Total {
                 Widest::Int64
             }
             Numeric::Double(double) => {
-                if self.is_legacy {
+                if self.is_legacy() {
                     self.doubles.add(double);
                 } else {
                     self.doubles.add_with_carry(double);
@@ -68,7 +68,7 @@ impl Total {
                 Widest::Decimal
             }
         };
-        if let (false, Some(integer)) = (self.is_legacy, number.as_integer()) {
+        if let (false, Some(integer)) = (self.is_legacy(), number.as_integer()) {
             // In two halves, each of which a double holds exactly.
             let low = integer % (1 << 32);
             self.doubles.add_with_carry(low as f64);
@@ -91,7 +91,7 @@ impl Total {
             integers: self.integers + other.integers,
             doubles,
             decimals: decimal::add(self.decimals, other.decimals),
-            is_legacy: self.is_legacy,
+            edition: self.edition,
         }
     }
 
@@ -103,12 +103,17 @@ impl Total {
                     Ok(sum) if self.widest == Widest::Int32 => Numeric::Int32(sum),
                     _ => Numeric::Int64(sum),
                 },
-                Err(_) if self.is_legacy => Numeric::Double(self.integers as f64),
+                Err(_) if self.is_legacy() => Numeric::Double(self.integers as f64),
                 Err(_) => Numeric::Double(self.as_double()),
             },
             Widest::Double => Numeric::Double(self.as_double()),
             Widest::Decimal => Numeric::Decimal(self.as_decimal()),
         }
+    }
+
+    /// [`Total::sum`] as a result.
+    pub fn value(&self) -> RawBson {
+        self.sum().to_bson(self.edition)
     }
 
     /// The sum over `count`: a decimal if one took part, else a double.
@@ -117,14 +122,18 @@ impl Total {
         match self.widest {
             Widest::Decimal => {
                 let average = decimal::divide(self.as_decimal(), Decimal::from_integer(count));
-                Numeric::Decimal(average).into()
+                Numeric::Decimal(average).to_bson(self.edition)
             }
             _ => RawBson::Double(self.as_double() / count as f64),
         }
     }
 
+    fn is_legacy(&self) -> bool {
+        self.edition < Edition::Third
+    }
+
     fn as_double(&self) -> f64 {
-        if !self.is_legacy {
+        if !self.is_legacy() {
             return self.doubles.sum;
         }
         let mut sum = self.doubles;
@@ -136,7 +145,7 @@ impl Total {
     }
 
     fn as_decimal(&self) -> Decimal {
-        if !self.is_legacy {
+        if !self.is_legacy() {
             let [sum, carry] = [self.doubles.sum, self.doubles.carry].map(double_to_decimal);
             return decimal::add(self.decimals, decimal::add(sum, carry));
         }

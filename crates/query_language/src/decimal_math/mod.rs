@@ -65,7 +65,7 @@ pub(crate) fn square_root(x: Decimal) -> Decimal {
 pub(crate) fn exp(x: Decimal) -> Decimal {
     match x {
         Infinity { negative: true } => zero(false, 0),
-        NaN | Infinity { .. } => x,
+        NaN { .. } | Infinity { .. } => x,
         _ if decimal::is_zero(x) || is_tiny(x) => Decimal::from_integer(1),
         _ => power_of_e(&signed(x)),
     }
@@ -73,7 +73,7 @@ pub(crate) fn exp(x: Decimal) -> Decimal {
 
 pub(crate) fn ln(x: Decimal) -> Decimal {
     match x {
-        NaN | Infinity { .. } => x,
+        NaN { .. } | Infinity { .. } => x,
         _ if is_unit(x) => zero(false, 0),
         _ => to_decimal(&ln_of_magnitude(x), 0),
     }
@@ -90,12 +90,12 @@ pub(crate) fn power(base: Decimal, exponent: Decimal) -> Decimal {
     if decimal::is_zero(exponent) || is_unit(base) && !is_negative(base) {
         return to_decimal(&one(), 0);
     }
-    if base == NaN || exponent == NaN {
-        return NaN;
+    if let Some(nan) = [base, exponent].into_iter().find(Decimal::is_nan) {
+        return nan;
     }
     let is_extreme = decimal::is_zero(base) || matches!(base, Infinity { .. });
     if is_negative(base) && !is_extreme && !is_whole(exponent) {
-        return NaN;
+        return Decimal::NAN;
     }
     let magnitude = if is_unit(base) {
         to_decimal(&one(), 0)
@@ -117,30 +117,34 @@ pub(crate) fn power(base: Decimal, exponent: Decimal) -> Decimal {
 }
 
 pub(crate) fn sin(x: Decimal) -> Decimal {
-    odd(x, 0, NaN, |x| to_decimal(&fixed::sin_cos(x).0, 0))
+    odd(x, 0, Decimal::NAN, |x| to_decimal(&fixed::sin_cos(x).0, 0))
 }
 
 pub(crate) fn cos(x: Decimal) -> Decimal {
     match x {
         Finite { .. } => to_decimal(&fixed::sin_cos(&magnitude(x)).1, 0),
-        _ => NaN,
+        NaN { .. } => x,
+        Infinity { .. } => Decimal::NAN,
     }
 }
 
 pub(crate) fn tan(x: Decimal) -> Decimal {
-    odd(x, TINY_EXPONENT, NaN, |x| {
+    odd(x, TINY_EXPONENT, Decimal::NAN, |x| {
         let (sin, cos) = fixed::sin_cos(x);
         to_decimal(&divide(&sin, &cos), 0)
     })
 }
 
 pub(crate) fn asin(x: Decimal) -> Decimal {
-    odd(x, TINY_EXPONENT, NaN, |x| to_decimal(&arc_sine(x), 0))
+    odd(x, TINY_EXPONENT, Decimal::NAN, |x| {
+        to_decimal(&arc_sine(x), 0)
+    })
 }
 
 pub(crate) fn acos(x: Decimal) -> Decimal {
     match x {
-        NaN | Infinity { .. } => NaN,
+        NaN { .. } => x,
+        Infinity { .. } => Decimal::NAN,
         _ if is_negative(x) => to_decimal(&((&*PI >> 1) + arc_sine(&magnitude(x))), 0),
         _ if is_unit(x) => zero(false, EXPONENT_MIN),
         _ => to_decimal(&((&*PI >> 1) - arc_sine(&magnitude(x))), 0),
@@ -154,7 +158,7 @@ pub(crate) fn atan(x: Decimal) -> Decimal {
 
 pub(crate) fn atan2(y: Decimal, x: Decimal) -> Decimal {
     let slope = match (y, x) {
-        (NaN, _) | (_, NaN) => return NaN,
+        (nan @ NaN { .. }, _) | (_, nan @ NaN { .. }) => return nan,
         (Infinity { .. }, Infinity { .. }) => Decimal::from_integer(1),
         _ if decimal::is_zero(y) => zero(false, EXPONENT_MIN),
         _ => absolute(decimal::divide(y, x)),
@@ -226,7 +230,7 @@ pub(crate) fn atanh(x: Decimal) -> Decimal {
             negative: is_negative(x),
         };
     }
-    odd(x, i32::MIN, NaN, |x| {
+    odd(x, i32::MIN, Decimal::NAN, |x| {
         to_decimal(&(fixed::ln(&divide(&(one() + x), &(one() - x))) >> 1), 0)
     })
 }
@@ -248,7 +252,7 @@ fn odd(
     positive: impl Fn(&BigInt) -> Decimal,
 ) -> Decimal {
     match x {
-        NaN => NaN,
+        NaN { .. } => x,
         Infinity { negative } => with_sign(at_infinity, negative),
         Finite {
             negative,
@@ -315,7 +319,7 @@ fn parts(x: Decimal) -> (u128, i32) {
             exponent,
             ..
         } => (coefficient, exponent),
-        NaN | Infinity { .. } => unreachable!("callers handle special values first"),
+        NaN { .. } | Infinity { .. } => unreachable!("callers handle special values first"),
     }
 }
 

@@ -130,6 +130,11 @@ impl<'a> Operands<'a> {
         Numeric::of(self.value(index))
     }
 
+    /// A number that the operator computed from these operands.
+    pub fn result(&self, number: Numeric) -> Computation {
+        Ok(Some(number.to_bson(self.edition)))
+    }
+
     pub fn text(&self, index: usize) -> Option<&str> {
         match self.value(index) {
             RawBsonRef::String(text) | RawBsonRef::Symbol(text) => Some(text),
@@ -198,10 +203,6 @@ pub(super) fn boolean(value: bool) -> Computation {
 
 pub(super) fn text(value: impl Into<String>) -> Computation {
     Ok(Some(RawBson::String(value.into())))
-}
-
-pub(super) fn number(value: Numeric) -> Computation {
-    Ok(Some(value.into()))
 }
 
 pub(super) fn date(millis: i64) -> Computation {

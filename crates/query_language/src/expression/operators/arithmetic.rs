@@ -7,7 +7,7 @@ use document::DocumentError;
 use document::number::{IntegerOverflow, Numeric, decimal};
 use document::order::Decimal;
 
-use crate::expression::operands::{Operands, null, number, type_name};
+use crate::expression::operands::{Operands, null, type_name};
 use crate::expression::value::{Computation, Value, is_nullish};
 
 fn numeric(operand: &Option<Value<'_>>) -> Option<Numeric> {
@@ -71,7 +71,7 @@ pub(super) fn add(operands: &Operands<'_>) -> Computation {
     if with_date {
         return to_date(sum);
     }
-    number(sum)
+    operands.result(sum)
 }
 
 fn date_overflow() -> DocumentError {
@@ -109,7 +109,7 @@ pub(super) fn subtract(operands: &Operands<'_>) -> Computation {
         unreachable!("the registry asks for two operands");
     };
     match (numeric(left), numeric(right), date(left), date(right)) {
-        (Some(l), Some(r), _, _) => number(or_double(l.subtract(r), l, r, |l, r| l - r)),
+        (Some(l), Some(r), _, _) => operands.result(or_double(l.subtract(r), l, r, |l, r| l - r)),
         (_, _, Some(l), Some(r)) => l
             .checked_sub(r)
             .map(|apart| Some(RawBson::Int64(apart)))
@@ -144,7 +144,7 @@ pub(super) fn multiply(operands: &Operands<'_>) -> Computation {
         })?;
         product = or_double(product.multiply(factor), product, factor, |l, r| l * r);
     }
-    number(product)
+    operands.result(product)
 }
 
 pub(super) fn divide(operands: &Operands<'_>) -> Computation {
@@ -155,7 +155,7 @@ pub(super) fn divide(operands: &Operands<'_>) -> Computation {
         (Some(_), Some(divisor)) if divisor.is_zero() => {
             Err(DocumentError::bad_value("can't $divide by zero"))
         }
-        (Some(dividend), Some(divisor)) => number(dividend.divide(divisor)),
+        (Some(dividend), Some(divisor)) => operands.result(dividend.divide(divisor)),
         _ => Err(DocumentError::type_mismatch(format!(
             "$divide only supports numeric types, not {} and {}",
             type_name(&operands[0]),
@@ -186,7 +186,7 @@ pub(super) fn modulo(operands: &Operands<'_>) -> Computation {
         let code = if is_decimal { 5_733_415 } else { 16610 };
         return Err(DocumentError::location(code, "can't $mod by zero"));
     }
-    number(match (dividend, divisor) {
+    operands.result(match (dividend, divisor) {
         (Numeric::Decimal(_), _) | (_, Numeric::Decimal(_)) => Numeric::Decimal(
             decimal::remainder(dividend.as_decimal(), divisor.as_decimal()),
         ),
@@ -217,7 +217,7 @@ pub(super) fn absolute(operands: &Operands<'_>) -> Computation {
             ),
         )
     })?;
-    number(match value {
+    operands.result(match value {
         Numeric::Int32(integer) => match integer.checked_abs() {
             Some(absolute) => Numeric::Int32(absolute),
             None => Numeric::Int64(i64::from(integer).abs()),
@@ -240,6 +240,6 @@ pub(super) fn absolute(operands: &Operands<'_>) -> Computation {
         Numeric::Decimal(Decimal::Infinity { .. }) => {
             Numeric::Decimal(Decimal::Infinity { negative: false })
         }
-        Numeric::Decimal(Decimal::NaN) => Numeric::Decimal(Decimal::NaN),
+        Numeric::Decimal(Decimal::NaN { .. }) => Numeric::Decimal(Decimal::NAN),
     })
 }

@@ -407,7 +407,7 @@ fn integer(value: RawBsonRef<'_>, target: ElementType) -> Result<Option<RawBson>
         (RawBsonRef::DateTime(date), _) if target == ElementType::Int64 => date.timestamp_millis(),
         (RawBsonRef::String(text), _) => return integer_from_text(text, target).map(Some),
         (_, Some(number)) => match number {
-            Numeric::Decimal(Decimal::NaN) => return not_finite("NaN"),
+            Numeric::Decimal(Decimal::NaN { .. }) => return not_finite("NaN"),
             Numeric::Double(double) if double.is_nan() => return not_finite("NaN"),
             Numeric::Decimal(Decimal::Infinity { .. }) => return not_finite("infinity"),
             Numeric::Double(double) if double.is_infinite() => return not_finite("infinity"),

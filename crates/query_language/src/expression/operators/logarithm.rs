@@ -7,7 +7,7 @@ use document::number::{Numeric, decimal};
 use document::order::Decimal;
 
 use crate::decimal_math;
-use crate::expression::operands::{Operands, fail, null, number};
+use crate::expression::operands::{Operands, fail, null};
 use crate::expression::value::Computation;
 use crate::math::Math;
 
@@ -82,7 +82,7 @@ pub(super) fn exp(operands: &Operands<'_>) -> Computation {
     let Some(value) = single(operands)? else {
         return null();
     };
-    number(match as_decimals(operands, [value])? {
+    operands.result(match as_decimals(operands, [value])? {
         Some([value]) => Numeric::Decimal(decimal_math::exp(value)),
         None => in_type_of(&[value], Math::exp(operands.math(), value.as_double())),
     })
@@ -115,9 +115,9 @@ fn positive(
             ),
         );
     }
-    number(match as_decimals(operands, [value])? {
+    operands.result(match as_decimals(operands, [value])? {
         // MongoDB's logarithms of a decimal NaN are doubles.
-        Some([Decimal::NaN]) => Numeric::Double(f64::NAN),
+        Some([Decimal::NaN { .. }]) => Numeric::Double(f64::NAN),
         Some([value]) => Numeric::Decimal(decimals(value)),
         None => in_type_of(&[value], doubles(operands.math(), value.as_double())),
     })
@@ -153,7 +153,7 @@ pub(super) fn log(operands: &Operands<'_>) -> Computation {
     }
     // MongoDB falls back to doubles if the decimals have no logarithm.
     let decimals = as_decimals(operands, [value, base])?.filter(|pair| {
-        !pair.contains(&Decimal::NaN) && pair[1].compare(&Decimal::from_integer(1)).is_ne()
+        !pair.iter().any(Decimal::is_nan) && pair[1].compare(&Decimal::from_integer(1)).is_ne()
     });
     if !is_positive(operands, base) || decimals.is_none() && base.as_double() == 1.0 {
         return fail(
@@ -165,11 +165,11 @@ pub(super) fn log(operands: &Operands<'_>) -> Computation {
         );
     }
     if let Some([value, base]) = decimals.map(|pair| pair.map(decimal_math::ln)) {
-        return number(Numeric::Decimal(decimal::divide(value, base)));
+        return operands.result(Numeric::Decimal(decimal::divide(value, base)));
     }
     let math = operands.math();
     let result = Math::ln(math, value.as_double()) / Math::ln(math, base.as_double());
-    number(if operands.is_legacy() {
+    operands.result(if operands.is_legacy() {
         in_type_of(&[value, base], result)
     } else {
         Numeric::Double(result)
@@ -184,9 +184,9 @@ pub(super) fn square_root(operands: &Operands<'_>) -> Computation {
         return fail(28714, "$sqrt's argument must be greater than or equal to 0");
     }
     if let Some([value]) = as_decimals(operands, [value])? {
-        return number(Numeric::Decimal(decimal_math::square_root(value)));
+        return operands.result(Numeric::Decimal(decimal_math::square_root(value)));
     }
-    number(match value {
+    operands.result(match value {
         Numeric::Decimal(value) => Numeric::Decimal(decimal::square_root(value)),
         _ => Numeric::Double(value.as_double().sqrt()),
     })
@@ -223,10 +223,10 @@ pub(super) fn power(operands: &Operands<'_>) -> Computation {
         );
     }
     if let Some([base, exponent]) = decimals {
-        return number(Numeric::Decimal(decimal_math::power(base, exponent)));
+        return operands.result(Numeric::Decimal(decimal_math::power(base, exponent)));
     }
     let doubles = || Math::powf(operands.math(), base.as_double(), exponent.as_double());
-    number(match (base, exponent) {
+    operands.result(match (base, exponent) {
         (Numeric::Decimal(_), _) | (_, Numeric::Decimal(_)) => match exponent.as_whole() {
             Some(whole @ 0..=1000) => {
                 Numeric::Decimal(decimal_power(base.as_decimal(), whole as u32))

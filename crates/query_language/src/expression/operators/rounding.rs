@@ -6,7 +6,7 @@ use document::number::decimal::{self, Rounding};
 use document::order::Decimal;
 
 use crate::decimal_math;
-use crate::expression::operands::{Operands, coerce_to_long, fail, null, number};
+use crate::expression::operands::{Operands, coerce_to_long, fail, null};
 use crate::expression::value::Computation;
 
 /// Digits of a double that take part: all that decide.
@@ -25,18 +25,18 @@ fn whole(operands: &Operands<'_>, doubles: fn(f64) -> f64, decimals: Rounding) -
         return null();
     }
     match operands.number(0) {
-        Some(Numeric::Double(double)) => number(Numeric::Double(doubles(double))),
+        Some(Numeric::Double(double)) => operands.result(Numeric::Double(doubles(double))),
         Some(Numeric::Decimal(value)) => {
-            number(Numeric::Decimal(
+            operands.result(Numeric::Decimal(
                 match to_exponent(operands, value, 0, decimals) {
                     whole @ Decimal::Finite { exponent: 0, .. } => whole,
-                    other if operands.is_legacy() => other,
+                    other if other.is_nan() || operands.is_legacy() => other,
                     // MongoDB quantizes, which is invalid for infinities and more than 34 digits.
-                    _ => Decimal::NaN,
+                    _ => Decimal::NAN,
                 },
             ))
         }
-        Some(integer) => number(integer),
+        Some(integer) => operands.result(integer),
         None => fail(
             28765,
             format!(
@@ -115,13 +115,13 @@ fn to_places(operands: &Operands<'_>, rounding: Rounding) -> Computation {
         places = whole as i32;
     }
     match value {
-        Numeric::Double(double) if !double.is_finite() => number(value),
+        Numeric::Double(double) if !double.is_finite() => operands.result(value),
         Numeric::Double(double) => {
             let exact = decimal::from_double(double, DOUBLE_DIGITS);
             let rounded = Numeric::Decimal(decimal::round_to(exact, places, rounding));
-            number(Numeric::Double(rounded.as_double()))
+            operands.result(Numeric::Double(rounded.as_double()))
         }
-        Numeric::Decimal(value) => number(Numeric::Decimal(to_exponent(
+        Numeric::Decimal(value) => operands.result(Numeric::Decimal(to_exponent(
             operands, value, places, rounding,
         ))),
         Numeric::Int32(integer) => integers(i64::from(integer), places, rounding, true, name),

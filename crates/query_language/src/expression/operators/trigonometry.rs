@@ -7,7 +7,7 @@ use document::order::{Decimal, Number};
 
 use super::logarithm::{as_decimals, in_type_of, single};
 use crate::decimal_math;
-use crate::expression::operands::{Operands, fail, null, number};
+use crate::expression::operands::{Operands, fail, null};
 use crate::expression::value::Computation;
 use crate::math::Math;
 
@@ -22,7 +22,7 @@ impl Domain {
     fn contains(&self, value: Decimal) -> bool {
         let compare = |bound: f64| Number::Decimal(value).compare(&Number::Double(bound));
         match value {
-            Decimal::NaN => true,
+            Decimal::NaN { .. } => true,
             // Finite decimals reach beyond the largest double.
             Decimal::Finite { .. } if self.to == f64::MAX => true,
             _ => compare(self.from).is_ge() && compare(self.to).is_le(),
@@ -77,7 +77,7 @@ fn apply(
             ),
         );
     }
-    number(match exact {
+    operands.result(match exact {
         Some([value]) => Numeric::Decimal(decimals(value)),
         None => in_type_of(&[value], doubles(operands.math(), double)),
     })
@@ -168,9 +168,9 @@ pub(super) fn atan2(operands: &Operands<'_>) -> Computation {
         );
     };
     if let Some([y, x]) = as_decimals(operands, [y, x])? {
-        return number(Numeric::Decimal(decimal_math::atan2(y, x)));
+        return operands.result(Numeric::Decimal(decimal_math::atan2(y, x)));
     }
-    number(in_type_of(
+    operands.result(in_type_of(
         &[y, x],
         Math::atan2(operands.math(), y.as_double(), x.as_double()),
     ))

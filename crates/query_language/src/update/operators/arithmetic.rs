@@ -98,12 +98,18 @@ impl Operator for Arithmetic {
                 type_of(existing)
             ))
         })?;
+        // Of two NaNs the left one is the result, and MongoDB returns the operand's.
+        let (left, right) = if target.edition >= Edition::Fourth {
+            (self.operand, current)
+        } else {
+            (current, self.operand)
+        };
         let result = match self.operation {
-            Operation::Increment => current.add(self.operand),
-            Operation::Multiply => current.multiply(self.operand),
+            Operation::Increment => left.add(right),
+            Operation::Multiply => left.multiply(right),
         };
         result
-            .map(|number| Math::of(target.edition).canonical(number.into()))
+            .map(|number| Math::of(target.edition).canonical(number.to_bson(target.edition)))
             .map(|value| change_to(value, existing, target.edition))
             .map_err(|IntegerOverflow| {
                 DocumentError::bad_value(format!(
@@ -123,7 +129,7 @@ impl Operator for Arithmetic {
                 let zero = Numeric::Int32(0);
                 let product = self.operand.multiply(zero).unwrap_or(zero);
                 return Ok(Change::Owned(
-                    Math::of(target.edition).canonical(product.into()),
+                    Math::of(target.edition).canonical(product.to_bson(target.edition)),
                 ));
             }
             // Zero of the operand's type.
@@ -134,7 +140,7 @@ impl Operator for Arithmetic {
                 Numeric::Decimal(_) => Numeric::Decimal(document::order::Decimal::from_integer(0)),
             },
         };
-        Ok(Change::Owned(RawBson::from(value)))
+        Ok(Change::Owned(value.to_bson(target.edition)))
     }
 }
 

@@ -7,7 +7,7 @@ use bson::raw::RawBson;
 use document::number::{Numeric, decimal};
 use document::order::Decimal;
 use document::value_order::ValueOrder;
-use document::{DocumentError, display};
+use document::{DocumentError, Edition, display};
 
 use super::arithmetic::{add, multiply, subtract};
 use super::partition::Partition;
@@ -83,8 +83,8 @@ impl Derivative {
             return Err(DocumentError::type_mismatch(message));
         }
         Ok(match (first.0.slope_to(last.0), unit_millis(unit)) {
-            (Some(slope), Some(millis)) => multiply(slope, millis).into(),
-            (Some(slope), None) => slope.into(),
+            (Some(slope), Some(millis)) => multiply(slope, millis).to_bson(Edition::CURRENT),
+            (Some(slope), None) => slope.to_bson(Edition::CURRENT),
             (None, _) => RawBson::Null,
         })
     }
@@ -253,7 +253,7 @@ impl MovingAverage {
         }
         match self.average.map(Numeric::Decimal) {
             None => RawBson::Null,
-            Some(average) if self.has_decimals => average.into(),
+            Some(average) if self.has_decimals => average.to_bson(Edition::CURRENT),
             Some(average) => RawBson::Double(average.as_double()),
         }
     }
@@ -292,7 +292,7 @@ impl LinearFill {
         }
         if let Some(y) = y {
             (self.left, self.slope) = (Some(Point { x: x.number, y }), None);
-            return Ok(y.into());
+            return Ok(y.to_bson(Edition::CURRENT));
         }
         let Some(left) = self.left else {
             return Ok(RawBson::Null);
@@ -301,7 +301,9 @@ impl LinearFill {
             let right = LinearFill::next_point(input, partition, index + 1)?;
             self.slope = Some(right.and_then(|right| left.slope_to(right)));
         }
-        let on_line = |slope| add(left.y, multiply(slope, subtract(x.number, left.x))).into();
+        let on_line = |slope| {
+            add(left.y, multiply(slope, subtract(x.number, left.x))).to_bson(Edition::CURRENT)
+        };
         Ok(self.slope.flatten().map_or(RawBson::Null, on_line))
     }
 

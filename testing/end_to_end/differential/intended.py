@@ -254,12 +254,7 @@ RULES = [
 ]
 
 # From "Known bugs" in docs/limitations.md. They count against agreement, but do not fail a run with fresh seeds.
-KNOWN_BUGS = [
-    Rule(
-        "A decimal $integral can have a different number of trailing zeros.",
-        lambda it: _uses(it, "$integral") and _equal_after(it, _without_trailing_zeros),
-    ),
-]
+KNOWN_BUGS: list[Rule] = []
 
 
 def reason_for(difference: Difference, rules: list[Rule]) -> str | None:

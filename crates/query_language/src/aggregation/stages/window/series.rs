@@ -127,27 +127,13 @@ impl Derivative {
     }
 }
 
-/// `operation`, where a double that meets a decimal has the digits of its exact value instead of
-/// being padded to 15.
-fn without_padding(
-    operation: fn(Numeric, Numeric) -> Numeric,
-    left: Numeric,
-    right: Numeric,
-) -> Numeric {
-    let exact = |double| Numeric::Decimal(decimal::normalized(decimal::from_double(double, 34)));
-    match (left, right) {
-        (Numeric::Double(left), Numeric::Decimal(_)) => operation(exact(left), right),
-        (Numeric::Decimal(_), Numeric::Double(right)) => operation(left, exact(right)),
-        _ => operation(left, right),
-    }
-}
-
 /// `$integral`: the area below consecutive points, by the trapezoidal rule.
 #[derive(Debug, Clone)]
 pub(super) struct Area {
     first: Point,
     last: Point,
     sum: Stretch,
+    has_nan: bool,
 }
 
 impl Summary for Area {}
@@ -184,34 +170,35 @@ impl Area {
                 );
             }
         };
-        let nan = [point.x, point.y]
-            .into_iter()
-            .find(|it| it.as_double().is_nan());
+        let has_nan = [point.x, point.y].iter().any(|it| it.as_double().is_nan());
         Ok(Area {
             first: point,
             last: point,
-            sum: term(nan.unwrap_or(Numeric::Int32(0))),
+            sum: term(Numeric::Int32(0)),
+            has_nan,
         })
     }
 
     /// This area, the one after it, and the trapezoid between them.
     pub fn joined(&self, later: &Area) -> Area {
         let (left, right) = (self.last, later.first);
-        let (heights, width) = (
-            without_padding(add, left.y, right.y),
-            without_padding(subtract, right.x, left.x),
-        );
-        let twice = without_padding(multiply, heights, width);
-        let between = term(twice.divide(Numeric::Int32(2)));
+        let twice = multiply(add(left.y, right.y), subtract(right.x, left.x));
+        // As a decimal, the double 2.0 has 14 trailing zeros, which the quotient loses as in MongoDB.
+        let between = term(twice.divide(Numeric::Double(2.0)));
         let order = ValueOrder::default();
         Area {
             first: self.first,
             last: later.last,
             sum: self.sum.joined(&between, &order).joined(&later.sum, &order),
+            has_nan: self.has_nan || later.has_nan,
         }
     }
 
     pub fn value(self, unit: Option<TimeUnit>) -> RawBson {
+        // MongoDB returns a double even if the NaN is a decimal.
+        if self.has_nan {
+            return RawBson::Double(f64::NAN);
+        }
         let sum = self.sum.value();
         match Numeric::of(sum.as_raw_bson_ref()).zip(unit_millis(unit)) {
             Some((sum, millis)) => sum.divide(millis).into(),

@@ -7,7 +7,7 @@ use bson::raw::RawBson;
 use document::number::{Numeric, decimal};
 use document::order::Decimal;
 use document::value_order::ValueOrder;
-use document::{DocumentError, display};
+use document::{DocumentError, Edition, display};
 
 use super::arithmetic::{add, multiply, subtract};
 use super::partition::Partition;
@@ -83,8 +83,8 @@ impl Derivative {
             return Err(DocumentError::type_mismatch(message));
         }
         Ok(match (first.0.slope_to(last.0), unit_millis(unit)) {
-            (Some(slope), Some(millis)) => multiply(slope, millis).into(),
-            (Some(slope), None) => slope.into(),
+            (Some(slope), Some(millis)) => multiply(slope, millis).to_bson(Edition::CURRENT),
+            (Some(slope), None) => slope.to_bson(Edition::CURRENT),
             (None, _) => RawBson::Null,
         })
     }
@@ -127,27 +127,13 @@ impl Derivative {
     }
 }
 
-/// `operation`, where a double that meets a decimal has the digits of its exact value instead of
-/// being padded to 15.
-fn without_padding(
-    operation: fn(Numeric, Numeric) -> Numeric,
-    left: Numeric,
-    right: Numeric,
-) -> Numeric {
-    let exact = |double| Numeric::Decimal(decimal::normalized(decimal::from_double(double, 34)));
-    match (left, right) {
-        (Numeric::Double(left), Numeric::Decimal(_)) => operation(exact(left), right),
-        (Numeric::Decimal(_), Numeric::Double(right)) => operation(left, exact(right)),
-        _ => operation(left, right),
-    }
-}
-
 /// `$integral`: the area below consecutive points, by the trapezoidal rule.
 #[derive(Debug, Clone)]
 pub(super) struct Area {
     first: Point,
     last: Point,
     sum: Stretch,
+    has_nan: bool,
 }
 
 impl Summary for Area {}
@@ -184,34 +170,35 @@ impl Area {
                 );
             }
         };
-        let nan = [point.x, point.y]
-            .into_iter()
-            .find(|it| it.as_double().is_nan());
+        let has_nan = [point.x, point.y].iter().any(|it| it.as_double().is_nan());
         Ok(Area {
             first: point,
             last: point,
-            sum: term(nan.unwrap_or(Numeric::Int32(0))),
+            sum: term(Numeric::Int32(0)),
+            has_nan,
         })
     }
 
     /// This area, the one after it, and the trapezoid between them.
     pub fn joined(&self, later: &Area) -> Area {
         let (left, right) = (self.last, later.first);
-        let (heights, width) = (
-            without_padding(add, left.y, right.y),
-            without_padding(subtract, right.x, left.x),
-        );
-        let twice = without_padding(multiply, heights, width);
-        let between = term(twice.divide(Numeric::Int32(2)));
+        let twice = multiply(add(left.y, right.y), subtract(right.x, left.x));
+        // As a decimal, the double 2.0 has 14 trailing zeros, which the quotient loses as in MongoDB.
+        let between = term(twice.divide(Numeric::Double(2.0)));
         let order = ValueOrder::default();
         Area {
             first: self.first,
             last: later.last,
             sum: self.sum.joined(&between, &order).joined(&later.sum, &order),
+            has_nan: self.has_nan || later.has_nan,
         }
     }
 
     pub fn value(self, unit: Option<TimeUnit>) -> RawBson {
+        // MongoDB returns a double even if the NaN is a decimal.
+        if self.has_nan {
+            return RawBson::Double(f64::NAN);
+        }
         let sum = self.sum.value();
         match Numeric::of(sum.as_raw_bson_ref()).zip(unit_millis(unit)) {
             Some((sum, millis)) => sum.divide(millis).into(),
@@ -253,7 +240,7 @@ impl MovingAverage {
         }
         match self.average.map(Numeric::Decimal) {
             None => RawBson::Null,
-            Some(average) if self.has_decimals => average.into(),
+            Some(average) if self.has_decimals => average.to_bson(Edition::CURRENT),
             Some(average) => RawBson::Double(average.as_double()),
         }
     }
@@ -292,7 +279,7 @@ impl LinearFill {
         }
         if let Some(y) = y {
             (self.left, self.slope) = (Some(Point { x: x.number, y }), None);
-            return Ok(y.into());
+            return Ok(y.to_bson(Edition::CURRENT));
         }
         let Some(left) = self.left else {
             return Ok(RawBson::Null);
@@ -301,7 +288,9 @@ impl LinearFill {
             let right = LinearFill::next_point(input, partition, index + 1)?;
             self.slope = Some(right.and_then(|right| left.slope_to(right)));
         }
-        let on_line = |slope| add(left.y, multiply(slope, subtract(x.number, left.x))).into();
+        let on_line = |slope| {
+            add(left.y, multiply(slope, subtract(x.number, left.x))).to_bson(Edition::CURRENT)
+        };
         Ok(self.slope.flatten().map_or(RawBson::Null, on_line))
     }
 

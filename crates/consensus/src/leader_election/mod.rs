@@ -281,12 +281,16 @@ impl Replica {
 
     /// `term` is the one in which this replica would campaign.
     pub(crate) fn pre_vote_granted(&mut self, from: NodeId, term: Term) {
-        let awaited = self.term.next();
-        if let Role::PreCandidate(candidate) = &mut self.role
-            && term == awaited
-        {
-            candidate.votes.insert(from, true);
-            self.count_pre_votes();
+        if term != self.term.next() {
+            return;
+        }
+        match &mut self.role {
+            Role::PreCandidate(candidate) => {
+                candidate.votes.insert(from, true);
+                self.count_pre_votes();
+            }
+            Role::Follower(_) => self.probe_granted(),
+            Role::Candidate(_) | Role::Leader(_) => {}
         }
     }
 
@@ -459,9 +463,11 @@ impl Replica {
         if self.may_campaign() {
             self.pre_campaign();
         } else if let Role::Follower(follower) = &mut self.role {
-            // A learner, or a voter whose disk is stalled: it knows of no leader now, and waits.
-            let silent = follower.timer.elapsed() >= self.config.election_ticks_min;
-            if silent && follower.leader.is_some() {
+            // A learner, or a voter of priority 0 or with a stalled disk: it knows of no leader now, and waits.
+            let silent_ticks = follower.timer.elapsed();
+            if follower.leader.is_none() {
+                self.probe_electable_voters(silent_ticks);
+            } else if silent_ticks >= self.config.election_ticks_min {
                 self.become_follower(self.term, None);
             }
         } else {

@@ -6,16 +6,21 @@
 //!
 //! A voter of priority 0 does not campaign, with one exception: when it had to refuse another its vote because the own
 //! log is longer. What it holds may be committed, so nobody else could ever win. It then leads until another has caught up.
+//! A voter that has missed the change of its own priority from 0 never asks for that vote, so after a long time without a
+//! leader the voter of priority 0 asks it instead.
 
 use std::collections::BTreeSet;
 
 use crate::leader_election::timer::TimeoutRange;
+use crate::messages::Message;
 use crate::position::NodeId;
 use crate::replica::Replica;
 use crate::roles::Role;
 
 /// How long a better leader must have been ready before it is handed leadership, in longest election timeouts.
 const READY_ELECTION_TIMEOUTS: u32 = 10;
+/// How often a voter of priority 0 without a leader probes the electable voters, in longest election timeouts.
+const PROBE_ELECTION_TIMEOUTS: u32 = 10;
 /// Each hand-over doubles the wait for the next, up to this many times.
 const DOUBLINGS_MAX: u32 = 6;
 /// A ready voter lacks at most this many of the committed entries.
@@ -39,7 +44,7 @@ pub(crate) struct Precedence {
     hand_overs: u32,
     /// Ticks since the last of them.
     since_ticks: u32,
-    /// Another voter was refused because its log is shorter, and no leader was found since.
+    /// Another voter was refused because its log is shorter, or has granted a probe, and no leader was found since.
     needed: bool,
     /// This replica let a better candidate go first, and no leader was found since: the next time it does not.
     stood_back: bool,
@@ -88,6 +93,32 @@ impl Replica {
         TimeoutRange::new(&self.config, behind, answer)
             .longer_by(self.config.extra_silence_ticks(round_trip))
             .at_least(self.patience.silence(&self.config))
+    }
+
+    /// Whether this replica is a voter of priority 0 that knows no leader.
+    fn awaits_electable_voter(&self) -> bool {
+        let (latest, own) = (self.memberships.latest(), self.config.id);
+        latest.is_voter(own) && latest.priority(own) == 0 && self.leader().is_none()
+    }
+
+    /// Requests a pre-vote from each voter that should have campaigned during the last `silent_ticks`.
+    pub(super) fn probe_electable_voters(&mut self, silent_ticks: u32) {
+        let period = (self.config.election_ticks_max).saturating_mul(PROBE_ELECTION_TIMEOUTS);
+        if !self.awaits_electable_voter() || !silent_ticks.is_multiple_of(period) {
+            return;
+        }
+        let latest = self.memberships.latest();
+        let mut voters = latest.all_voters();
+        voters.retain(|id| latest.priority(*id) > 0);
+        let (term, last) = (self.term.next(), self.log.last());
+        for to in voters {
+            self.send_now_in(term, to, Message::PreVoteRequest { last });
+        }
+    }
+
+    /// An electable voter is running, has no leader, and yet does not campaign.
+    pub(super) fn probe_granted(&mut self) {
+        self.precedence.needed |= self.awaits_electable_voter();
     }
 
     /// Works out anew who outranks this replica, if the membership changed.

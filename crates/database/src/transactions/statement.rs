@@ -172,7 +172,15 @@ async fn lock_and_restart(
     restart: Restart,
 ) -> Result<Written, Error> {
     for _ in 0..FIRST_TRIES_MAX {
-        match hold(database, transaction.id, None, written).await {
+        // While the reservation stands, the repeated statement would only conflict with it.
+        let writers = &database.blocked_writers;
+        if !writers
+            .yield_to(database, transaction.id, written, FIRST_YIELD_TIMEOUT)
+            .await
+        {
+            break;
+        }
+        match hold_without_yielding(database, transaction.id, None, written).await {
             HoldOutcome::Held { log_end } => {
                 wait_applied_as_leader(database, log_end).await?;
                 work.restart(restart, database.node.reader().snapshot());
@@ -203,6 +211,15 @@ pub(super) async fn hold(
     if !writers.yield_to(database, id, written, timeout).await && read_index.is_some() {
         return HoldOutcome::Changed;
     }
+    hold_without_yielding(database, id, read_index, written).await
+}
+
+async fn hold_without_yielding(
+    database: &Database,
+    id: TransactionId,
+    read_index: Option<u64>,
+    written: &WriteSet,
+) -> HoldOutcome {
     loop {
         let outcome = ask(|done| {
             database

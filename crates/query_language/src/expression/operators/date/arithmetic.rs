@@ -113,7 +113,7 @@ pub(crate) fn later(instant: i64, unit: TimeUnit, amount: i64, zone: &Zone) -> O
             local.checked_add(amount.checked_mul(step)?)?
         }
     };
-    Some(zone.instant(moved))
+    Some(zone.instant_from(instant, moved))
 }
 
 /// The same in UTC.

@@ -75,7 +75,7 @@ impl<'t> Reader<'t> {
         padded[..3].parse().ok()
     }
 
-    /// The rest as a zone; `None` where it is none.
+    /// The rest as a zone, for the first two editions; `None` if it is not one.
     fn zone(&mut self) -> Option<Option<Zone>> {
         let text = self.rest.trim();
         self.rest = "";
@@ -84,7 +84,7 @@ impl<'t> Reader<'t> {
             "z" => Some(Some(UTC)),
             _ => match fixed_offset(text) {
                 Some(seconds) => Some(Some(Zone::Fixed(seconds))),
-                None => Zone::parse(text).ok().map(Some),
+                None => Zone::parse(text, Edition::Second).ok().map(Some),
             },
         }
     }

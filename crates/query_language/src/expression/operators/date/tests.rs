@@ -37,10 +37,11 @@ proptest! {
     fn local_times_come_back(millis in 0i64..4_000_000_000_000, hours in -14i64..15) {
         let fixed = Zone::Fixed(hours * 3600);
         prop_assert_eq!(fixed.instant(fixed.local(millis)), millis);
-        let named = Zone::parse("Europe/Berlin").expect("built in");
+        let named = Zone::parse("Europe/Berlin", document::Edition::CURRENT).expect("built in");
         let back = named.instant(named.local(millis));
-        // The hour that comes twice is read as the first of the two.
-        prop_assert!(back == millis || back == millis - 3_600_000);
+        // The hour that comes twice is read as the second of the two.
+        prop_assert!(back == millis || back == millis + 3_600_000);
+        prop_assert_eq!(later(millis, TimeUnit::Day, 0, &named), Some(millis));
     }
 
     #[test]
@@ -75,10 +76,10 @@ fn days_are_counted_without_gaps() {
 
 #[test]
 fn clocks_that_change() {
-    let zone = Zone::parse("America/New_York").expect("built in");
+    let zone = Zone::parse("America/New_York", document::Edition::CURRENT).expect("built in");
     // 2024-03-10 02:30 does not exist, 2024-11-03 01:30 exists twice.
     let skipped = parse("2024-03-10T02:30:00", None, Some(&zone));
     assert_eq!(skipped, parse("2024-03-10T07:30:00Z", None, None));
     let twice = parse("2024-11-03T01:30:00", None, Some(&zone));
-    assert_eq!(twice, parse("2024-11-03T05:30:00Z", None, None));
+    assert_eq!(twice, parse("2024-11-03T06:30:00Z", None, None));
 }

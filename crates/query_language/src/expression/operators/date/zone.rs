@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use bson::raw::RawBsonRef;
-use document::{DocumentError, display};
+use document::{DocumentError, Edition, display};
 use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, civil};
 
@@ -15,7 +15,8 @@ use crate::expression::operands::{Operands, fail};
 pub(crate) enum Zone {
     /// Seconds east of Greenwich.
     Fixed(i64),
-    Named(TimeZone),
+    /// The edition decides which instant a local time means if it occurs twice.
+    Named(TimeZone, Edition),
 }
 
 pub(crate) const UTC: Zone = Zone::Fixed(0);
@@ -27,7 +28,7 @@ fn database() -> &'static TimeZoneDatabase {
 
 impl Zone {
     /// `Z`, `UTC`, `+hh`, `+hhmm`, `+hh:mm` or a name of the zone data.
-    pub fn parse(text: &str) -> Result<Zone, DocumentError> {
+    pub fn parse(text: &str, edition: Edition) -> Result<Zone, DocumentError> {
         if matches!(text, "Z" | "UTC" | "GMT") {
             return Ok(UTC);
         }
@@ -35,7 +36,7 @@ impl Zone {
             return Ok(Zone::Fixed(seconds));
         }
         match database().get(text) {
-            Ok(zone) => Ok(Zone::Named(zone)),
+            Ok(zone) => Ok(Zone::Named(zone, edition)),
             Err(_) => fail(
                 40485,
                 format!("unrecognized time zone identifier: \"{text}\""),
@@ -49,7 +50,7 @@ impl Zone {
             return Ok(Some(UTC));
         }
         match operands.value(index) {
-            RawBsonRef::String(text) => Zone::parse(text).map(Some),
+            RawBsonRef::String(text) => Zone::parse(text, operands.edition()).map(Some),
             _ if operands.nullish(index) => Ok(None),
             other => fail(
                 40517,
@@ -65,7 +66,7 @@ impl Zone {
     pub fn offset(&self, millis: i64) -> i64 {
         match self {
             Zone::Fixed(seconds) => seconds * 1000,
-            Zone::Named(zone) => {
+            Zone::Named(zone, _) => {
                 let (least, greatest) = (Timestamp::MIN, Timestamp::MAX);
                 let within = millis.clamp(least.as_millisecond(), greatest.as_millisecond());
                 let instant = Timestamp::from_millisecond(within).unwrap_or(greatest);
@@ -79,17 +80,18 @@ impl Zone {
         millis.saturating_add(self.offset(millis))
     }
 
-    /// The instant of a local time. A time that a clock skips counts from before the change; of one
-    /// that comes twice the first is meant.
+    /// The instant of a local time. A skipped time has the offset from before the change. A time
+    /// that occurs twice means the second occurrence, but the first in the frozen editions.
     pub fn instant(&self, local: i64) -> i64 {
         let offset = match self {
             Zone::Fixed(seconds) => seconds * 1000,
-            Zone::Named(zone) => match jiff_time(local) {
+            Zone::Named(zone, edition) => match jiff_time(local) {
                 None => self.offset(local),
                 Some(time) => {
                     let offset = match zone.to_ambiguous_timestamp(time).offset() {
                         AmbiguousOffset::Unambiguous { offset } => offset,
                         AmbiguousOffset::Gap { before, .. } => before,
+                        AmbiguousOffset::Fold { after, .. } if *edition >= Edition::Fourth => after,
                         AmbiguousOffset::Fold { before, .. } => before,
                     };
                     i64::from(offset.seconds()) * 1000
@@ -97,6 +99,20 @@ impl Zone {
             },
         };
         local.saturating_sub(offset)
+    }
+
+    /// The instant of a local time that was computed from the instant `start`. If it occurs twice,
+    /// it keeps the offset of `start`.
+    pub fn instant_from(&self, start: i64, local: i64) -> i64 {
+        let with_same_offset = local.saturating_sub(self.offset(start));
+        match self {
+            Zone::Named(_, edition)
+                if *edition >= Edition::Fourth && self.local(with_same_offset) == local =>
+            {
+                with_same_offset
+            }
+            _ => self.instant(local),
+        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Statements that touch many documents: command by command through one search.
 
 use bson::{RawBson, RawDocument};
-use document::{DocumentError, ErrorKind, work};
-use state_machine::{CommandError, StatementResult, WriteCommand};
+use document::{DocumentError, Edition, ErrorKind, work};
+use state_machine::{CommandError, Slice, StatementResult, WriteCommand};
 
 use super::moved::MovedMeasurements;
 use super::outcome::StatementOutcome;
@@ -16,6 +16,17 @@ const CHUNK_CANDIDATES_MAX: usize = 1_000;
 pub(super) const REWRITTEN_BYTES_MAX: usize = 64 << 20;
 /// Bytes of the `_id`s that one statement names; one `_id` may exceed it.
 pub(super) const CANDIDATE_ID_BYTES_MAX: usize = 4 << 20;
+/// Bytes of documents that a command keeps for its evaluation. Reading larger ones again costs
+/// little beside changing them.
+const KEPT_BYTES_MAX: usize = 1 << 20;
+
+/// The candidates of one command.
+#[derive(Default)]
+struct Chunk {
+    ids: Vec<RawBson>,
+    /// The first of them, as the search has read them.
+    documents: Vec<Slice>,
+}
 
 impl WritePlanner {
     /// The next documents of the first open statement. `None` when it is finished without a
@@ -26,14 +37,16 @@ impl WritePlanner {
     ) -> Result<Option<WriteCommand>, QueryError> {
         let first = self.first_open;
         match self.next_chunk(environment) {
-            Ok(Some(candidates)) => {
+            Ok(Some(Chunk { ids, documents })) => {
                 let Work::Change(change) = &mut self.work[first] else {
                     unreachable!("only changes are searched for");
                 };
-                let operation = change.operation(candidates, environment);
+                let operation = change.operation(ids, environment);
                 self.in_flight = InFlight::Chunk;
                 let statements = vec![self.statement(first, operation)];
-                Ok(Some(self.command(&[first], statements, environment.now_ms)))
+                let mut command = self.command(&[first], statements, environment.now_ms);
+                command.terms.searched = documents;
+                Ok(Some(command))
             }
             Ok(None) => {
                 if let Some(search) = &mut self.search
@@ -58,17 +71,18 @@ impl WritePlanner {
     }
 
     /// The documents of the next command; `None` when there is nothing left to do.
-    fn next_chunk(
-        &mut self,
-        environment: &Environment<'_>,
-    ) -> Result<Option<Vec<RawBson>>, QueryError> {
+    fn next_chunk(&mut self, environment: &Environment<'_>) -> Result<Option<Chunk>, QueryError> {
         let Work::Change(change) = &self.work[self.first_open] else {
             unreachable!("only changes are searched for");
         };
         let search = self.search.as_mut().expect("begun before");
         search.collection_id = search.collection_id.or(self.collection_id);
         if !search.remaining.is_empty() {
-            return Ok(Some(std::mem::take(&mut search.remaining)));
+            search.was_suspended = true;
+            return Ok(Some(Chunk {
+                ids: std::mem::take(&mut search.remaining),
+                documents: Vec::new(),
+            }));
         }
         if search.is_complete {
             return Ok(None);
@@ -93,9 +107,11 @@ impl WritePlanner {
             (Ok(row), Some(moved)) => moved.is_wanted(row),
             _ => true,
         });
-        let candidates = take_ids(rows, CHUNK_CANDIDATES_MAX)?;
+        let keeps_documents =
+            self.options.edition >= Edition::Fourth && moved.is_none() && !search.was_suspended;
+        let chunk = take_chunk(rows, keeps_documents)?;
         let inserts = change.upsert && search.matched == 0;
-        Ok((!candidates.is_empty() || inserts).then_some(candidates))
+        Ok((!chunk.ids.is_empty() || inserts).then_some(chunk))
     }
 
     fn outcome_of_search(&self) -> StatementOutcome {
@@ -170,20 +186,26 @@ pub(super) fn nothing_matched(change: &Change) -> StatementOutcome {
     }
 }
 
-fn take_ids(
+fn take_chunk(
     mut rows: impl Iterator<Item = Result<Row, QueryError>>,
-    limit: usize,
-) -> Result<Vec<RawBson>, QueryError> {
-    let (mut ids, mut bytes, mut id_bytes) = (Vec::new(), 0, 0);
-    while ids.len() < limit && bytes < REWRITTEN_BYTES_MAX && id_bytes < CANDIDATE_ID_BYTES_MAX {
+    keeps_documents: bool,
+) -> Result<Chunk, QueryError> {
+    let (mut chunk, mut bytes, mut id_bytes) = (Chunk::default(), 0, 0);
+    while chunk.ids.len() < CHUNK_CANDIDATES_MAX
+        && bytes < REWRITTEN_BYTES_MAX
+        && id_bytes < CANDIDATE_ID_BYTES_MAX
+    {
         let Some(row) = rows.next() else { break };
         let row = row?;
         bytes += row.as_bytes().len();
         let id = document_id(&row)?;
         id_bytes += work::value_bytes(id.as_raw_bson_ref());
-        ids.push(id);
+        chunk.ids.push(id);
+        if keeps_documents && bytes <= KEPT_BYTES_MAX {
+            chunk.documents.push(row.into_slice());
+        }
     }
-    Ok(ids)
+    Ok(chunk)
 }
 
 /// The `_id` of a stored document.

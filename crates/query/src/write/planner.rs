@@ -119,6 +119,8 @@ pub(super) struct Search {
     pub collection_id: Option<u32>,
     /// Candidates that the last command did not reach; they come before `rows`.
     pub remaining: Vec<RawBson>,
+    /// A command did not reach all of its candidates, perhaps because `rows` are outdated.
+    pub was_suspended: bool,
     /// There are no candidates besides `remaining`.
     pub is_complete: bool,
     /// Set if `rows` are measurements of a time series.

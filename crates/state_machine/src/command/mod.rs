@@ -19,6 +19,7 @@ mod transaction;
 use bson::{Bson, RawBson, RawDocumentBuf};
 use document::work::value_bytes;
 use query_language::Context;
+use storage_engine::Slice;
 
 use crate::catalog::{Namespace, format_of};
 
@@ -105,6 +106,9 @@ pub struct WriteTerms {
     pub collection_id: Option<u32>,
     /// Seeds `$rand` on the leader; differs between requests. Not in the log.
     pub random_seed: u64,
+    /// The first candidates of the only statement, as its search has read them. They save the
+    /// leader a second read; apply rejects a change of one that is outdated. Not in the log.
+    pub searched: Vec<Slice>,
 }
 
 impl WriteTerms {
@@ -125,6 +129,7 @@ impl WriteTerms {
             claims: _,
             collection_id: _,
             random_seed: _,
+            searched: _,
         } = self;
         !bypass_validation
             && !supplied

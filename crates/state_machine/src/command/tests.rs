@@ -125,6 +125,7 @@ fn write() -> impl Strategy<Value = Command> {
                 now_ms,
                 terms: WriteTerms {
                     random_seed: 0,
+                    searched: Vec::new(),
                     bypass_validation: terms.0,
                     variables: terms.1,
                     constants: terms.2,

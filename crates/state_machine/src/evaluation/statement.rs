@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::Halt;
 use super::claim::{self, Guard, Order};
 use super::outcomes::Continuation;
-use super::view::View;
+use super::view::{Source, View};
 use crate::apply::{ValidationWarning, check_size, id_of};
 use crate::catalog::IdKey;
 use crate::catalog::time_series::{Candidate, MeasurementKey, TimeSeries};
@@ -295,6 +295,9 @@ impl<'a> Evaluator<'a> {
             ..Continuation::default()
         });
         let mut matched = 0;
+        // An upsert without a match starts again, and would fail on the same outdated version.
+        let may_assume = matches!(self.view.source, Source::Leader { .. }) && !change.is_upsert;
+        let mut searched: &[Slice] = &[];
         for (place, id) in candidates.keys.into_iter().enumerate() {
             // Whether an upsert inserts is decided within one entry.
             let may_stop = change.multi && place > 0 && (matched > 0 || !change.is_upsert);
@@ -303,8 +306,15 @@ impl<'a> Evaluator<'a> {
             }
             let read = match candidates.picked.take() {
                 Some(picked) => self.view.latch(&id).map(|_| Some(picked)),
-                None => self.view.read(&id),
+                None => self.view.read_or_assume(&id, searched.get(place)),
             };
+            // The first candidate is always read, so every entry makes progress. If it has changed
+            // since the search, the others probably have too.
+            if let (0, true, Ok(Some(first))) = (place, may_assume, &read)
+                && self.write.terms.searched.first() == Some(first)
+            {
+                searched = &self.write.terms.searched;
+            }
             let outcome = read.and_then(|document| {
                 if let Some(continuation) = &mut self.continuation
                     && document.is_none()

@@ -93,9 +93,19 @@ impl<'a> View<'a> {
 
     /// Latches a document and reads it.
     pub(super) fn read(&mut self, id: &IdKey) -> Result<Option<Slice>, Halt> {
-        let document = match self.latch(id)? {
-            Some(predicted) => predicted,
-            None => self.read_applied(id)?,
+        self.read_or_assume(id, None)
+    }
+
+    /// The same, but takes `assumed` for the applied version, if there is one.
+    pub(super) fn read_or_assume(
+        &mut self,
+        id: &IdKey,
+        assumed: Option<&Slice>,
+    ) -> Result<Option<Slice>, Halt> {
+        let document = match (self.latch(id)?, assumed) {
+            (Some(predicted), _) => predicted,
+            (None, Some(assumed)) => Some(assumed.clone()),
+            (None, None) => self.read_applied(id)?,
         };
         let bytes = document.as_ref().map_or(0, |it| it.len());
         self.bytes += bytes;

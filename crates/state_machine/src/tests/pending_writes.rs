@@ -116,6 +116,46 @@ fn writes_of_one_document_are_pipelined() {
 }
 
 #[test]
+fn an_outdated_version_from_the_search_is_never_applied() {
+    let searched = [1, 2, 3].map(|id| doc! {"_id": id, "n": 0});
+    for outdated in 1..=3 {
+        let mut leader = Leader::with(searched.clone());
+        leader.apply(leader.propose(increment(outdated)));
+        let mut all = update(
+            doc! {},
+            doc! {"$inc": {"n": 10}},
+            vec![1.into(), 2.into(), 3.into()],
+        );
+        if let Operation::Update { multi, .. } = &mut all {
+            *multi = true;
+        }
+        let mut command = write(vec![all]);
+        command.terms.searched = searched
+            .iter()
+            .map(|it| raw(it.clone()).as_bytes().into())
+            .collect();
+        let mut writer = leader.pending.writer();
+        let evaluated = ready(leader.evaluate(&mut writer, &command, None));
+        let proposed = leader.submit(&mut writer, evaluated, None);
+        let results = leader.apply(proposed.expect("it is current"));
+        // The first candidate is read again, and then so are all.
+        let done = if outdated == 1 { 3 } else { outdated - 1 };
+        let counts = updated(done as u64, done as u64);
+        let expected = match done {
+            3 => counts,
+            _ => StatementResult::Suspended {
+                done: Box::new(counts),
+                remaining: (outdated..=3).map(Into::into).collect(),
+            },
+        };
+        assert_eq!(results, [expected]);
+        let n = |id| i32::from(id == outdated) + 10 * i32::from(id <= done);
+        let documents = [1, 2, 3].map(|id| doc! {"_id": id, "n": n(id)});
+        assert_eq!(leader.host.documents(), documents);
+    }
+}
+
+#[test]
 fn nothing_rests_on_a_write_that_is_lost() {
     let mut leader = Leader::with([doc! {"_id": 1, "n": 0}]);
     let lost = leader.propose(update(

@@ -12,7 +12,7 @@ use simulator::scenario::{self, Report, Settings, Workload};
 const USAGE: &str = "\
 Runs clusters of production nodes on simulated time, network and disks.
 
-cargo sim [--seed N | --seeds A..B] [--workload W] [--trace] [--nodes N] [--ops N] [--keep-going] [--seconds N]
+cargo sim [--seed N | --seeds A..B] [--workload W] [--trace] [--nodes N] [--ops N] [--feature-level N] [--keep-going] [--seconds N]
 cargo sim prove [--within N] [FAULT…]
 
   --seed N       runs one seed (0 if nothing is given)
@@ -21,6 +21,8 @@ cargo sim prove [--within N] [FAULT…]
   --trace        prints what happens
   --nodes N      begins with N voters instead of a number drawn from the seed
   --ops N        lets each client begin N operations
+  --feature-level N
+                 starts every member at this level instead of one drawn from the seed
   --keep-going   goes on with the next seed after a finding
   --seconds N    begins no seed after N seconds
 
@@ -72,6 +74,7 @@ fn parse() -> Result<Arguments, String> {
             }
             "--nodes" => arguments.settings.members = Some(number(value()?)? as usize),
             "--ops" => arguments.settings.operations = Some(number(value()?)? as u32),
+            "--feature-level" => arguments.settings.feature_level = Some(number(value()?)? as u32),
             "--trace" => arguments.settings.prints = true,
             "--seconds" => arguments.seconds = Some(number(value()?)?),
             "--keep-going" => arguments.keep_going = true,

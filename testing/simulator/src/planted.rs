@@ -2,8 +2,8 @@
 //! every build; [`crate::prove`] applies them to a copy of the sources, one at a time.
 //!
 //! A patch is a unified diff whose lines before the first `---` say what it breaks. Its hunks are found by their lines, not by
-//! their numbers, so that a patch outlives changes elsewhere in its file. A line `Workload: NAME` there restricts the search to
-//! one workload, which saves time on a fault that needs many seeds.
+//! their numbers, so that a patch outlives changes elsewhere in its file. A line `Arguments: …` there is passed to the
+//! simulator, to narrow the search for a fault that needs many seeds.
 
 use std::path::Path;
 
@@ -14,8 +14,8 @@ pub struct Patch {
     pub name: String,
     /// What it breaks.
     pub says: String,
-    /// The only workload to run, if any.
-    pub workload: Option<String>,
+    /// For the simulator.
+    pub arguments: Vec<String>,
     files: Vec<FilePatch>,
 }
 
@@ -56,7 +56,7 @@ pub fn load(directory: &Path) -> Result<Vec<Patch>, String> {
 /// Reads a patch.
 pub fn parse(name: &str, text: &str) -> Result<Patch, String> {
     let mut says = Vec::new();
-    let mut workload = None;
+    let mut arguments = Vec::new();
     let mut files: Vec<FilePatch> = Vec::new();
     for line in text.lines() {
         if let Some(path) = line.strip_prefix("+++ ") {
@@ -71,8 +71,8 @@ pub fn parse(name: &str, text: &str) -> Result<Patch, String> {
             continue;
         }
         let Some(file) = files.last_mut() else {
-            match line.strip_prefix("Workload: ") {
-                Some(name) => workload = Some(name.trim().to_owned()),
+            match line.strip_prefix("Arguments: ") {
+                Some(words) => arguments.extend(words.split_whitespace().map(str::to_owned)),
                 None => says.push(line.trim().to_owned()),
             }
             continue;
@@ -109,7 +109,7 @@ pub fn parse(name: &str, text: &str) -> Result<Patch, String> {
         _ => Ok(Patch {
             name: name.to_owned(),
             says,
-            workload,
+            arguments,
             files,
         }),
     }
@@ -158,13 +158,13 @@ impl Hunk {
 mod tests {
     use super::*;
 
-    const PATCH: &str = "Says what it breaks,\nin two lines.\nWorkload: fixed\n--- a/one.rs\n+++ b/one.rs\n@@ -1,3 +1,3 @@\n a\n-b\n+x\n c\n";
+    const PATCH: &str = "Says what it breaks,\nin two lines.\nArguments: --nodes 3\n--- a/one.rs\n+++ b/one.rs\n@@ -1,3 +1,3 @@\n a\n-b\n+x\n c\n";
 
     #[test]
     fn a_patch_is_found_by_its_lines() {
         let patch = parse("p", PATCH).unwrap();
         assert_eq!(patch.says, "Says what it breaks, in two lines.");
-        assert_eq!(patch.workload.as_deref(), Some("fixed"));
+        assert_eq!(patch.arguments, ["--nodes", "3"]);
         let hunk = &patch.files[0].hunks[0];
         assert_eq!(hunk.place(&["new", "a", "b", "c"]), Some(1));
         assert_eq!(hunk.place(&["a", "b", "d"]), None);

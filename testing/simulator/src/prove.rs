@@ -59,7 +59,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     };
     place.copy(&root)?;
     place.build()?;
-    if let Some((seed, finding)) = place.hunt(SOUND_SEEDS, None)? {
+    if let Some((seed, finding)) = place.hunt(SOUND_SEEDS, &[])? {
         return Err(format!(
             "without any planted fault seed {seed} finds: {finding}"
         ));
@@ -121,14 +121,10 @@ impl Place {
     }
 
     /// The first seed that finds something, and what.
-    fn hunt(
-        &self,
-        seeds_max: u64,
-        workload: Option<&str>,
-    ) -> Result<Option<(u64, String)>, String> {
+    fn hunt(&self, seeds_max: u64, arguments: &[String]) -> Result<Option<(u64, String)>, String> {
         let mut child = Command::new(self.build.join("sim/simulator"))
             .args(["--seeds", &format!("0..{seeds_max}")])
-            .args(workload.into_iter().flat_map(|name| ["--workload", name]))
+            .args(arguments)
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
@@ -166,7 +162,7 @@ impl Place {
         let began = Instant::now();
         let found = built
             .map_err(|errors| format!("{} does not compile:\n{errors}", patch.name))
-            .and_then(|()| self.hunt(seeds_max, patch.workload.as_deref()));
+            .and_then(|()| self.hunt(seeds_max, &patch.arguments));
         let seconds = began.elapsed().as_secs_f64();
         for (path, original) in originals {
             write_if_different(&path, &original)?;

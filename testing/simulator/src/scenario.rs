@@ -40,6 +40,8 @@ pub struct Settings {
     pub workload: Workload,
     /// Voters to begin with; drawn if not given.
     pub members: Option<usize>,
+    /// The feature level of every member at the start.
+    pub feature_level: Option<u32>,
     /// Operations of each client; drawn if not given.
     pub operations: Option<u32>,
     /// Whether to print what happens.
@@ -81,6 +83,9 @@ pub fn run_planned(
         random = random.split("replay");
     }
     let mut plan = Plan::draw(&mut random.split("plan"), settings.members);
+    if let Some(level) = settings.feature_level {
+        plan.feature_levels.fill(level);
+    }
     if settings.workload == Workload::Replay {
         for level in &mut plan.feature_levels {
             *level = REPLAY_FEATURE_LEVEL_MIN.max(*level);

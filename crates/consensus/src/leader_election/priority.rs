@@ -20,7 +20,7 @@ use crate::roles::Role;
 /// How long a better leader must have been ready before it is handed leadership, in longest election timeouts.
 const READY_ELECTION_TIMEOUTS: u32 = 10;
 /// How often a voter of priority 0 without a leader probes the electable voters, in longest election timeouts.
-const PROBE_ELECTION_TIMEOUTS: u32 = 10;
+const PROBE_ELECTION_TIMEOUTS: u32 = 5;
 /// Each hand-over doubles the wait for the next, up to this many times.
 const DOUBLINGS_MAX: u32 = 6;
 /// A ready voter lacks at most this many of the committed entries.
@@ -44,10 +44,12 @@ pub(crate) struct Precedence {
     hand_overs: u32,
     /// Ticks since the last of them.
     since_ticks: u32,
-    /// Another voter was refused because its log is shorter, or has granted a probe, and no leader was found since.
+    /// Another voter was refused because its log is shorter, or has granted two probes, and no leader was found since.
     needed: bool,
     /// This replica let a better candidate go first, and no leader was found since: the next time it does not.
     stood_back: bool,
+    /// Whether the probe before the last, and the last, were granted.
+    granted_probes: [bool; 2],
 }
 
 impl Precedence {
@@ -74,6 +76,7 @@ impl Precedence {
     pub(crate) fn leader_found(&mut self) {
         self.needed = false;
         self.stood_back = false;
+        self.granted_probes = [false; 2];
     }
 }
 
@@ -107,6 +110,7 @@ impl Replica {
         if !self.awaits_electable_voter() || !silent_ticks.is_multiple_of(period) {
             return;
         }
+        self.precedence.granted_probes = [self.precedence.granted_probes[1], false];
         let latest = self.memberships.latest();
         let mut voters = latest.all_voters();
         voters.retain(|id| latest.priority(*id) > 0);
@@ -116,9 +120,12 @@ impl Replica {
         }
     }
 
-    /// An electable voter is running, has no leader, and yet does not campaign.
+    /// An electable voter is running and has no leader. The first time, it may only just have started.
     pub(super) fn probe_granted(&mut self) {
-        self.precedence.needed |= self.awaits_electable_voter();
+        if self.awaits_electable_voter() {
+            self.precedence.granted_probes[1] = true;
+            self.precedence.needed |= self.precedence.granted_probes[0];
+        }
     }
 
     /// Works out anew who outranks this replica, if the membership changed.

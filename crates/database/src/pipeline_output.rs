@@ -320,11 +320,17 @@ async fn write(
         }
         documents += batch.len();
         bytes += batch_bytes;
+        // Twice what the last attempt has finished, so that little is planned in vain.
+        let mut window = batch.len();
         while !batch.is_empty() {
             // The statements after a failure must wait for its fallback, which keeps their order.
             let may_fall_back = batch.iter().any(|it| it.fallback.is_some());
             let statements = if may_fall_back {
-                batch.iter().map(|it| it.statement.clone()).collect()
+                batch
+                    .iter()
+                    .take(window)
+                    .map(|it| it.statement.clone())
+                    .collect()
             } else {
                 batch.drain(..).map(|it| it.statement).collect()
             };
@@ -336,14 +342,19 @@ async fn write(
             let outcome = write_path::run_after(context, planner, anything_applied).await?;
             assert!(!outcome.statements.is_empty(), "the first statement ran");
             anything_applied = true;
+            window = 2 * outcome.statements.len();
+            let has_ended = write_path::ended_before(context).is_some();
             for result in &outcome.statements {
                 match (result, batch.pop_front().and_then(|it| it.fallback)) {
-                    (StatementOutcome::Failed(CommandError::Document(_)), Some(fallback)) => {
+                    (StatementOutcome::Failed(CommandError::Document(_)), Some(fallback))
+                        if !has_ended =>
+                    {
                         batch.push_front(fallback.into());
                     }
                     _ => failure = failure.or_else(|| (mode.check)(result).err()),
                 }
             }
+            failure.take_if(|_| has_ended).map_or(Ok(()), Err)?;
         }
     }
 }

@@ -241,6 +241,7 @@ impl Merge {
         };
         let by_paths = self
             .update_by_paths(&document)
+            .filter(|update| Update::parse_in(RawBsonRef::Document(update), &[], context).is_ok())
             .map(|update| UpdateStatement {
                 update: RawBson::Document(update),
                 ..statement.clone()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::Random;
 use crate::clock::Micros;
-use crate::faults::{Injector, Plan, leader};
+use crate::faults::{Fault, Injector, Plan, leader};
 use crate::replay::Coverage;
 use crate::view::Checker;
 use crate::workload::{Mixed, check_state};
@@ -89,6 +89,10 @@ pub fn run_planned(
     if settings.workload == Workload::Replay {
         for level in &mut plan.feature_levels {
             *level = REPLAY_FEATURE_LEVEL_MIN.max(*level);
+        }
+        // A member that cannot write its change history discards it, and the replay needs one copy.
+        if plan.members == 1 {
+            (plan.faults).retain(|fault| !matches!(fault, Fault::FailedSync | Fault::DiskFull));
         }
     }
     change(&mut plan);

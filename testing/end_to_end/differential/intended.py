@@ -135,7 +135,7 @@ def _differs_in_last_place(expected: Any, actual: Any) -> bool:
         if isinstance(left, list) and isinstance(right, list):
             return len(left) == len(right) and all(map(is_close, left, right))
         if all(isinstance(it, float) and math.isfinite(it) and it != 0 for it in (left, right)):
-            return math.nextafter(left, right) == right
+            return bool(math.nextafter(left, right) == right)
         return render(left) == render(right)
 
     return is_close(expected, actual)

@@ -69,10 +69,10 @@ def outcomes(name: str, cstore: Path, work: Path) -> dict[str, str]:
 
 def differences(results: dict[str, str], expected: list[str]) -> Iterator[str]:
     for test, outcome in results.items():
-        is_listed = any(fnmatchcase(test, pattern) for pattern in expected)
-        if outcome == "failed" and not is_listed:
+        listed = [line for line in expected if fnmatchcase(test, line.removeprefix("? "))]
+        if outcome == "failed" and not listed:
             yield f"unexpected failure: {test}"
-        elif outcome == "passed" and is_listed:
+        elif outcome == "passed" and any(not line.startswith("? ") for line in listed):
             yield f"listed as a failure, but passes: {test}"
     counts = Counter(results.values())
     if counts["passed"] <= counts["skipped"]:

@@ -104,6 +104,13 @@ impl Place {
     }
 
     fn build(&self) -> Result<(), String> {
+        // After an interrupted build, the incremental cache can bring its fault back in later ones.
+        let unfinished = self.build.join("unfinished");
+        if unfinished.exists() {
+            fs::remove_dir_all(&self.build)
+                .map_err(|error| format!("cannot remove {}: {error}", self.build.display()))?;
+        }
+        write_if_different(&unfinished, b"")?;
         let output = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()))
             .args(["build", "--quiet", "--profile", "sim", "-p", "simulator"])
             // Many builds and few seeds each: quick builds are worth more than quick seeds.
@@ -114,6 +121,10 @@ impl Place {
             .current_dir(&self.sources)
             .output()
             .map_err(|error| format!("cannot run cargo: {error}"))?;
+        if output.status.code().is_some() {
+            fs::remove_file(&unfinished)
+                .map_err(|error| format!("cannot remove {}: {error}", unfinished.display()))?;
+        }
         match output.status.success() {
             true => Ok(()),
             false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),

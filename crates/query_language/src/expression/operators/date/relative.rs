@@ -7,7 +7,7 @@
 use super::civil::{Civil, DAY_MS, days, iso_weekday};
 use super::free_form::{WEEKDAYS, look_up};
 
-/// MongoDB reads no longer count.
+/// The longest count that MongoDB accepts in a relative term.
 const COUNT_DIGITS_MAX: usize = 13;
 /// Beyond the range of dates in any unit from a day on, and too small to overflow the calendar.
 const SHIFT_MAX: i64 = 1 << 40;

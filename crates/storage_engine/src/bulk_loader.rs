@@ -40,7 +40,7 @@ pub struct BulkLoader {
 
 impl BulkLoader {
     /// Starts a load into a directory that must be absent or empty.
-    pub fn create(dir: &Path) -> Result<Self, StorageFault> {
+    pub fn create(dir: &Path, _format: crate::TableFormat) -> Result<Self, StorageFault> {
         let context = FaultContext::new(dir);
         let io = |error| context.io("create", error);
         OsDisk.create_dir_all(dir).map_err(io)?;

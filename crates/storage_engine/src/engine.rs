@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use crate::{Slice, StorageFault};
+use crate::{Readers, Slice, StorageFault};
 
 /// A log index; values written by the command at that index carry it.
 pub type Version = u64;
@@ -16,6 +16,15 @@ pub type RangeIterator =
 
 /// Returns the values of keys as of one version; see [`Engine::lookup`].
 pub type Lookup = Box<dyn FnMut(&[u8]) -> Result<Option<Slice>, StorageFault> + Send>;
+
+/// The format in which an engine writes its files. It reads both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TableFormat {
+    /// Format 3, which releases up to feature level 8 can open.
+    Legacy,
+    /// Format 4.
+    Current,
+}
 
 /// An ordered map from keys to versioned values.
 pub trait Engine: Send + Sync + 'static {
@@ -76,9 +85,22 @@ pub trait Engine: Send + Sync + 'static {
     /// Seals and waits until everything written is durable.
     fn flush_all(&self) -> Result<(), StorageFault>;
 
-    /// Promises that no read will name a version below this one; only the newest value at or below
-    /// it and the later ones are kept. Never goes back.
-    fn set_oldest_reader(&self, version: Version);
+    /// Deletes every key that starts with `prefix`, as a write at `version` does, in constant time.
+    /// No such key may be written at this or a later version. Their space is freed once no reader
+    /// is older. Implies [`Engine::upgrade_format`].
+    fn delete_prefix(&self, version: Version, prefix: &[u8]);
+
+    /// Allows [`TableFormat::Current`] from now on, after restarts too once something is flushed.
+    fn upgrade_format(&self) {}
+
+    /// Declares which versions can still be read. A version that one call leaves out must be left
+    /// out by all later calls.
+    fn set_readers(&self, readers: Readers);
+
+    /// [`Engine::set_readers`] for all versions from this one on.
+    fn set_oldest_reader(&self, since: Version) {
+        self.set_readers(Readers::new(since, []));
+    }
 
     /// Leaves the files as they are until [`Engine::release_files`], for whoever copies them: what
     /// is written stays in memory. Returns once nothing changes them any more. Files that nothing

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::{BulkLoader, Engine, LsmEngine, Options, StorageFault, Version};
+use crate::{BulkLoader, Engine, LsmEngine, Options, StorageFault, TableFormat, Version};
 
 /// Called before each flush takes effect, with the version that will be durable then: what belongs to
 /// it elsewhere has to be on disk when this returns.
@@ -53,7 +53,11 @@ pub trait Engines: Send + Sync + 'static {
     }
 
     /// Starts building an engine in `dir`, which must be absent or empty.
-    fn bulk_loader(&self, dir: &Path) -> Result<Box<dyn BulkLoad>, StorageFault>;
+    fn bulk_loader(
+        &self,
+        dir: &Path,
+        format: TableFormat,
+    ) -> Result<Box<dyn BulkLoad>, StorageFault>;
 
     /// Reads the whole of the engine in `dir`, which is not open, and compares it with its
     /// checksums.
@@ -104,8 +108,12 @@ impl Engines for LsmEngines {
         Ok(LsmEngine::open(dir, options)?)
     }
 
-    fn bulk_loader(&self, dir: &Path) -> Result<Box<dyn BulkLoad>, StorageFault> {
-        Ok(Box::new(BulkLoader::create(dir)?))
+    fn bulk_loader(
+        &self,
+        dir: &Path,
+        format: TableFormat,
+    ) -> Result<Box<dyn BulkLoad>, StorageFault> {
+        Ok(Box::new(BulkLoader::create(dir, format)?))
     }
 
     fn verify(&self, dir: &Path) -> Result<(), StorageFault> {

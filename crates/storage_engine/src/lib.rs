@@ -6,8 +6,8 @@
 //! tells from where a restart must replay.
 //!
 //! Assumed of the caller: one writer at a time; versions never go back; keys that are written are 1
-//! to 65,535 bytes and never exactly `[0x00]`, which the engine keeps for its durable version; no
-//! read goes below the version last given to [`Engine::set_oldest_reader`].
+//! to 65,535 bytes and never exactly `[0x00]`, which the engine keeps for its durable version;
+//! reads name only the versions last given to [`Engine::set_readers`].
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -19,9 +19,10 @@ mod fault;
 mod integrity;
 mod lsm;
 mod memory;
+mod readers;
 
 pub use bulk_loader::BulkLoader;
-pub use engine::{Batch, Engine, EngineStats, Lookup, RangeIterator, Version};
+pub use engine::{Batch, Engine, EngineStats, Lookup, RangeIterator, TableFormat, Version};
 pub use engines::{
     BulkLoad, Callbacks, Engines, LsmEngines, OnFault, OnFlushed, OnFlushing, OnFull,
 };
@@ -30,3 +31,4 @@ pub use integrity::{VerifiedTables, verify};
 pub use lsm::{LsmEngine, Options};
 pub use lsm_tree::Slice;
 pub use memory::MemoryEngine;
+pub use readers::Readers;

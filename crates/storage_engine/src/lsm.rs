@@ -41,7 +41,7 @@ use crate::lsm::prefetch_cache::{PrefetchCache, PrefetchedEntry};
 use crate::lsm::scan::MergeScan;
 use crate::lsm::tables::{TableLookups, Tables};
 use crate::lsm::view::{Memtables, Views};
-use crate::{OnFull, Slice, StorageFault};
+use crate::{OnFull, Readers, Slice, StorageFault};
 
 pub(crate) mod arena;
 pub(crate) mod block;
@@ -446,7 +446,15 @@ impl Engine for LsmEngine {
         }
     }
 
-    fn set_oldest_reader(&self, version: Version) {
+    fn delete_prefix(&self, version: Version, prefix: &[u8]) {
+        let entries = self.range(Bound::Included(prefix), Bound::Unbounded, Version::MAX);
+        let keys = entries.map_while(|entry| Some(entry.ok()?.0.to_vec()));
+        let keys = keys.take_while(|key| key.starts_with(prefix));
+        self.write(version, &keys.map(|key| (key, None)).collect::<Vec<_>>());
+    }
+
+    fn set_readers(&self, readers: Readers) {
+        let version = readers.oldest();
         self.shared.maintenance.raise_oldest_reader(version);
     }
 

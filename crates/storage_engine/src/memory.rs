@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::RwLock;
 
 use crate::engine::{Batch, Engine, EngineStats, RangeIterator, Version};
-use crate::{Slice, StorageFault};
+use crate::{Readers, Slice, StorageFault};
 
 /// What an entry costs beside its bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
@@ -123,7 +123,15 @@ impl Engine for MemoryEngine {
         Ok(())
     }
 
-    fn set_oldest_reader(&self, version: Version) {
+    fn delete_prefix(&self, version: Version, prefix: &[u8]) {
+        let entries = self.range(Bound::Included(prefix), Bound::Unbounded, Version::MAX);
+        let keys = entries.map_while(|entry| Some(entry.ok()?.0.to_vec()));
+        let keys = keys.take_while(|key| key.starts_with(prefix));
+        self.write(version, &keys.map(|key| (key, None)).collect::<Vec<_>>());
+    }
+
+    fn set_readers(&self, readers: Readers) {
+        let version = readers.oldest();
         let mut state = self.state.write();
         state.oldest_reader = state.oldest_reader.max(version);
     }

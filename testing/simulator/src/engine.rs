@@ -12,8 +12,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use platform::{Disk, SimulatedDisk};
 use storage_engine::{
-    Batch, BulkLoad, Callbacks, Engine, EngineStats, Engines, RangeIterator, Slice, StorageFault,
-    Version,
+    Batch, BulkLoad, Callbacks, Engine, EngineStats, Engines, RangeIterator, Readers, Slice,
+    StorageFault, TableFormat, Version,
 };
 
 /// What an entry costs beside its bytes.
@@ -155,7 +155,7 @@ impl Engines for SimulatedEngines {
         }))
     }
 
-    fn bulk_loader(&self, dir: &Path) -> Result<Box<dyn BulkLoad>, StorageFault> {
+    fn bulk_loader(&self, dir: &Path, _: TableFormat) -> Result<Box<dyn BulkLoad>, StorageFault> {
         self.engines.lock().remove(dir);
         self.content(dir)?;
         Ok(Box::new(SimulatedLoad {
@@ -337,7 +337,15 @@ impl Engine for SimulatedEngine {
         Ok(())
     }
 
-    fn set_oldest_reader(&self, version: Version) {
+    fn delete_prefix(&self, version: Version, prefix: &[u8]) {
+        let entries = self.range(Bound::Included(prefix), Bound::Unbounded, Version::MAX);
+        let keys = entries.map_while(|entry| Some(entry.ok()?.0.to_vec()));
+        let keys = keys.take_while(|key| key.starts_with(prefix));
+        self.write(version, &keys.map(|key| (key, None)).collect::<Vec<_>>());
+    }
+
+    fn set_readers(&self, readers: Readers) {
+        let version = readers.oldest();
         let mut content = self.content.lock();
         content.oldest_reader = content.oldest_reader.max(version);
     }

@@ -305,7 +305,7 @@ fn import<R: Read>(
     watch: &mut impl FnMut(RestoreStep),
 ) -> Result<BackupSummary, RestoreError> {
     let head = backup.head().clone();
-    let loader = engines().bulk_loader(staged)?;
+    let loader = engines().bulk_loader(staged, storage_engine::TableFormat::Legacy)?;
     let mut import = SnapshotImport::new(loader, head.index);
     let failed = |error: ImportError| match error {
         ImportError::Storage(fault) => RestoreError::Engine(fault),

@@ -203,7 +203,9 @@ impl<D: Disk> Staging<D> {
     ) -> Result<IncomingSnapshot<D>, String> {
         let directory =
             engine_dirs::stage(&self.disk, &self.engine_root).map_err(|error| error.to_string())?;
-        let loader = self.engines.bulk_loader(&directory);
+        let loader = self
+            .engines
+            .bulk_loader(&directory, storage_engine::TableFormat::Legacy);
         let loader = loader.map_err(|fault| fault.to_string())?;
         Ok(IncomingSnapshot {
             import: SnapshotImport::new(loader, meta.position.index.0),

@@ -185,7 +185,9 @@ fn a_crash_between_the_swap_of_a_snapshot_and_the_reset_of_the_log_is_mended() {
     let root = paths[2].join("engine");
     let staged = crate::directory::engine_dirs::stage(&OsDisk, &root).expect("stages");
     let mut import = {
-        let loader = storage_engine::BulkLoader::create(&staged).expect("begins");
+        let loader =
+            storage_engine::BulkLoader::create(&staged, storage_engine::TableFormat::Legacy)
+                .expect("begins");
         state_machine::SnapshotImport::new(Box::new(loader), export.applied().index)
     };
     for chunk in export {

@@ -140,7 +140,9 @@ fn add_stray_document(data_dir: &Path) {
     drop((snapshot, machine, engine));
 
     std::fs::remove_dir_all(&directory).expect("removable");
-    let mut loader = Box::new(BulkLoader::create(&directory).expect("begins"));
+    let mut loader = Box::new(
+        BulkLoader::create(&directory, storage_engine::TableFormat::Legacy).expect("begins"),
+    );
     for (key, value) in entries {
         BulkLoad::add(&mut *loader, &key, &value).expect("no fault");
     }

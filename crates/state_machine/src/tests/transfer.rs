@@ -12,7 +12,8 @@ use crate::{
 };
 
 pub fn import_into(staging: &Path, index: u64) -> SnapshotImport {
-    let loader = BulkLoader::create(staging).expect("an empty directory");
+    let loader = BulkLoader::create(staging, storage_engine::TableFormat::Legacy)
+        .expect("an empty directory");
     SnapshotImport::new(Box::new(loader), index)
 }
 

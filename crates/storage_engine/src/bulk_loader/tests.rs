@@ -7,7 +7,7 @@ use crate::{Engine, LsmEngine, Options};
 fn a_loaded_directory_opens_with_its_version_and_takes_writes() {
     let dir = tempfile::tempdir().unwrap();
     let target = dir.path().join("staged");
-    let mut loader = BulkLoader::create(&target).unwrap();
+    let mut loader = BulkLoader::create(&target, crate::TableFormat::Legacy).unwrap();
     for number in 0..5000_u32 {
         loader
             .add(format!("key{number:06}").as_bytes(), &[b'x'; 100])
@@ -46,7 +46,10 @@ fn a_loaded_directory_opens_with_its_version_and_takes_writes() {
 fn an_empty_load_still_has_its_version() {
     let dir = tempfile::tempdir().unwrap();
     let target = dir.path().join("staged");
-    BulkLoader::create(&target).unwrap().finish(5).unwrap();
+    BulkLoader::create(&target, crate::TableFormat::Legacy)
+        .unwrap()
+        .finish(5)
+        .unwrap();
     let engine = LsmEngine::open(&target, Options::default()).unwrap();
     assert_eq!(engine.durable_version(), Some(5));
     assert_eq!(
@@ -58,7 +61,7 @@ fn an_empty_load_still_has_its_version() {
 #[test]
 fn keys_must_ascend_and_the_directory_be_empty() {
     let dir = tempfile::tempdir().unwrap();
-    let mut loader = BulkLoader::create(dir.path()).unwrap();
+    let mut loader = BulkLoader::create(dir.path(), crate::TableFormat::Legacy).unwrap();
     loader.add(b"b", b"").unwrap();
     assert!(matches!(
         loader.add(b"b", b""),
@@ -69,7 +72,7 @@ fn keys_must_ascend_and_the_directory_be_empty() {
         Err(StorageFault::BulkLoad { .. })
     ));
     assert!(matches!(
-        BulkLoader::create(dir.path()),
+        BulkLoader::create(dir.path(), crate::TableFormat::Legacy),
         Err(StorageFault::BulkLoad { .. })
     ));
 }

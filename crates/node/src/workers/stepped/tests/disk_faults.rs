@@ -19,7 +19,11 @@ impl Engines for Forgetful {
         Ok(Arc::new(MemoryEngine::default()))
     }
 
-    fn bulk_loader(&self, dir: &Path) -> Result<Box<dyn BulkLoad>, StorageFault> {
+    fn bulk_loader(
+        &self,
+        dir: &Path,
+        _: storage_engine::TableFormat,
+    ) -> Result<Box<dyn BulkLoad>, StorageFault> {
         Err(StorageFault::BulkLoad {
             dir: dir.to_owned(),
             detail: "there is nobody to send a snapshot",

@@ -1,0 +1,46 @@
+//! The versions that reads may still name, which decide what garbage collection must keep.
+
+use crate::Version;
+
+/// Every version from `since` on, and single older ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Readers {
+    since: Version,
+    /// Ascending, and below `since`.
+    older: Vec<Version>,
+}
+
+impl Readers {
+    /// The versions from `since` on, and those of `snapshots`.
+    pub fn new(since: Version, snapshots: impl IntoIterator<Item = Version>) -> Self {
+        let mut older: Vec<Version> = snapshots.into_iter().filter(|it| *it < since).collect();
+        older.sort_unstable();
+        older.dedup();
+        Self { since, older }
+    }
+
+    /// The version from which all are readable.
+    pub fn since(&self) -> Version {
+        self.since
+    }
+
+    /// The oldest readable version.
+    pub fn oldest(&self) -> Version {
+        self.older.first().copied().unwrap_or(self.since)
+    }
+
+    /// Whether a read may name this version.
+    pub fn contains(&self, version: Version) -> bool {
+        self.first_from(version) == version
+    }
+
+    /// The oldest readable version that sees a write at `version`. Of the writes to one key that
+    /// have the same result, only the newest is visible to any reader.
+    pub fn first_from(&self, version: Version) -> Version {
+        if version >= self.since {
+            return version;
+        }
+        let at = self.older.partition_point(|older| *older < version);
+        self.older.get(at).copied().unwrap_or(self.since)
+    }
+}

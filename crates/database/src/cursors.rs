@@ -22,6 +22,7 @@ use document::raw::DocumentWriter;
 use document::validate;
 use query::{Owner, QueryError, Row, large_rows};
 use query_language::resources::MemoryPool;
+use state_machine::Catalog;
 
 use self::budget::{Charge, Footprint};
 use crate::change_streams::{LargeEventPermit, Look, Tail, check_not_removed};
@@ -328,6 +329,17 @@ impl OpenCursor {
             code,
             format!("Cannot run getMore on cursor {id}, which was {text}"),
         ))
+    }
+
+    /// Takes the rows away if [`OpenCursor::check_resumable`] will always fail because of a drop.
+    fn take_dropped_source(&mut self, catalog: &Catalog) -> Option<Source> {
+        let has_rows = self.transaction.is_none() && matches!(self.source, Source::Rows(_));
+        if !has_rows || !self.control.source()?.is_dropped(catalog) {
+            return None;
+        }
+        self.pending = None;
+        let nothing = Source::Documents(Vec::new().into_iter());
+        Some(std::mem::replace(&mut self.source, nothing))
     }
 
     /// Whether there may be more though there is nothing now.

@@ -190,6 +190,7 @@ impl Database {
             }
             dated = Some(catalog);
             self.cursors.close_timed_out();
+            self.cursors.release_dropped(&self.node);
             transactions::sweep(&self);
             self.backups.close_idle();
             self.runtime.sleep(SWEEP_PERIOD).await;

@@ -115,15 +115,18 @@ pub async fn snapshot(context: &OperationContext<'_>) -> Result<Snapshot, Error>
 async fn as_of(context: &OperationContext<'_>, secondary_allowed: bool) -> Result<Snapshot, Error> {
     let database = context.database;
     let confirmed = confirm(database, secondary_allowed, context.deadline).await?;
-    let Some(time) = context.read_concern.at_time else {
-        return Ok(database.node.reader().snapshot());
+    let snapshot = match context.read_concern.at_time {
+        None => database.node.reader().snapshot(),
+        Some(time) if is_reached(database, time, confirmed) => snapshot_at_time(database, time)?,
+        Some(_) => {
+            return Err(Error::invalid_options(
+                "readConcern atClusterTime value must not be greater than the current clusterTime",
+            ));
+        }
     };
-    if !is_reached(database, time, confirmed) {
-        return Err(Error::invalid_options(
-            "readConcern atClusterTime value must not be greater than the current clusterTime",
-        ));
-    }
-    snapshot_at_time(database, time)
+    // A snapshot session names the same time in its later reads.
+    snapshot.lease();
+    Ok(snapshot)
 }
 
 /// The MVCC snapshot at a cluster time that is applied.

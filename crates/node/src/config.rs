@@ -91,6 +91,8 @@ pub enum StartMode {
 
 /// The newest formats that this program reads. A cluster uses what all of its members read.
 pub const FEATURE_LEVEL: u32 = 9;
+/// From this level on, the storage engine writes table format 4.
+pub const FEATURE_LEVEL_TABLE_FORMAT: u32 = 9;
 /// From this level on, a backup records the name of its replica set.
 pub const FEATURE_LEVEL_BACKUP_SET_NAME: u32 = 9;
 /// From this level on, no leader promotes a non-voting member, and heartbeat replies carry the

@@ -358,6 +358,8 @@ pub(crate) enum ApplyWork {
     Seal {
         done: Box<dyn FnOnce(u64) + Send>,
     },
+    /// Begin another memtable if the engine still asks for one.
+    SealIfWanted,
     /// Replace the whole state; answer when done.
     Install {
         staged: StagedSnapshot,

@@ -31,6 +31,15 @@ impl ReadSource {
         }
     }
 
+    /// Whether there is a [`ReadSource::loss`] that, unlike a rename, cannot be undone.
+    pub fn is_dropped(&self, now: &Catalog) -> bool {
+        let Some(collection) = now.collection_by_id(self.collection.id) else {
+            return true;
+        };
+        let is_gone = |index: &Arc<IndexEntry>| collection.index_by_id(index.id).is_none();
+        self.indexes.iter().any(is_gone)
+    }
+
     /// What of it is gone by now, in MongoDB's words.
     pub fn loss(&self, now: &Catalog) -> Option<String> {
         let (name, uuid) = (&self.collection.namespace, self.collection.uuid);

@@ -328,6 +328,17 @@ pub(crate) enum DroppedSpace {
     WriteJournal(u32),
 }
 
+impl DroppedSpace {
+    /// What all its keys start with.
+    pub(crate) fn prefix(self) -> [u8; PREFIX_BYTES] {
+        match self {
+            DroppedSpace::Collection(id) => documents_prefix(id),
+            DroppedSpace::Index(id) => index_prefix(id),
+            DroppedSpace::WriteJournal(id) => write_journal_prefix(id),
+        }
+    }
+}
+
 pub(crate) fn dropped_key(dropped: DroppedSpace) -> Vec<u8> {
     let (kind, id) = match dropped {
         DroppedSpace::Collection(id) => (0u8, id),

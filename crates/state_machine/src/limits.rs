@@ -1,5 +1,7 @@
 //! Limits that this crate enforces, as named constants whose relations are checked at compile time.
 
+use std::time::Duration;
+
 /// Bytes of an encoded index key or `_id` that are stored as they are. A longer key is shortened
 /// (`keyspace::shortened`) from the third edition on, and rejected before.
 pub const KEY_BYTES_MAX: usize = 2048;
@@ -47,7 +49,8 @@ pub const INDEX_ENTRIES_PER_DOCUMENT_MAX: usize = 100_000;
 pub const INDEX_BUILD_CHUNK_MAX: u32 = 1000;
 /// Documents that one `IndexBuildChunk` indexes at most from the third edition on.
 pub const SORTED_BUILD_CHUNK_MAX: u32 = 16_000;
-/// Keys that one `Reclaim` or `ExpireSessions` removes or looks at, at most.
+/// Keys that one `Reclaim` or `ExpireSessions` removes or looks at, at most. From command format 7
+/// on, `Reclaim` counts whole collections and indexes.
 pub const RECLAIM_KEYS_MAX: u32 = 2_000;
 /// Writes to its collection between planning and apply that a claim of format 6 is checked against.
 pub const CLAIM_WRITES_MAX: u64 = 1024;
@@ -56,6 +59,11 @@ pub const CLAIM_EXAMINED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Log indexes below the applied one that stay readable, so that members can be compared at the
 /// same index.
 pub const READABLE_WINDOW: u64 = 10_000;
+/// How long the readable window may still include versions from before a drop.
+pub const DROPPED_DATA_READABLE: Duration = Duration::from_secs(30);
+/// How long a snapshot read's version outlives a shortened window: MongoDB's default
+/// `minSnapshotHistoryWindowInSeconds`.
+pub const SNAPSHOT_LEASE: Duration = Duration::from_secs(300);
 /// Bytes of entries after which an exported chunk is full, before it is compressed.
 pub const EXPORT_CHUNK_BYTES_MAX: usize = 256 * 1024;
 /// Bytes of results kept inside a session's record before older ones move to records of their own.

@@ -81,6 +81,9 @@ impl StateMachine {
                 format!("position {} at version {durable}", position.index),
             ));
         }
+        if position.checksum.is_some() {
+            engine.upgrade_format();
+        }
         let applied = PublishedState {
             index: position.index,
             term: position.term,
@@ -170,6 +173,7 @@ impl StateMachine {
             catalog,
             counts,
             reclaim_pending,
+            reclaimed,
             changes,
         } = effect;
         self.change_counts = changes.counts;
@@ -177,6 +181,13 @@ impl StateMachine {
         self.changes = changes.finish(self.planned_ms, times);
         if !batch.is_empty() {
             self.engine.write(index, &batch);
+        }
+        for space in &reclaimed {
+            self.engine.delete_prefix(index, &space.prefix());
+        }
+        // A committed command of format 7 proves that the cluster can no longer roll back.
+        if edition >= Edition::Fourth && self.applied.checksum.is_none() {
+            self.engine.upgrade_format();
         }
         let start = (edition >= Edition::Fourth).then(Checksum::default);
         let checksum = self.applied.checksum.or(start);
@@ -198,6 +209,9 @@ impl StateMachine {
             self.applied.reclaim_pending = pending;
         }
         self.publish(counts);
+        if !reclaimed.is_empty() {
+            self.shared.versions.lock().note_deletion(index);
+        }
         if is_about_access {
             self.shared.access_since.store(index, Ordering::Release);
         }
@@ -281,7 +295,7 @@ impl StateMachine {
 
     /// Whether it is time for `before_rotate` and the engine's `rotate`.
     pub fn wants_rotate(&self) -> bool {
-        self.engine.wants_rotation()
+        self.applied.index != self.meta_written_at && self.engine.wants_rotation()
     }
 
     /// The reading side.
@@ -327,7 +341,7 @@ impl StateMachine {
             *published = self.applied.clone();
         }
         if self.applied.index.is_multiple_of(RELEASE_INTERVAL) {
-            self.shared.release_old_versions(self.applied.index);
+            self.shared.slide_window(self.applied.index);
         }
     }
 }

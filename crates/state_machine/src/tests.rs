@@ -36,4 +36,5 @@ mod unchanged_indexes;
 mod uniqueness;
 mod upgrades;
 mod verification;
+mod versions;
 mod write;

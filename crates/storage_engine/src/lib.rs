@@ -20,6 +20,7 @@ mod integrity;
 mod lsm;
 mod memory;
 mod readers;
+mod versioned_map;
 
 pub use bulk_loader::BulkLoader;
 pub use engine::{Batch, Engine, EngineStats, Lookup, RangeIterator, TableFormat, Version};
@@ -32,3 +33,4 @@ pub use lsm::{LsmEngine, Options};
 pub use lsm_tree::Slice;
 pub use memory::MemoryEngine;
 pub use readers::Readers;
+pub use versioned_map::VersionedMap;

@@ -13,15 +13,13 @@ use parking_lot::Mutex;
 use platform::{Disk, SimulatedDisk};
 use storage_engine::{
     Batch, BulkLoad, Callbacks, Engine, EngineStats, Engines, RangeIterator, Readers, Slice,
-    StorageFault, TableFormat, Version,
+    StorageFault, TableFormat, Version, VersionedMap,
 };
 
 /// What an entry costs beside its bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 /// Version of bulk-loaded entries, as in the engine of production.
 const BULK_VERSION: Version = 1;
-
-type Versions = BTreeMap<Version, Option<Slice>>;
 
 /// The engines of one machine; clones share them.
 #[derive(Clone)]
@@ -33,10 +31,8 @@ pub struct SimulatedEngines {
 
 #[derive(Default)]
 struct Content {
-    keys: BTreeMap<Vec<u8>, Versions>,
-    last_version: Option<Version>,
+    keys: VersionedMap,
     durable_version: Option<Version>,
-    oldest_reader: Version,
     memtable_bytes: u64,
     /// Sealed and not durable, each known by the version it ends with.
     sealed: VecDeque<Version>,
@@ -161,7 +157,7 @@ impl Engines for SimulatedEngines {
         Ok(Box::new(SimulatedLoad {
             dir: dir.to_owned(),
             engines: self.clone(),
-            keys: BTreeMap::new(),
+            entries: Vec::new(),
         }))
     }
 
@@ -173,14 +169,14 @@ impl Engines for SimulatedEngines {
 struct SimulatedLoad {
     dir: PathBuf,
     engines: SimulatedEngines,
-    keys: BTreeMap<Vec<u8>, Versions>,
+    entries: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
 impl BulkLoad for SimulatedLoad {
     fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), StorageFault> {
         if self
-            .keys
-            .last_key_value()
+            .entries
+            .last()
             .is_some_and(|(last, _)| &last[..] >= key)
         {
             return Err(StorageFault::BulkLoad {
@@ -188,15 +184,16 @@ impl BulkLoad for SimulatedLoad {
                 detail: "keys do not ascend",
             });
         }
-        let versions = BTreeMap::from([(BULK_VERSION, Some(Slice::from(value)))]);
-        self.keys.insert(key.to_vec(), versions);
+        self.entries.push((key.to_vec(), Some(value.to_vec())));
         Ok(())
     }
 
     fn finish(self: Box<Self>, version: Version) -> Result<(), StorageFault> {
+        let mut keys = VersionedMap::default();
+        keys.write(BULK_VERSION.min(version), &self.entries);
+        keys.write(version, &[]);
         let content = Content {
-            keys: self.keys,
-            last_version: Some(version),
+            keys,
             durable_version: Some(version),
             ..Content::default()
         };
@@ -216,12 +213,7 @@ struct SimulatedEngine {
 
 impl Content {
     fn crash(&mut self) {
-        let durable = self.durable_version.unwrap_or(0);
-        self.keys.retain(|_, versions| {
-            versions.split_off(&(durable + 1));
-            !versions.is_empty()
-        });
-        self.last_version = self.durable_version;
+        self.keys.roll_back(self.durable_version);
         self.memtable_bytes = 0;
         self.sealed.clear();
         self.callbacks = None;
@@ -245,28 +237,25 @@ impl Content {
         }
     }
 
-    /// Drops what no reader can name any more, and no restart would need.
-    fn prune(&mut self, key: &[u8]) {
-        let floor = self.oldest_reader.min(self.durable_version.unwrap_or(0));
-        if let Some(versions) = self.keys.get_mut(key)
-            && let Some((&newest_needed, _)) = versions.range(..=floor).next_back()
-        {
-            *versions = versions.split_off(&newest_needed);
-        }
+    /// The keys, for a write of `bytes` at `version`.
+    fn keys_to_write(&mut self, version: Version, bytes: u64) -> &mut VersionedMap {
+        assert!(version > 0, "log indexes start at 1");
+        assert!(
+            self.sealed.back().is_none_or(|sealed| *sealed < version),
+            "what is sealed is not written any more"
+        );
+        self.memtable_bytes += bytes;
+        let durable = self.durable_version.unwrap_or(0);
+        self.keys.set_restart_version(durable);
+        &mut self.keys
     }
-}
-
-fn visible(versions: &Versions, as_of: Version) -> Option<Slice> {
-    let (_, value) = versions.range(..=as_of).next_back()?;
-    value.clone()
 }
 
 impl Engine for SimulatedEngine {
     fn get(&self, key: &[u8], as_of: Version) -> Result<Option<Slice>, StorageFault> {
         let content = self.content.lock();
         content.check(&self.dir, "get", key)?;
-        let versions = content.keys.get(key);
-        Ok(versions.and_then(|versions| visible(versions, as_of)))
+        Ok(content.keys.get(key, as_of))
     }
 
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator {
@@ -280,24 +269,13 @@ impl Engine for SimulatedEngine {
     }
 
     fn write(&self, version: Version, batch: &Batch) {
-        let mut content = self.content.lock();
-        assert!(version > 0, "log indexes start at 1");
-        assert!(
-            content.last_version.is_none_or(|last| last <= version),
-            "versions never go back"
-        );
-        assert!(
-            content.sealed.back().is_none_or(|sealed| *sealed < version),
-            "what is sealed is not written any more"
-        );
-        content.last_version = Some(version);
+        let mut bytes = 0;
         for (key, value) in batch {
             let len = key.len() + value.as_ref().map_or(0, Vec::len);
-            content.memtable_bytes += ENTRY_OVERHEAD_BYTES + len as u64;
-            let versions = content.keys.entry(key.clone()).or_default();
-            versions.insert(version, value.as_deref().map(Slice::from));
-            content.prune(key);
+            bytes += ENTRY_OVERHEAD_BYTES + len as u64;
         }
+        let mut content = self.content.lock();
+        content.keys_to_write(version, bytes).write(version, batch);
     }
 
     fn durable_version(&self) -> Option<Version> {
@@ -318,7 +296,7 @@ impl Engine for SimulatedEngine {
             return;
         }
         content.memtable_bytes = 0;
-        let version = content.last_version.expect("something was written");
+        let version = content.keys.last_version().expect("something was written");
         content.sealed.push_back(version);
     }
 
@@ -338,16 +316,13 @@ impl Engine for SimulatedEngine {
     }
 
     fn delete_prefix(&self, version: Version, prefix: &[u8]) {
-        let entries = self.range(Bound::Included(prefix), Bound::Unbounded, Version::MAX);
-        let keys = entries.map_while(|entry| Some(entry.ok()?.0.to_vec()));
-        let keys = keys.take_while(|key| key.starts_with(prefix));
-        self.write(version, &keys.map(|key| (key, None)).collect::<Vec<_>>());
+        let mut content = self.content.lock();
+        let keys = content.keys_to_write(version, ENTRY_OVERHEAD_BYTES);
+        keys.delete_prefix(version, prefix);
     }
 
     fn set_readers(&self, readers: Readers) {
-        let version = readers.oldest();
-        let mut content = self.content.lock();
-        content.oldest_reader = content.oldest_reader.max(version);
+        self.content.lock().keys.set_readers(readers);
     }
 
     fn stats(&self) -> EngineStats {
@@ -372,33 +347,16 @@ struct Range {
 }
 
 impl Range {
-    /// Whether no key can lie between the bounds (`BTreeMap::range` panics on such).
-    fn is_void(&self) -> bool {
-        match (&self.from, &self.to) {
-            (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
-            (Bound::Included(a), Bound::Included(b)) => a > b,
-            (Bound::Included(a) | Bound::Excluded(a), Bound::Included(b) | Bound::Excluded(b)) => {
-                a >= b
-            }
-        }
-    }
-
     fn take(&mut self, last: bool) -> Option<Result<(Slice, Slice), StorageFault>> {
-        if self.is_void() {
-            return None;
-        }
         let content = self.content.lock();
-        let bounds = (
-            self.from.as_ref().map(Vec::as_slice),
-            self.to.as_ref().map(Vec::as_slice),
-        );
-        let mut keys = content.keys.range::<[u8], _>(bounds);
-        let as_of = self.as_of;
-        let seen =
-            |(key, versions): (&Vec<u8>, &Versions)| Some((key.clone(), visible(versions, as_of)?));
-        let found = match last {
-            false => keys.find_map(seen),
-            true => keys.rev().find_map(seen),
+        let found = {
+            let from = self.from.as_ref().map(Vec::as_slice);
+            let to = self.to.as_ref().map(Vec::as_slice);
+            let mut entries = content.keys.range(from, to, self.as_of);
+            match last {
+                false => entries.next(),
+                true => entries.next_back(),
+            }
         };
         let Some((key, value)) = found else {
             self.to = Bound::Excluded(Vec::new());
@@ -410,12 +368,11 @@ impl Range {
             self.from = Bound::Included(Vec::new());
             return Some(Err(fault));
         }
-        let entry = (Slice::from(key.as_slice()), value);
         match last {
-            false => self.from = Bound::Excluded(key),
-            true => self.to = Bound::Excluded(key),
+            false => self.from = Bound::Excluded(key.to_vec()),
+            true => self.to = Bound::Excluded(key.to_vec()),
         }
-        Some(Ok(entry))
+        Some(Ok((key, value)))
     }
 }
 

@@ -6,7 +6,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use node::MemoryBudget;
+use node::{MemoryBudget, Node};
 use parking_lot::Mutex;
 use query_language::resources::MemoryPool;
 use tokio::sync::Semaphore;
@@ -258,6 +258,23 @@ impl Cursors {
             !cursor.no_timeout && cursor.used.is_some_and(|used| now >= used + CURSOR_TIMEOUT)
         });
         self.timed_out.fetch_add(closed, Ordering::Relaxed);
+    }
+
+    /// Releases the snapshots of idle cursors whose collection or index was dropped, which would
+    /// keep its data on disk. The cursors stay, to report the drop to their clients.
+    pub(crate) fn release_dropped(&self, node: &Node) {
+        let mut open = self.open.lock();
+        // Read under the lock, so that no cursor has a newer catalog.
+        let catalog = node.reader().catalog();
+        let mut released = Vec::new();
+        for slot in open.slots.values_mut() {
+            if let Slot::Idle(cursor) = slot {
+                released.extend(cursor.take_dropped_source(&catalog));
+            }
+        }
+        // Dropped outside the lock: rows may hold much.
+        drop(open);
+        drop(released);
     }
 
     fn close_idle(&self, session: Option<&[u8]>, condition: impl Fn(&OpenCursor) -> bool) -> u64 {

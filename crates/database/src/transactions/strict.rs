@@ -131,7 +131,7 @@ fn id_of(document: &bson::RawDocument) -> Result<bson::RawBsonRef<'_>, Error> {
     Ok(document.get("_id")?.unwrap_or(bson::RawBsonRef::Null))
 }
 
-/// The document as of a log index, which the transaction's snapshot keeps readable.
+/// The document as of a log index, which a strict transaction keeps readable.
 fn stored(
     database: &Database,
     index: u64,

@@ -13,10 +13,10 @@ use platform::{Disk, Entropy};
 use state_machine::{
     Command, ImportError, Snapshot, SnapshotImport, StateMachine, StorageFault, is_wall_time,
 };
-use storage_engine::{Callbacks, Engine, Engines};
+use storage_engine::{Callbacks, Engine, Engines, TableFormat};
 use write_ahead_log::{WalError, WriteAheadLog};
 
-use super::{BackupError, BackupReader, BackupSummary};
+use super::{BackupError, BackupHead, BackupReader, BackupSummary};
 use crate::archive::{Archive, ArchiveError, Plan, Until};
 use crate::cluster::peers::GROUP;
 use crate::config::FEATURE_LEVEL_FLOOR;
@@ -227,11 +227,12 @@ impl<D: Disk> Work<'_, D> {
             index: LogIndex(applied.index),
             term: Term(applied.term),
         };
-        // A backup does not record its cluster's level, so the formats in the state decide.
+        // A backup does not record its cluster's level, so its formats decide.
         let has_new_formats = is_wall_time(machine.reader().clock().time)
             || machine.reader().snapshot().has_write_journals()?;
-        let has_level_9_formats =
-            applied.checksum.is_some() || machine.reader().catalog().has_build_ids();
+        let has_level_9_formats = table_format(&head) == TableFormat::Current
+            || applied.checksum.is_some()
+            || machine.reader().catalog().has_build_ids();
         let feature_floor = if has_level_9_formats {
             Some(state_machine::FEATURE_LEVEL_IDENTITIES)
         } else {
@@ -298,6 +299,14 @@ impl<D: Disk> Work<'_, D> {
     }
 }
 
+/// Only a backup that was taken at feature level 9 names its replica set.
+fn table_format(head: &BackupHead) -> TableFormat {
+    match head.replica_set {
+        Some(_) => TableFormat::Current,
+        None => TableFormat::Legacy,
+    }
+}
+
 /// Builds the engine; the backup is verified to its end before that becomes durable.
 fn import<R: Read>(
     staged: &Path,
@@ -305,7 +314,7 @@ fn import<R: Read>(
     watch: &mut impl FnMut(RestoreStep),
 ) -> Result<BackupSummary, RestoreError> {
     let head = backup.head().clone();
-    let loader = engines().bulk_loader(staged, storage_engine::TableFormat::Legacy)?;
+    let loader = engines().bulk_loader(staged, table_format(&head))?;
     let mut import = SnapshotImport::new(loader, head.index);
     let failed = |error: ImportError| match error {
         ImportError::Storage(fault) => RestoreError::Engine(fault),

@@ -48,7 +48,6 @@ enum PinnedState {
     /// From an earlier run.
     Retained {
         reader: Reader,
-        #[allow(dead_code, reason = "held for its drop")]
         retained: RetainedVersion,
     },
 }
@@ -199,6 +198,18 @@ impl<D: Disk> Pins<D> {
         let lines = self.pins.iter().map(|(to, pin)| encode(*to, pin));
         let text = small_file::seal(&lines.collect::<String>());
         small_file::replace(&self.disk, &self.engine_root, PINNED, &text)
+    }
+}
+
+impl<D: Disk> Drop for Pins<D> {
+    /// The file still lists the pins, and the apply thread may release versions until it ends.
+    fn drop(&mut self) {
+        for pin in self.pins.values() {
+            match &pin.state {
+                PinnedState::Snapshot(snapshot) => snapshot.keep_until_closed(),
+                PinnedState::Retained { retained, .. } => retained.keep_until_closed(),
+            }
+        }
     }
 }
 

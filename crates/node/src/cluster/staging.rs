@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use consensus::{LogIndex, LogPosition, SnapshotMeta, Term};
+use consensus::{LogIndex, LogPosition, Membership, SnapshotMeta, Term};
 use parking_lot::Mutex;
 use peer_transport::SnapshotSink;
 use platform::{Disk, DiskFile, OpenOptions};
 use state_machine::{CHUNK_HEADER_BYTES, ImportError, SnapshotImport, chunk_bytes};
-use storage_engine::Engines;
+use storage_engine::{Engines, TableFormat};
 
 use crate::directory::engine_dirs;
 use crate::error::StartError;
@@ -34,10 +34,14 @@ const HEADER_BYTES: usize = 32;
 /// notice least.
 const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
+/// Chooses the table format for a snapshot with this membership.
+type ChooseFormat = Box<dyn Fn(&Membership) -> TableFormat + Send + Sync>;
+
 /// Where snapshots are staged.
 pub(crate) struct Staging<D: Disk> {
     disk: D,
     engines: Arc<dyn Engines>,
+    table_format: ChooseFormat,
     engine_root: PathBuf,
     core: Arc<Mailbox<Event>>,
     /// Set when something is left over for [`Staging::tidy`].
@@ -71,6 +75,7 @@ impl<D: Disk> Staging<D> {
     pub fn new(
         disk: D,
         engines: Arc<dyn Engines>,
+        table_format: ChooseFormat,
         engine_root: PathBuf,
         core: Arc<Mailbox<Event>>,
         upkeep: Arc<AtomicBool>,
@@ -78,6 +83,7 @@ impl<D: Disk> Staging<D> {
         Arc::new(Staging {
             disk,
             engines,
+            table_format,
             engine_root,
             core,
             upkeep,
@@ -203,9 +209,8 @@ impl<D: Disk> Staging<D> {
     ) -> Result<IncomingSnapshot<D>, String> {
         let directory =
             engine_dirs::stage(&self.disk, &self.engine_root).map_err(|error| error.to_string())?;
-        let loader = self
-            .engines
-            .bulk_loader(&directory, storage_engine::TableFormat::Legacy);
+        let format = (self.table_format)(&meta.membership);
+        let loader = self.engines.bulk_loader(&directory, format);
         let loader = loader.map_err(|fault| fault.to_string())?;
         Ok(IncomingSnapshot {
             import: SnapshotImport::new(loader, meta.position.index.0),

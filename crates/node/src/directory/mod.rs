@@ -2,6 +2,7 @@
 
 pub(crate) mod engine_dirs;
 pub(crate) mod entry_codec;
+pub(crate) mod feature_floor;
 pub(crate) mod files;
 pub(crate) mod identity;
 pub(crate) mod layout;

@@ -32,8 +32,7 @@ pub struct Space {
     pub other_bytes: u64,
     /// States that cursors, snapshots on their way out and backups keep readable.
     pub snapshots_held: u64,
-    /// How many log entries ago the oldest state that is kept readable was applied; versions since
-    /// then stay.
+    /// How many log entries ago the oldest state that is kept readable was applied.
     pub oldest_version_age: u64,
 }
 

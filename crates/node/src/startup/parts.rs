@@ -26,6 +26,7 @@ use crate::cluster::pins::Pins;
 use crate::cluster::staging::Staging;
 use crate::config::{INFLIGHT_MESSAGES_MAX, NodeConfig, StartMode};
 use crate::core::{Core, LogSizes};
+use crate::directory::feature_floor::FeatureFloor;
 use crate::directory::identity::Identity;
 use crate::directory::space::Space;
 use crate::directory::{engine_dirs, peers_file};
@@ -36,7 +37,6 @@ use crate::flow_control::throttle::Throttle;
 use crate::handle::{Node, NodeParts};
 use crate::monitoring::chronicle::Chronicle;
 use crate::monitoring::metrics::ReplicationClock;
-use crate::monitoring::notices::Part;
 use crate::monitoring::status::{Gauges, NodeStatus, StatusBoard, feature_level_of};
 use crate::startup::opened_directory::{OpenedDirectory, OpenedState, open};
 use crate::startup::recovery::{engine_root, last_index, written_ms};
@@ -116,12 +116,20 @@ pub(crate) fn build<D: Disk, C: Clock>(
     let flushed = LogIndex(state.machine.applied().index);
     let core = core(config, &identity, replica, flushed, log_sizes, &pins);
 
+    let feature_floor = Arc::new(FeatureFloor::new(
+        machine.disk.clone(),
+        config,
+        identity.clone(),
+    ));
+
     // The way to the other members.
     // What an earlier run left over is looked at soon.
     let upkeep = Arc::new(AtomicBool::new(true));
+    let floor = feature_floor.clone();
     let staging = Staging::new(
         machine.disk.clone(),
         machine.engines,
+        Box::new(move |membership| floor.table_format(membership)),
         engine_root.clone(),
         inboxes.core.clone(),
         upkeep.clone(),
@@ -156,6 +164,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
         engine_root,
         board: Arc::new(StatusBoard::new(initial_status(&identity, core.replica()))),
         identity,
+        feature_floor,
         inboxes,
         peers,
         reader: Arc::new(RwLock::new(state.machine.reader())),
@@ -214,6 +223,7 @@ struct Wiring<'a, D, C> {
     clock: C,
     engine_root: PathBuf,
     identity: Identity,
+    feature_floor: Arc<FeatureFloor<D>>,
     inboxes: Inboxes,
     peers: Arc<dyn Peers>,
     /// The state machine's reading side.
@@ -271,17 +281,11 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
         }
     }
 
-    /// A full disk must not stop the node: the write is repeated with the next change of status.
+    /// A failed write is repeated with the next change of status.
     fn feature_floor_writer(&self) -> Box<dyn FnMut(u32) + Send> {
-        let (disk, data_dir) = (self.disk.clone(), self.config.data_dir.clone());
-        let (mut identity, notices) = (self.identity.clone(), self.config.notices.clone());
+        let floor = self.feature_floor.clone();
         Box::new(move |level| {
-            if let Err(error) = identity.raise_floor(&disk, &data_dir, level) {
-                notices.warn(
-                    Part::Storage,
-                    format!("cannot record feature level {level}: {error}"),
-                );
-            }
+            floor.raise(level);
         })
     }
 
@@ -312,6 +316,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             notices: self.config.notices.clone(),
             engine: state.engine,
             open_engine: state.open_engine,
+            feature_floor: self.feature_floor.clone(),
             disk: self.disk.clone(),
             engine_root: self.engine_root.clone(),
             directory: state.directory,
@@ -342,6 +347,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             waiters: self.waiters.clone(),
             board: self.board.clone(),
             gauges: self.gauges.clone(),
+            reader: self.reader.clone(),
             housekeeping: Housekeeping::new(self.clock.clone(), self.reader.clone())
                 .with_session_expiry(!self.is_embedded),
             clock: self.clock.clone(),

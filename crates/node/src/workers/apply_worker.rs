@@ -12,12 +12,13 @@ use std::sync::atomic::Ordering;
 use consensus::{Entry, EntryKind, LogIndex, LogPosition};
 use parking_lot::RwLock;
 use platform::{Disk, panics};
-use state_machine::{Command, Reader, StateMachine, StorageFault, WriteSet};
-use storage_engine::Engine;
+use state_machine::{Command, Edition, Reader, StateMachine, StorageFault, WriteSet};
+use storage_engine::{Engine, TableFormat};
 
 use crate::change_history::ChangeHistory;
 use crate::directory::engine_dirs;
-use crate::directory::entry_codec::encode_membership;
+use crate::directory::entry_codec::{decode_membership, encode_membership};
+use crate::directory::feature_floor::FeatureFloor;
 use crate::error::{ExitReason, Fault};
 use crate::events::{ApplyWork, BackgroundWork, Event, StagedSnapshot};
 use crate::monitoring::notices::{Notices, Part};
@@ -43,6 +44,7 @@ pub(crate) struct ApplyWorker<D: Disk> {
     pub engine: Arc<dyn Engine>,
     pub open_engine: OpenEngine,
     pub disk: D,
+    pub feature_floor: Arc<FeatureFloor<D>>,
     pub engine_root: PathBuf,
     /// The generation in use.
     pub directory: PathBuf,
@@ -141,6 +143,11 @@ impl<D: Disk> ApplyWorker<D> {
                     self.seal(index);
                     done(index);
                 }
+                ApplyWork::SealIfWanted => {
+                    if self.machine.wants_rotate() {
+                        self.seal(self.machine.applied().index);
+                    }
+                }
                 ApplyWork::Install { staged, done } => {
                     // The snapshot contains later writes, whose times are unknown.
                     last_command = None;
@@ -197,6 +204,11 @@ impl<D: Disk> ApplyWorker<D> {
     }
 
     fn rotate(&mut self) {
+        // The cluster may have reached the level without a command of its format.
+        let membership = decode_membership(&self.machine.applied().membership);
+        if membership.is_ok_and(|it| self.feature_floor.table_format(&it) == TableFormat::Current) {
+            self.engine.upgrade_format();
+        }
         self.machine.before_rotate();
         self.engine.rotate();
     }
@@ -227,6 +239,12 @@ impl<D: Disk> ApplyWorker<D> {
                 waiter.membership_applied(index, &membership, self.cluster_id);
             }
             EntryKind::Command(payload) => {
+                // The first such command upgrades the table format.
+                if self.machine.checksum().is_none()
+                    && Command::edition(&payload) >= Edition::Fourth
+                {
+                    self.feature_floor.raise_for_tables();
+                }
                 let applying = panics::catch(|| self.machine.apply(index, term, &payload));
                 let reply =
                     applying.unwrap_or_else(|panic| half_applied(position, &payload, &panic))?;

@@ -87,7 +87,7 @@ impl<D: Disk> BackgroundWorker<D> {
                 self.upkeep.store(true, Ordering::Release);
             }
             BackgroundWork::Tidy { now } => self.tidy(now)?,
-            BackgroundWork::ReleaseVersions => self.reader.read().release_old_versions(),
+            BackgroundWork::ReleaseVersions => self.reader.read().close_window(),
             BackgroundWork::RecordPeers(text) => (self.record_peers)(&text),
             BackgroundWork::RaiseFeatureFloor(level) => (self.raise_feature_floor)(level),
         }

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use consensus::{LeadEnd, RoleName};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, RwLock};
 use platform::{Clock, ProcessorWait};
-use state_machine::Command;
+use state_machine::{Command, Reader};
 
 use crate::cluster::peers::Peers;
 use crate::core::{Core, Outputs};
@@ -120,6 +120,7 @@ pub(crate) struct CoreWorker<C: Clock> {
     pub waiters: Arc<AppliedWaiters>,
     pub board: Arc<StatusBoard>,
     pub gauges: Arc<Gauges>,
+    pub reader: Arc<RwLock<Reader>>,
     pub housekeeping: Housekeeping<C>,
     pub clock: C,
     pub tick: Duration,
@@ -239,6 +240,7 @@ impl<C: Clock> CoreWorker<C> {
         if self.ticks_to_housekeeping == 0 {
             self.ticks_to_housekeeping = HOUSEKEEPING_TICKS;
             self.release_versions_when_idle();
+            self.expire_versions();
             let now = self.clock.monotonic();
             let health = self.peers.health();
             self.chronicle.look(&self.board.latest(), &health, now);
@@ -254,6 +256,15 @@ impl<C: Clock> CoreWorker<C> {
                 let now = self.clock.monotonic();
                 self.inboxes.background.push(BackgroundWork::Tidy { now });
             }
+        }
+    }
+
+    /// Frees old versions and dropped data, however few entries arrive.
+    fn expire_versions(&self) {
+        let reader = self.reader.read().clone();
+        reader.expire_versions(self.clock.monotonic());
+        if reader.engine().wants_rotation() && self.inboxes.apply.is_empty() {
+            self.inboxes.apply.push(ApplyWork::SealIfWanted);
         }
     }
 

@@ -193,7 +193,7 @@ impl LookAhead {
                 }),
                 EntryKind::Noop | EntryKind::Membership(_) => None,
             },
-            ApplyWork::Seal { .. } | ApplyWork::Install { .. } => None,
+            ApplyWork::Seal { .. } | ApplyWork::SealIfWanted | ApplyWork::Install { .. } => None,
         });
         self.prefetcher.add(jobs, COMMANDS_PER_HELPER);
     }

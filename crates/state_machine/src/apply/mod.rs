@@ -38,6 +38,7 @@ use crate::catalog::{Catalog, CountsChange};
 use crate::changes::ChangeRecord;
 use crate::command::Command;
 use crate::error::CommandError;
+use crate::keyspace::DroppedSpace;
 use crate::reply::Reply;
 
 pub(crate) use ceilings::KeyCeilings;
@@ -61,6 +62,8 @@ pub(crate) struct Effect {
     pub(crate) catalog: Option<Catalog>,
     pub(crate) counts: BTreeMap<u32, CountsChange>,
     pub(crate) reclaim_pending: Option<bool>,
+    /// Spaces to delete whole. No command reads or writes them after their drop.
+    pub(crate) reclaimed: Vec<DroppedSpace>,
     pub(crate) changes: ChangeRecord,
 }
 

@@ -70,6 +70,8 @@ pub(super) struct Overlay<'a> {
     pub(super) next_record_id: Option<(u32, u64)>,
     counts: BTreeMap<u32, CountsChange>,
     reclaim_pending: Option<bool>,
+    /// See [`Effect::reclaimed`].
+    pub(super) reclaimed: Vec<DroppedSpace>,
     pub(super) budget: Budget,
     /// What those will be told who watch.
     pub(super) changes: ChangeRecord,
@@ -96,6 +98,7 @@ impl<'a> Overlay<'a> {
             next_record_id: None,
             counts: BTreeMap::new(),
             reclaim_pending: None,
+            reclaimed: Vec::new(),
             budget: Budget::new(edition),
             changes: ChangeRecord::default(),
             validator: None,
@@ -250,6 +253,7 @@ impl<'a> Overlay<'a> {
             catalog: self.changed,
             counts: self.counts,
             reclaim_pending: self.reclaim_pending,
+            reclaimed: self.reclaimed,
             changes: self.changes,
         }
     }

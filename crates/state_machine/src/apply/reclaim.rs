@@ -1,7 +1,11 @@
 //! Removal of what dropped collections and indexes left behind, in bounded commands.
+//!
+//! From command format 7 on, each space is one prefix deletion. The checksum covers it through the
+//! removal of the key that names the space. Earlier formats delete key by key.
 
 use std::ops::Bound;
 
+use document::Edition;
 use storage_engine::{Engine, StorageFault};
 
 use super::overlay::Overlay;
@@ -28,7 +32,14 @@ pub(super) fn run(overlay: &mut Overlay<'_>, limit: u32) -> Result<Reply, Stop> 
         let space = keyspace::dropped_of_key(&key).ok_or_else(|| {
             Stop::Fault(damaged("reclaiming dropped data", "a key of unknown kind"))
         })?;
-        if let Some(last) = reclaim_space(overlay, space, &resume, &mut left)? {
+        if overlay.edition >= Edition::Fourth {
+            if left == 0 {
+                overlay.set_reclaim_pending(true);
+                return Ok(Reply::Reclaimed { more: true });
+            }
+            left -= 1;
+            overlay.reclaimed.push(space);
+        } else if let Some(last) = reclaim_space(overlay, space, &resume, &mut left)? {
             overlay.put(key.to_vec(), last);
             overlay.set_reclaim_pending(true);
             return Ok(Reply::Reclaimed { more: true });
@@ -47,11 +58,7 @@ fn reclaim_space(
     resume: &[u8],
     left: &mut u32,
 ) -> Result<Option<Vec<u8>>, Stop> {
-    let prefix = match space {
-        DroppedSpace::Collection(id) => keyspace::documents_prefix(id),
-        DroppedSpace::Index(id) => keyspace::index_prefix(id),
-        DroppedSpace::WriteJournal(id) => keyspace::write_journal_prefix(id),
-    };
+    let prefix = space.prefix();
     let end = keyspace::prefix_end(&prefix);
     let from = match resume {
         [] => Bound::Included(&prefix[..]),

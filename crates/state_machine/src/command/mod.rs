@@ -342,7 +342,7 @@ pub enum Command {
     },
     /// Remove data of dropped collections and indexes.
     Reclaim {
-        /// Keys at most.
+        /// Keys at most; from format 7 on, whole collections, indexes and journals.
         limit: u32,
     },
     /// Delete documents whose date in an index with `expireAfterSeconds` has passed.

@@ -16,6 +16,7 @@ mod snapshot;
 mod state;
 mod verify;
 mod verify_shadow;
+mod versions;
 
 pub use extended::ExtendedSnapshot;
 pub(crate) use hash::begin_digest;
@@ -28,6 +29,7 @@ pub use verify::IndexVerification;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bson::Timestamp;
 use storage_engine::{Engine, EngineStats, StorageFault};
@@ -129,7 +131,7 @@ impl Reader {
 
     /// Keeps the state as of `index` readable: for an index whose versions the engine is known to
     /// hold still, though this reader was opened after it; the caller has kept them from being
-    /// dropped in an earlier run. To be called before anything is applied.
+    /// dropped in an earlier run. To be called before anything is applied or released.
     pub fn retain(&self, index: u64) -> RetainedVersion {
         RetainedVersion::new(&self.shared, index)
     }
@@ -139,10 +141,24 @@ impl Reader {
         self.shared.readable_since()
     }
 
-    /// Gives up the versions that stay readable for a while though no snapshot shows them: for a
-    /// time when nothing is written, which would otherwise make them old.
+    /// Gives up the readable window, except for leased versions: for a time when nothing is
+    /// written, which would otherwise move it.
+    pub fn close_window(&self) {
+        let applied = self.applied_index();
+        self.shared.release(|versions| versions.shorten(applied));
+    }
+
+    /// Gives up every old version that is not held, leased ones too.
     pub fn release_old_versions(&self) {
-        self.shared.release_all_old_versions();
+        self.shared.versions.lock().end_leases();
+        self.close_window();
+    }
+
+    /// Releases the versions of closed snapshots and expired leases, and those from before a drop
+    /// once [`crate::limits::DROPPED_DATA_READABLE`] has passed. The host calls this periodically
+    /// with its monotonic time.
+    pub fn expire_versions(&self, now: Duration) {
+        self.shared.release(|versions| versions.expire(now));
     }
 
     /// Sizes and counts of the engine under it.

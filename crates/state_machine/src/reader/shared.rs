@@ -1,6 +1,5 @@
 //! What the apply thread and the readers share.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -8,11 +7,12 @@ use parking_lot::{Mutex, RwLock};
 use storage_engine::Engine;
 
 use super::failed_builds::FailedBuilds;
+use super::versions::Versions;
 use crate::catalog::Catalog;
 use crate::checksum::Checksum;
 use crate::cluster_time::Clock;
 use crate::command::Command;
-use crate::limits::{INDEX_BUILD_CHUNK_MAX, READABLE_WINDOW, RECLAIM_KEYS_MAX};
+use crate::limits::{INDEX_BUILD_CHUNK_MAX, RECLAIM_KEYS_MAX};
 
 /// What changes as one with every applied entry.
 #[derive(Clone)]
@@ -28,19 +28,10 @@ pub(crate) struct PublishedState {
     pub(crate) reclaim_pending: bool,
 }
 
-/// Versions in use.
-#[derive(Default)]
-pub(crate) struct Registry {
-    /// Version and number of snapshots on it.
-    pub(crate) readers: BTreeMap<u64, usize>,
-    /// The oldest version still readable.
-    pub(crate) oldest: u64,
-}
-
 pub(crate) struct Shared {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) published: RwLock<PublishedState>,
-    pub(crate) registry: Mutex<Registry>,
+    pub(crate) versions: Mutex<Versions>,
     /// The last log index that may have changed who may do what.
     pub(crate) access_since: AtomicU64,
     /// The last log index that may have changed the settings.
@@ -50,17 +41,14 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(engine: Arc<dyn Engine>, published: PublishedState) -> Self {
-        let registry = Registry {
-            readers: BTreeMap::new(),
-            oldest: published.index,
-        };
+        let versions = Versions::new(published.index);
         Shared {
             access_since: AtomicU64::new(published.index),
             settings_since: AtomicU64::new(published.index),
             failed_builds: Mutex::default(),
             engine,
             published: RwLock::new(published),
-            registry: Mutex::new(registry),
+            versions: Mutex::new(versions),
         }
     }
 
@@ -69,38 +57,29 @@ impl Shared {
     }
 
     pub(crate) fn readable_since(&self) -> (usize, u64) {
-        let registry = self.registry.lock();
-        (registry.readers.values().sum(), registry.oldest)
+        let versions = self.versions.lock();
+        (versions.snapshots(), versions.first_from(0))
     }
 
     /// Lets the engine drop what neither a snapshot nor the readable window needs. Called by the
     /// apply thread.
-    pub(crate) fn release_old_versions(&self, applied: u64) {
-        self.release_before(applied.saturating_sub(READABLE_WINDOW));
+    pub(crate) fn slide_window(&self, applied: u64) {
+        self.release(|versions| versions.slide(applied));
     }
 
-    /// Lets the engine drop what no snapshot below the applied index needs.
-    pub(crate) fn release_all_old_versions(&self) {
-        let published = self.published.read();
-        self.release_before(published.index);
-    }
-
-    fn release_before(&self, window: u64) {
-        let mut registry = self.registry.lock();
-        let oldest = match registry.readers.first_key_value() {
-            Some((version, _)) => window.min(*version),
-            None => window,
-        };
-        if oldest > registry.oldest {
-            registry.oldest = oldest;
-            self.engine.set_oldest_reader(oldest);
-        }
+    /// Changes which versions are needed, and tells the engine.
+    pub(super) fn release(&self, change: impl FnOnce(&mut Versions)) {
+        let mut versions = self.versions.lock();
+        change(&mut versions);
+        versions.declare(&*self.engine);
     }
 
     pub(crate) fn background_command(&self) -> Option<Command> {
         let published = self.published.read();
         let building = published.catalog.building_indexes().next();
-        if let Some((index_id, collection)) = building {
+        // In format 7 reclaiming takes one entry, which must not wait for a build of several hours.
+        let reclaims_first = published.reclaim_pending && published.checksum.is_some();
+        if let Some((index_id, collection)) = building.filter(|_| !reclaims_first) {
             // The id of a shadow names no index.
             let index = collection.index_by_id(index_id);
             let complete = index.is_some_and(|it| collection.slowest_build_member(it).is_none());

@@ -1,12 +1,12 @@
 //! The state as of one log index.
 
-use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bson::{RawBsonRef, Timestamp};
 use storage_engine::{Engine, Lookup, Slice, StorageFault};
 
+use super::versions::{Extent, Versions};
 use super::{CollectionCounts, EntryScan, ReadableState, Shared};
 use crate::apply::latest_transaction;
 use crate::catalog::{Catalog, CollectionEntry, IdKey, Namespace, load};
@@ -19,48 +19,68 @@ use crate::machine::AppliedPosition;
 struct Registration {
     shared: Arc<Shared>,
     version: u64,
+    extent: Extent,
 }
 
 impl Registration {
-    /// Registers the version that `choose` picks, given the oldest readable one, if it is readable.
-    fn of(shared: &Arc<Shared>, choose: impl FnOnce(u64) -> u64) -> Option<Registration> {
-        let mut registry = shared.registry.lock();
-        let version = Some(choose(registry.oldest)).filter(|it| *it >= registry.oldest)?;
-        *registry.readers.entry(version).or_default() += 1;
-        let shared = shared.clone();
-        Some(Registration { shared, version })
+    /// Registers the version that `choose` picks.
+    fn new(
+        shared: &Arc<Shared>,
+        extent: Extent,
+        choose: impl FnOnce(&Versions) -> u64,
+    ) -> Registration {
+        let mut versions = shared.versions.lock();
+        let version = choose(&versions);
+        versions.register(version, extent);
+        Registration {
+            shared: shared.clone(),
+            version,
+            extent,
+        }
+    }
+
+    /// Registers the oldest readable version that is not below `version`.
+    fn first_from(shared: &Arc<Shared>, version: u64) -> Registration {
+        Registration::new(shared, Extent::One, |versions| versions.first_from(version))
+    }
+
+    /// Registers `version` if it is readable.
+    fn of(shared: &Arc<Shared>, version: u64) -> Option<Registration> {
+        Some(Registration::first_from(shared, version)).filter(|it| it.version == version)
+    }
+
+    fn make_permanent(&self) {
+        self.shared
+            .versions
+            .lock()
+            .register(self.version, self.extent);
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut registry = self.shared.registry.lock();
-        if let Some(count) = registry.readers.get_mut(&self.version) {
-            *count -= 1;
-            if *count == 0 {
-                registry.readers.remove(&self.version);
-            }
-        }
+        self.shared
+            .versions
+            .lock()
+            .unregister(self.version, self.extent);
     }
 }
 
-/// Keeps a version readable; read it with [`super::Reader::snapshot_at`].
+/// Keeps versions readable; read them with [`super::Reader::snapshot_at`].
 pub struct RetainedVersion {
-    #[allow(dead_code, reason = "held for its drop")]
     registration: Registration,
 }
 
 impl RetainedVersion {
     pub(super) fn new(shared: &Arc<Shared>, version: u64) -> RetainedVersion {
-        let mut registry = shared.registry.lock();
-        *registry.readers.entry(version).or_default() += 1;
-        registry.oldest = registry.oldest.min(version);
         RetainedVersion {
-            registration: Registration {
-                shared: shared.clone(),
-                version,
-            },
+            registration: Registration::new(shared, Extent::One, |_| version),
         }
+    }
+
+    /// See [`Snapshot::keep_until_closed`].
+    pub fn keep_until_closed(&self) {
+        self.registration.make_permanent();
     }
 }
 
@@ -96,18 +116,12 @@ struct Position {
 
 impl Snapshot {
     pub(super) fn latest(shared: &Arc<Shared>) -> Snapshot {
-        let (version, catalog, time, position) = {
+        let (registration, catalog, time, position) = {
             let published = shared.published.read();
             // Under the publication lock, so that the version cannot fall out of the window in
             // between.
-            *shared
-                .registry
-                .lock()
-                .readers
-                .entry(published.index)
-                .or_default() += 1;
             (
-                published.index,
+                Registration::new(shared, Extent::One, |_| published.index),
                 published.catalog.clone(),
                 published.clock.at(published.index).time,
                 Position {
@@ -117,10 +131,6 @@ impl Snapshot {
                 },
             )
         };
-        let registration = Registration {
-            shared: shared.clone(),
-            version,
-        };
         Snapshot::new(registration, catalog, time, Some(position))
     }
 
@@ -128,7 +138,7 @@ impl Snapshot {
         let Some(time) = time_at(shared, index)? else {
             return Ok(None);
         };
-        let Some(registration) = Registration::of(shared, |_| index) else {
+        let Some(registration) = Registration::of(shared, index) else {
             return Ok(None);
         };
         let current = {
@@ -142,32 +152,44 @@ impl Snapshot {
         Ok(Some(Snapshot::new(registration, catalog, time, None)))
     }
 
-    /// Binary search over the readable versions.
+    /// Binary search over the readable versions. A version whose neighbours are gone is found only
+    /// by its exact time.
     pub(super) fn at_wall_time(
         shared: &Arc<Shared>,
         time: Timestamp,
     ) -> Result<Option<Snapshot>, StorageFault> {
-        let Some(oldest) = Registration::of(shared, |oldest| oldest) else {
-            return Ok(None);
-        };
-        let time_of = |index| Ok(Clock::load(&*shared.engine, index)?.at(index).time);
-        let (mut low, mut high) = (oldest.version, shared.applied_index());
-        while low < high {
-            let middle = low + (high - low) / 2;
-            if time_of(middle)? < time {
-                low = middle + 1;
+        // The nearest versions on either side of `time`, which stay registered until one is chosen.
+        let (mut before, mut after) = (None, None);
+        let (mut low, mut end) = (0, shared.applied_index() + 1);
+        while low < end {
+            let middle = low + (end - low) / 2;
+            let probe = Registration::first_from(shared, middle);
+            if probe.version >= end {
+                end = middle;
+                continue;
+            }
+            let found = Clock::load(&*shared.engine, probe.version)?
+                .at(probe.version)
+                .time;
+            if found < time {
+                low = probe.version + 1;
+                before = Some(probe);
             } else {
-                high = middle;
+                end = middle;
+                after = Some((probe, found));
             }
         }
-        let found: Timestamp = time_of(low)?;
-        let index = match found.cmp(&time) {
-            Ordering::Equal => low,
-            Ordering::Less => return Ok(None),
-            Ordering::Greater if low == oldest.version => return Ok(None),
-            // An entry's times begin directly after its predecessor's, or at increment 1.
-            Ordering::Greater if found.time == time.time && time.increment > 0 => low,
-            Ordering::Greater => low - 1,
+        let index = match (&before, &after) {
+            (_, Some((after, found))) if *found == time => after.version,
+            (Some(before), Some((after, found))) if before.version + 1 == after.version => {
+                // An entry's times begin directly after its predecessor's, or at increment 1.
+                if found.time == time.time && time.increment > 0 {
+                    after.version
+                } else {
+                    before.version
+                }
+            }
+            _ => return Ok(None),
         };
         Ok(Snapshot::at(shared, index)?.filter(|it| is_wall_time(it.cluster_time())))
     }
@@ -191,6 +213,27 @@ impl Snapshot {
     /// The log index this shows.
     pub fn as_of(&self) -> u64 {
         self.pinned.registration.version
+    }
+
+    /// Keeps every later version readable too, except those that are released already.
+    pub(crate) fn retain_later_versions(&self) -> RetainedVersion {
+        let shared = &self.pinned.registration.shared;
+        let first = |versions: &Versions| versions.since().max(self.as_of());
+        RetainedVersion {
+            registration: Registration::new(shared, Extent::AndLater, first),
+        }
+    }
+
+    /// Lets a client name this version again for [`crate::limits::SNAPSHOT_LEASE`], even if a drop
+    /// or an idle period shortens the window. Later log entries still displace it.
+    pub fn lease(&self) {
+        let shared = &self.pinned.registration.shared;
+        shared.versions.lock().lease(self.as_of());
+    }
+
+    /// Never releases this version, so that the next process can [`super::Reader::retain`] it.
+    pub fn keep_until_closed(&self) {
+        self.pinned.registration.make_permanent();
     }
 
     /// The cluster time of the entry at [`Snapshot::as_of`].
@@ -280,7 +323,7 @@ pub(super) fn time_at(shared: &Arc<Shared>, index: u64) -> Result<Option<Timesta
         published => published.clock,
     };
     if !clock.covers(index) {
-        let Some(_registration) = Registration::of(shared, |_| index) else {
+        let Some(_registration) = Registration::of(shared, index) else {
             return Ok(None);
         };
         clock = Clock::load(&*shared.engine, index)?;

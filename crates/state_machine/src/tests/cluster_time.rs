@@ -120,7 +120,13 @@ fn a_snapshot_at_a_time_includes_the_entry_with_that_time() {
         assert_eq!(snapshot.map(|it| it.as_of()), index, "{time}");
     }
     assert_eq!(reader.time_at(3).expect("no fault"), Some(at(1, 4)));
+    let held = reader.snapshot_at(2).expect("no fault");
     reader.release_old_versions();
+    for (time, index) in [(at(1, 1), Some(2)), (at(1, 2), None), (at(4, 3), Some(5))] {
+        let snapshot = reader.snapshot_at_time(time).expect("no fault");
+        assert_eq!(snapshot.map(|it| it.as_of()), index, "{time}");
+    }
+    drop(held);
     assert_eq!(reader.time_at(3).expect("no fault"), None);
     assert!(
         reader

@@ -135,8 +135,8 @@ fn dropped_data_is_reclaimed_and_ids_are_not_reused() {
         first
     );
     assert!(host.machine.reader().background_command().is_some());
-    let mut steps = 0;
-    while host.apply(&Command::Reclaim { limit: 9 }) == (Reply::Reclaimed { more: true }) {
+    let (mut steps, reclaim) = (0, Command::Reclaim { limit: 9 });
+    while host.apply_in(document::Edition::Third, &reclaim) == (Reply::Reclaimed { more: true }) {
         steps += 1;
         assert!(host.machine.reader().background_command().is_some());
     }

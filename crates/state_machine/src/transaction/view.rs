@@ -12,7 +12,7 @@ use super::write_set::WriteSet;
 use crate::apply::{Base, Effect, next_record_id};
 use crate::catalog::{Catalog, CollectionEntry, CountsChange, Namespace, StoredDocument};
 use crate::keyspace;
-use crate::reader::{CollectionCounts, EntryScan, ReadableState, Snapshot};
+use crate::reader::{CollectionCounts, EntryScan, ReadableState, RetainedVersion, Snapshot};
 
 /// Keys and their new values; `None` where there is nothing any more.
 pub(super) type Writes = BTreeMap<Vec<u8>, Option<Slice>>;
@@ -26,6 +26,8 @@ pub struct TransactionView {
     counts: BTreeMap<u32, CountsChange>,
     /// Where it is noted what is read, if it is.
     log: Option<ReadLog>,
+    /// Noted reads are checked against the documents before and after each later entry.
+    _later_versions: Option<Arc<RetainedVersion>>,
 }
 
 /// Restores a view to its state before one [`TransactionView::absorb`].
@@ -55,6 +57,7 @@ impl TransactionView {
             writes: Arc::default(),
             counts: BTreeMap::new(),
             log: None,
+            _later_versions: None,
         }
     }
 
@@ -65,6 +68,7 @@ impl TransactionView {
         TransactionView {
             catalog: Arc::new(catalog),
             log: Some(ReadLog::default()),
+            _later_versions: Some(Arc::new(snapshot.retain_later_versions())),
             ..TransactionView::new(snapshot)
         }
     }

@@ -199,7 +199,14 @@ impl Receiver {
 
     fn staging(root: &Path, core: &Arc<Mailbox<Event>>) -> Arc<Staging<OsDisk>> {
         let upkeep = Arc::new(AtomicBool::new(false));
-        Staging::new(OsDisk, engines(), root.to_owned(), Arc::clone(core), upkeep)
+        Staging::new(
+            OsDisk,
+            engines(),
+            Box::new(|_| TableFormat::Current),
+            root.to_owned(),
+            Arc::clone(core),
+            upkeep,
+        )
     }
 
     fn restart(&mut self) {

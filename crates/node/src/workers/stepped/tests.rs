@@ -15,6 +15,7 @@ use crate::cluster::peers::SnapshotDone;
 use crate::{Addresses, ProposeOutcome};
 
 mod disk_faults;
+mod drops;
 
 /// Nobody else is there.
 struct Alone;

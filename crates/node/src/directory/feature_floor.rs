@@ -1,0 +1,65 @@
+//! The feature floor of a running member, and the table format that follows from it.
+//!
+//! The floor is stored before the engine may write the current format, so that an older release
+//! refuses the directory instead of reporting corruption.
+
+use std::path::PathBuf;
+
+use consensus::Membership;
+use parking_lot::Mutex;
+use platform::Disk;
+use storage_engine::TableFormat;
+
+use crate::config::{FEATURE_LEVEL_TABLE_FORMAT, NodeConfig};
+use crate::directory::identity::Identity;
+use crate::monitoring::notices::{Notices, Part};
+use crate::monitoring::status::feature_level_of;
+
+/// The only writer of a running member's identity.
+pub(crate) struct FeatureFloor<D> {
+    disk: D,
+    data_dir: PathBuf,
+    notices: Notices,
+    /// The level that this member announces.
+    own_level: u32,
+    identity: Mutex<Identity>,
+}
+
+impl<D: Disk> FeatureFloor<D> {
+    pub fn new(disk: D, config: &NodeConfig, identity: Identity) -> Self {
+        FeatureFloor {
+            disk,
+            data_dir: config.data_dir.clone(),
+            notices: config.notices.clone(),
+            own_level: config.feature_level,
+            identity: Mutex::new(identity),
+        }
+    }
+
+    /// Returns whether the stored floor is at least `level`. A full disk must not stop the node, so
+    /// a failure is only logged; the next call tries again.
+    pub fn raise(&self, level: u32) -> bool {
+        let mut identity = self.identity.lock();
+        let stored = identity.raise_floor(&self.disk, &self.data_dir, level);
+        if let Err(error) = &stored {
+            let sentence = format!("cannot record feature level {level}: {error}");
+            self.notices.warn(Part::Storage, sentence);
+        }
+        stored.is_ok()
+    }
+
+    /// Raises the floor to the level of the current table format, which the cluster has reached.
+    /// A held member sees that level only after its removal, and keeps its floor.
+    pub fn raise_for_tables(&self) -> bool {
+        self.own_level >= FEATURE_LEVEL_TABLE_FORMAT && self.raise(FEATURE_LEVEL_TABLE_FORMAT)
+    }
+
+    /// The format for a state with this committed membership. Raises the floor if necessary.
+    pub fn table_format(&self, committed: &Membership) -> TableFormat {
+        if feature_level_of(committed) >= FEATURE_LEVEL_TABLE_FORMAT && self.raise_for_tables() {
+            TableFormat::Current
+        } else {
+            TableFormat::Legacy
+        }
+    }
+}

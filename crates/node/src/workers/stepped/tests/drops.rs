@@ -1,0 +1,77 @@
+//! What a node tells its engine: the table format, and when dropped data is no longer read.
+
+use state_machine::limits::DROPPED_DATA_READABLE;
+use storage_engine::{BulkLoad, Callbacks, Engine, MemoryEngine, StorageFault, TableFormat};
+
+use super::*;
+use crate::directory::identity::Identity;
+
+struct Observed(Arc<MemoryEngine>);
+
+impl Engines for Observed {
+    fn open(&self, _: &Path, _: Callbacks) -> Result<Arc<dyn Engine>, StorageFault> {
+        Ok(self.0.clone())
+    }
+
+    fn bulk_loader(&self, _: &Path, _: TableFormat) -> Result<Box<dyn BulkLoad>, StorageFault> {
+        unreachable!("a lone node receives no snapshot")
+    }
+
+    fn verify(&self, _: &Path) -> Result<(), StorageFault> {
+        Ok(())
+    }
+}
+
+fn found(
+    directory: &Path,
+    clock: &Hand,
+    level: u32,
+) -> (SteppedNode<OsDisk, Hand>, Arc<MemoryEngine>) {
+    let engine = Arc::new(MemoryEngine::new());
+    let mut config = config(directory);
+    config.feature_level = level;
+    let mut node = start_on(OsDisk, Observed(engine.clone()), &config, clock).expect("it starts");
+    run(&mut node, clock, |node| node.status().writable);
+    let request = node.announcement().expect("a founder is not in yet");
+    let _answer = node.begin_join(request.request);
+    run(&mut node, clock, |node| node.announcement().is_none());
+    (node, engine)
+}
+
+#[test]
+fn the_first_flush_has_the_format_of_the_feature_level() {
+    for (level, format) in [(8, TableFormat::Legacy), (9, TableFormat::Current)] {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let clock = Hand::default();
+        let (mut node, engine) = found(directory.path(), &clock, level);
+        node.request_stop();
+        run(&mut node, &clock, |node| node.exited().is_some());
+        assert_eq!(engine.table_format(), format);
+        let identity = Identity::read(&OsDisk, directory.path()).expect("readable");
+        assert_eq!(identity.expect("present").feature_floor, Some(level));
+    }
+}
+
+#[test]
+fn dropped_data_is_released_under_a_trickle_of_writes() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let clock = Hand::default();
+    let (mut node, _) = found(directory.path(), &clock, 9);
+    let namespace = Namespace::new("test", "things");
+    for command in [insert(), Command::DropCollection { namespace }.encode()] {
+        node.propose(command, Box::new(|_| {}));
+    }
+    run(&mut node, &clock, |node| {
+        node.reader().background_command().is_some()
+    });
+    let dropped = node.reader().applied_index();
+    for second in 0..DROPPED_DATA_READABLE.as_secs() + 2 {
+        if second < DROPPED_DATA_READABLE.as_secs() {
+            assert!(node.reader().readable_since().1 < dropped);
+        }
+        node.propose(insert(), Box::new(|_| {}));
+        let until = clock.monotonic() + Duration::from_secs(1);
+        run(&mut node, &clock, |_| clock.monotonic() >= until);
+    }
+    assert!(node.reader().readable_since().1 > dropped);
+}

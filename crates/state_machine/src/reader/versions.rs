@@ -1,0 +1,154 @@
+//! Which versions of the state are readable: every version of a recent window, and single older
+//! ones. The engine may discard what lies between those, so an open snapshot costs one version.
+//!
+//! A version that has become unreadable stays so. Times come from the host's monotonic clock and
+//! affect only what this member can read, never the replicated state.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use storage_engine::{Engine, Readers};
+
+use crate::limits::{DROPPED_DATA_READABLE, READABLE_WINDOW, SNAPSHOT_LEASE};
+
+/// What a registration keeps readable.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Extent {
+    One,
+    AndLater,
+}
+
+/// The versions in use.
+#[derive(Default)]
+pub(crate) struct Versions {
+    /// Every version from this one on is readable.
+    since: u64,
+    /// Where `since` will be once no entry of `ranges` holds it back.
+    window: u64,
+    /// Registrations of [`Extent::One`] per version.
+    singles: BTreeMap<u64, usize>,
+    /// Registrations of [`Extent::AndLater`] per version.
+    ranges: BTreeMap<u64, usize>,
+    /// Versions that snapshot reads may name again, and when each lease expires.
+    leases: BTreeMap<u64, Duration>,
+    /// The last prefix deletion since [`Versions::expire`] was called.
+    new_deletion: Option<u64>,
+    /// When the window moves past each earlier deletion; at most one per call of `expire`.
+    deletions: VecDeque<(Duration, u64)>,
+    now: Duration,
+    /// Whether the engine knows the current readers.
+    is_declared: bool,
+}
+
+impl Versions {
+    pub(super) fn new(applied: u64) -> Versions {
+        Versions {
+            since: applied,
+            window: applied,
+            ..Versions::default()
+        }
+    }
+
+    /// The oldest readable version that is not below `version`.
+    pub(super) fn first_from(&self, version: u64) -> u64 {
+        if version >= self.since {
+            return version;
+        }
+        let single = self.singles.range(version..).next().map(|(at, _)| *at);
+        let leased = self.leases.range(version..).next().map(|(at, _)| *at);
+        single.into_iter().chain(leased).fold(self.since, u64::min)
+    }
+
+    /// The version from which all are readable.
+    pub(super) fn since(&self) -> u64 {
+        self.since
+    }
+
+    pub(super) fn snapshots(&self) -> usize {
+        self.singles.values().sum()
+    }
+
+    pub(super) fn register(&mut self, version: u64, extent: Extent) {
+        *self.counts(extent).entry(version).or_default() += 1;
+    }
+
+    pub(super) fn unregister(&mut self, version: u64, extent: Extent) {
+        let counts = self.counts(extent);
+        let count = counts.get_mut(&version).expect("it was registered");
+        *count -= 1;
+        if *count == 0 {
+            counts.remove(&version);
+            self.is_declared &= version >= self.since;
+        }
+    }
+
+    /// A lease is renewed only inside the window, or a client could keep dropped data forever.
+    pub(super) fn lease(&mut self, version: u64) {
+        if version >= self.window {
+            self.leases.insert(version, self.now + SNAPSHOT_LEASE);
+        }
+    }
+
+    pub(super) fn end_leases(&mut self) {
+        self.end_leases_below(u64::MAX);
+    }
+
+    /// Notes that the entry at `index` has deleted prefixes, whose space older versions hold.
+    pub(crate) fn note_deletion(&mut self, index: u64) {
+        self.new_deletion = Some(index);
+    }
+
+    /// Moves the window along with the log.
+    pub(super) fn slide(&mut self, applied: u64) {
+        let start = applied.saturating_sub(READABLE_WINDOW);
+        self.end_leases_below(start);
+        self.shorten(start);
+    }
+
+    /// Moves the window's start forward to `start`, which must be applied.
+    pub(super) fn shorten(&mut self, start: u64) {
+        self.window = self.window.max(start);
+    }
+
+    /// Ends expired leases, and moves the window past deletions that are old enough.
+    pub(super) fn expire(&mut self, now: Duration) {
+        self.now = now;
+        let due = now + DROPPED_DATA_READABLE;
+        let new = self.new_deletion.take();
+        self.deletions.extend(new.map(|index| (due, index)));
+        while let Some((_, index)) = self.deletions.pop_front_if(|(due, _)| *due <= now) {
+            self.shorten(index);
+        }
+        // Leases inside the window cost nothing.
+        let outside = ..self.window;
+        let expired = self.leases.extract_if(outside, |_, end| *end <= now);
+        self.is_declared &= expired.count() == 0;
+    }
+
+    /// Tells the engine which versions are readable, if that has changed.
+    pub(super) fn declare(&mut self, engine: &dyn Engine) {
+        let held = self.ranges.keys().next();
+        let since = held.map_or(self.window, |held| self.window.min(*held));
+        assert!(since >= self.since, "a released version is never restored");
+        if since == self.since && self.is_declared {
+            return;
+        }
+        (self.since, self.is_declared) = (since, true);
+        let singles = self.singles.range(..since).map(|(at, _)| *at);
+        let leased = self.leases.range(..since).map(|(at, _)| *at);
+        engine.set_readers(Readers::new(since, singles.chain(leased)));
+    }
+
+    fn end_leases_below(&mut self, end: u64) {
+        for (version, _) in self.leases.extract_if(..end, |_, _| true) {
+            self.is_declared &= version >= self.since;
+        }
+    }
+
+    fn counts(&mut self, extent: Extent) -> &mut BTreeMap<u64, usize> {
+        match extent {
+            Extent::One => &mut self.singles,
+            Extent::AndLater => &mut self.ranges,
+        }
+    }
+}

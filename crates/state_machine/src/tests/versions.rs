@@ -1,0 +1,91 @@
+//! Which old versions stay readable, and when dropped data is released.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bson::doc;
+use document::Edition;
+use storage_engine::{MemoryEngine, TableFormat};
+
+use super::host::{Host, create_index, documents, insert, places};
+use crate::limits::{DROPPED_DATA_READABLE, SNAPSHOT_LEASE};
+use crate::{Command, Reply, Transaction};
+
+fn fill(host: &mut Host, ids: std::ops::Range<i32>) {
+    for id in ids {
+        host.one(insert(doc! { "_id": id, "a": id }));
+    }
+}
+
+fn is_readable(host: &Host, index: u64) -> bool {
+    let snapshot = host.machine.reader().snapshot_at(index);
+    snapshot.expect("no fault").is_some()
+}
+
+fn drop_places(host: &mut Host) {
+    let namespace = places();
+    host.apply(&Command::DropCollection { namespace });
+}
+
+#[test]
+fn a_snapshot_keeps_one_version_and_a_strict_transaction_all_later_ones() {
+    let mut host = Host::new();
+    fill(&mut host, 0..2);
+    let (reader, cursor) = (host.machine.reader(), host.snapshot());
+    fill(&mut host, 2..4);
+    let transaction = Transaction::strict(host.snapshot());
+    fill(&mut host, 4..7);
+    let readable = |host: &Host| Vec::from_iter((0..8).filter(|it| is_readable(host, *it)));
+    reader.release_old_versions();
+    assert_eq!(readable(&host), [2, 4, 5, 6, 7]);
+    drop(transaction);
+    reader.expire_versions(Duration::ZERO);
+    assert_eq!(readable(&host), [2, 7]);
+    assert_eq!(documents(&cursor, &places()).len(), 2);
+}
+
+#[test]
+fn the_window_passes_a_drop_in_time_and_leases_last_longer() {
+    let mut host = Host::new();
+    let reader = host.machine.reader();
+    fill(&mut host, 0..2);
+    host.snapshot().lease();
+    fill(&mut host, 2..4);
+    drop_places(&mut host);
+    host.apply(&Command::Reclaim { limit: 100 });
+    reader.expire_versions(Duration::ZERO);
+    fill(&mut host, 0..2);
+    reader.expire_versions(DROPPED_DATA_READABLE / 2);
+    assert_eq!(reader.readable_since(), (0, 0));
+    reader.expire_versions(DROPPED_DATA_READABLE);
+    let readable = Vec::from_iter((0..9).filter(|it| is_readable(&host, *it)));
+    assert_eq!(readable, [2, 6, 7, 8]);
+    let leased = reader.snapshot_at(2).expect("no fault").expect("leased");
+    assert_eq!(documents(&leased, &places()).len(), 2);
+    leased.lease();
+    drop(leased);
+    reader.expire_versions(SNAPSHOT_LEASE);
+    assert_eq!(reader.readable_since(), (0, 6));
+}
+
+#[test]
+fn format_7_finishes_an_earlier_reclaim_in_one_entry_and_upgrades_the_tables() {
+    let engine = Arc::new(MemoryEngine::new());
+    let mut host = Host::on(engine.clone()).with_statements();
+    host.apply(&create_index(doc! { "a": 1 }, "a", doc! {}));
+    fill(&mut host, 0..50);
+    drop_places(&mut host);
+    let reclaim = Command::Reclaim { limit: 9 };
+    assert_eq!(host.apply(&reclaim), Reply::Reclaimed { more: true });
+    assert_eq!(engine.table_format(), TableFormat::Legacy);
+    host.rotate();
+    let mut replayed = Host::on(host.durable_copy());
+    for host in [&mut host, &mut replayed] {
+        let reply = host.apply_in(Edition::Fourth, &reclaim);
+        assert_eq!(reply, Reply::Reclaimed { more: false });
+        assert_eq!(host.machine.reader().background_command(), None);
+        assert_eq!(host.contents().len(), 1, "only the next ids remain");
+    }
+    assert_eq!(host.machine.checksum(), replayed.machine.checksum());
+    assert_eq!(engine.table_format(), TableFormat::Current);
+}

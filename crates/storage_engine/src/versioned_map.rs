@@ -1,0 +1,162 @@
+//! Versioned keys in memory, for the engines of tests and simulations. Panics when a caller breaks
+//! the contract of [`crate::Engine`], where the real engine would return wrong data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use crate::{Batch, Readers, Slice, Version};
+
+type Versions = BTreeMap<Version, Option<Slice>>;
+
+/// The keys of an engine. A key's invisible versions are dropped when it is written.
+#[derive(Debug, Default)]
+pub struct VersionedMap {
+    keys: BTreeMap<Vec<u8>, Versions>,
+    last_version: Option<Version>,
+    readers: Readers,
+    /// See [`VersionedMap::set_restart_version`].
+    restart_version: Option<Version>,
+    deleted_prefixes: BTreeMap<Vec<u8>, Version>,
+    prefix_lengths: BTreeSet<usize>,
+}
+
+impl VersionedMap {
+    /// The version of the last write.
+    pub fn last_version(&self) -> Option<Version> {
+        self.last_version
+    }
+
+    /// See [`crate::Engine::get`].
+    pub fn get(&self, key: &[u8], as_of: Version) -> Option<Slice> {
+        self.check_readable(as_of);
+        visible(self.keys.get(key)?, as_of).cloned()
+    }
+
+    /// See [`crate::Engine::range`].
+    pub fn range<'a>(
+        &'a self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        as_of: Version,
+    ) -> impl DoubleEndedIterator<Item = (Slice, Slice)> + use<'a> {
+        self.check_readable(as_of);
+        let keys = (!is_void(from, to)).then(|| self.keys.range::<[u8], _>((from, to)));
+        let keys = keys.into_iter().flatten();
+        keys.filter_map(move |(key, versions)| {
+            let value = visible(versions, as_of)?.clone();
+            Some((Slice::from(key.as_slice()), value))
+        })
+    }
+
+    /// See [`crate::Engine::write`].
+    pub fn write(&mut self, version: Version, batch: &Batch) {
+        self.advance(version);
+        for (key, value) in batch {
+            let mut prefixes = self.prefix_lengths.iter().filter_map(|len| key.get(..*len));
+            assert!(
+                !prefixes.any(|prefix| self.deleted_prefixes.contains_key(prefix)),
+                "{key:?} is written under a deleted prefix"
+            );
+            let versions = self.keys.entry(key.clone()).or_default();
+            versions.insert(version, value.as_deref().map(Slice::from));
+            prune(versions, &self.readers, self.restart_version);
+        }
+    }
+
+    /// See [`crate::Engine::delete_prefix`].
+    pub fn delete_prefix(&mut self, version: Version, prefix: &[u8]) {
+        self.advance(version);
+        let bounds = (Bound::Included(prefix), Bound::Unbounded);
+        let keys = self.keys.range_mut::<[u8], _>(bounds);
+        for (key, versions) in keys.take_while(|(key, _)| key.starts_with(prefix)) {
+            assert!(
+                !matches!(versions.insert(version, None), Some(Some(_))),
+                "{key:?} is written at the version that deletes its prefix"
+            );
+            prune(versions, &self.readers, self.restart_version);
+        }
+        self.prefix_lengths.insert(prefix.len());
+        let deleted = self.deleted_prefixes.entry(prefix.to_vec());
+        deleted.or_insert(version);
+    }
+
+    /// See [`crate::Engine::set_readers`].
+    pub fn set_readers(&mut self, readers: Readers) {
+        for version in older_than(&readers, self.readers.since()) {
+            assert!(
+                self.readers.contains(version),
+                "version {version} is declared again after its release"
+            );
+        }
+        self.readers = readers;
+    }
+
+    /// Keeps every version from this one on, whatever the readers: a restart may return to any.
+    pub fn set_restart_version(&mut self, version: Version) {
+        self.restart_version = Some(version);
+    }
+
+    /// Discards everything after `durable`, as a crash does. Replay makes the later versions
+    /// readable again; older ones that were released stay so.
+    pub fn roll_back(&mut self, durable: Option<Version>) {
+        self.last_version = durable;
+        let durable = durable.unwrap_or(0);
+        self.keys.retain(|_, versions| {
+            versions.split_off(&(durable + 1));
+            !versions.is_empty()
+        });
+        self.deleted_prefixes.retain(|_, at| *at <= durable);
+        let since = self.readers.since().min(durable);
+        self.readers = Readers::new(since, older_than(&self.readers, since));
+    }
+
+    fn advance(&mut self, version: Version) {
+        assert!(self.last_version <= Some(version), "versions never go back");
+        self.last_version = Some(version);
+    }
+
+    fn check_readable(&self, as_of: Version) {
+        assert!(
+            self.readers.contains(as_of),
+            "version {as_of} is read, but the readers are {:?}",
+            self.readers
+        );
+    }
+}
+
+/// The readable versions below `end`.
+fn older_than(readers: &Readers, end: Version) -> impl Iterator<Item = Version> {
+    let next = |version: &Version| Some(readers.first_from(version.checked_add(1)?));
+    std::iter::successors(Some(readers.oldest()), next).take_while(move |version| *version < end)
+}
+
+fn visible(versions: &Versions, as_of: Version) -> Option<&Slice> {
+    versions.range(..=as_of).next_back()?.1.as_ref()
+}
+
+/// Of the versions that the same reader sees first, keeps the newest.
+fn prune(versions: &mut Versions, readers: &Readers, restart_version: Option<Version>) {
+    let end = readers.since().min(restart_version.unwrap_or(Version::MAX));
+    let mut newer = None;
+    let mut hidden = Vec::new();
+    for (version, _) in versions.range(..=end).rev() {
+        let reader = Some(readers.first_from(*version));
+        if std::mem::replace(&mut newer, reader) == reader {
+            hidden.push(*version);
+        }
+    }
+    for version in hidden {
+        versions.remove(&version);
+    }
+}
+
+/// Whether no key can lie between the bounds (`BTreeMap::range` panics on such).
+fn is_void(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
+    match (from, to) {
+        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
+        (Bound::Included(a), Bound::Included(b)) => a > b,
+        (Bound::Included(a) | Bound::Excluded(a), Bound::Included(b) | Bound::Excluded(b)) => {
+            a >= b
+        }
+    }
+}

@@ -160,3 +160,43 @@ fn is_void(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(map: &mut VersionedMap, version: Version) {
+        map.write(version, &[(b"ab".to_vec(), Some(vec![version as u8]))]);
+    }
+
+    #[test]
+    fn only_versions_that_a_reader_or_a_restart_sees_are_kept() {
+        let mut map = VersionedMap::default();
+        (1..=8).for_each(|version| put(&mut map, version));
+        map.set_restart_version(6);
+        map.set_readers(Readers::new(8, [2]));
+        map.delete_prefix(9, b"a");
+        assert!(map.keys[&b"ab"[..]].keys().eq(&[2, 6, 7, 8, 9]));
+        assert_eq!(map.get(b"ab", 9), None);
+        map.roll_back(Some(6));
+        put(&mut map, 7);
+        assert_eq!(map.readers, Readers::new(6, [2]));
+        assert_eq!(map.get(b"ab", 2).unwrap().to_vec(), [2]);
+    }
+
+    #[test]
+    #[should_panic(expected = "under a deleted prefix")]
+    fn a_deleted_prefix_is_not_written() {
+        let mut map = VersionedMap::default();
+        map.delete_prefix(1, b"a");
+        put(&mut map, 2);
+    }
+
+    #[test]
+    #[should_panic(expected = "version 3 is declared again")]
+    fn a_released_version_is_not_declared_again() {
+        let mut map = VersionedMap::default();
+        map.set_readers(Readers::new(8, [2]));
+        map.set_readers(Readers::new(9, [2, 3]));
+    }
+}

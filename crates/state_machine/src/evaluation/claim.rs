@@ -20,6 +20,7 @@ use query_language::sort::SortSpec;
 use storage_engine::{Slice, StorageFault};
 
 use super::Halt;
+use super::contents::Contents;
 use super::pending::{PendingEntry, Target, Watch};
 use super::view::{LatestState, Source, View, sequence_id};
 use crate::catalog::{CollectionEntry, IdKey, Layout};
@@ -29,9 +30,9 @@ use crate::keyspace;
 /// A claim's choice, and what it rests on.
 pub(super) struct Pick {
     /// `None` if no document matches.
-    pub first: Option<(IdKey, Slice)>,
+    pub first: Option<(IdKey, Contents)>,
     /// Documents whose predicted versions the entry must check.
-    pub passed: Vec<(IdKey, Option<Slice>)>,
+    pub passed: Vec<(IdKey, Option<Contents>)>,
     /// `None` in a transaction.
     pub guard: Option<Guard>,
 }
@@ -67,7 +68,7 @@ struct Rank {
 #[derive(Clone, Default)]
 struct Version {
     key: Vec<u8>,
-    document: Option<Slice>,
+    document: Option<Contents>,
 }
 
 /// The possible versions of each document; the predicted one is last.
@@ -104,7 +105,7 @@ pub(super) fn pick(
         let own = view.own(id);
         let version = Version {
             key: stored.key,
-            document: own.clone().unwrap_or(Some(stored.bytes)),
+            document: own.clone().unwrap_or(Some(stored.bytes.into())),
         };
         if let Some(rank) = order.rank(&version, place)? {
             first = Some((rank, id.clone(), version.document));
@@ -216,7 +217,7 @@ impl Order {
                 let versions = versions.filter(|it| it.id != sequence_id());
                 let inserted = writes.inserted.iter().filter_map(|document| {
                     let id = IdKey::of_document(document.as_bytes())?;
-                    let copy = (!is_settled).then(|| Slice::from(document.as_bytes()));
+                    let copy = (!is_settled).then(|| Slice::from(document.as_bytes()).into());
                     Some((id, copy, true))
                 });
                 let versions = versions.map(|it| (it.id, it.document, it.is_insert));
@@ -225,7 +226,7 @@ impl Order {
                         let stored = self.collection.find_by_id(&id, |key| state.get_key(key))?;
                         let applied = stored.map(|stored| Version {
                             key: stored.key,
-                            document: Some(stored.bytes),
+                            document: Some(stored.bytes.into()),
                         });
                         written.insert(id.clone(), vec![applied.unwrap_or_default()]);
                     }
@@ -250,7 +251,7 @@ impl Order {
     }
 
     /// Makes an update or deletion the predicted version.
-    fn push(&self, versions: &mut Vec<Version>, id: &IdKey, document: Option<Slice>, at: u64) {
+    fn push(&self, versions: &mut Vec<Version>, id: &IdKey, document: Option<Contents>, at: u64) {
         let stored = versions.iter().rfind(|it| it.document.is_some());
         let key = stored.map_or_else(|| self.new_key(id, at), |it| it.key.clone());
         versions.push(Version { key, document });
@@ -288,7 +289,7 @@ impl Order {
         let Some(document) = &version.document else {
             return Ok(None);
         };
-        let document = RawDocument::from_bytes(document)?;
+        let document = RawDocument::from_bytes(&document[..])?;
         if !self.filter.try_matches(document)? {
             return Ok(None);
         }

@@ -17,6 +17,7 @@
 //! An evaluation that was interrupted may have any result, and must be discarded.
 
 mod claim;
+mod contents;
 mod outcomes;
 mod pending;
 mod rules;

@@ -18,9 +18,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bson::RawDocumentBuf;
 use parking_lot::Mutex;
-use storage_engine::Slice;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::contents::Contents;
 use crate::catalog::{Catalog, IdKey, Namespace};
 use crate::command::{DocumentChange, KnownCollection, TransactionCommit};
 use crate::limits::{WATCHED_BYTES_MAX, WATCHED_WRITES_MAX};
@@ -63,7 +63,7 @@ type Wake = Box<dyn FnOnce() + Send>;
 /// The end of a chain of versions, each computed from the one before it.
 #[derive(Default)]
 struct Latest {
-    document: Option<Slice>,
+    document: Option<Contents>,
     /// How many versions of the chain are in flight.
     versions: usize,
     /// One of them was not applied, so the document is unknown until the others are settled.
@@ -110,7 +110,7 @@ pub(super) struct CollectionWrites {
 pub(super) struct NewVersion {
     pub id: IdKey,
     /// `None` for a deletion.
-    pub document: Option<Slice>,
+    pub document: Option<Contents>,
     pub is_insert: bool,
 }
 
@@ -146,7 +146,7 @@ pub struct Writer {
 pub(super) enum Latched {
     /// No write of it is in flight: read the applied state as it is from now on.
     Applied,
-    Pending(Option<Slice>),
+    Pending(Option<Contents>),
     Busy,
 }
 
@@ -234,8 +234,8 @@ impl CommitWrites {
                         continue;
                     }
                     DocumentChange::Replace(document) => {
-                        let bytes = document.as_bytes();
-                        (IdKey::of_document(bytes), Some(Slice::from(bytes)))
+                        let bytes = document.into_bytes();
+                        (IdKey::of_document(&bytes), Some(Contents::from(bytes)))
                     }
                     DocumentChange::Delete(id) => (Some(IdKey::from_bytes(id)), None),
                 };

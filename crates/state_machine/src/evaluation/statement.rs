@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Halt;
 use super::claim::{self, Guard, Order};
+use super::contents::Contents;
 use super::outcomes::Continuation;
 use super::view::{Source, View};
 use crate::apply::{ValidationWarning, check_size, id_of};
@@ -62,7 +63,7 @@ struct Candidates {
     /// The same as the planner names them. Empty unless the statement changes all of its matches.
     names: Vec<RawBson>,
     /// The version of the only key, if a claim has predicted it.
-    picked: Option<Slice>,
+    picked: Option<Contents>,
     /// The filter can match other documents, so the planner must search again if none of these does.
     may_be_stale: bool,
 }
@@ -311,7 +312,7 @@ impl<'a> Evaluator<'a> {
             // The first candidate is always read, so every entry makes progress. If it has changed
             // since the search, the others probably have too.
             if let (0, true, Ok(Some(first))) = (place, may_assume, &read)
-                && self.write.terms.searched.first() == Some(first)
+                && self.write.terms.searched.first().map(|it| &it[..]) == Some(&first[..])
             {
                 searched = &self.write.terms.searched;
             }
@@ -342,7 +343,7 @@ impl<'a> Evaluator<'a> {
         &mut self,
         change: &Change,
         id: IdKey,
-        document: Option<Slice>,
+        document: Option<Contents>,
     ) -> Result<bool, Halt> {
         let Some(before) = document else {
             self.skip(id, None);
@@ -419,7 +420,7 @@ impl<'a> Evaluator<'a> {
         let delta = Delta::between(before.as_bytes(), diff_bytes, after.as_bytes());
         self.entry_bytes += delta.bytes() + diff_bytes.len();
         self.view
-            .write(id.clone(), (!is_moved).then(|| after.as_bytes()));
+            .write(id.clone(), (!is_moved).then(|| after.into_bytes()));
         Ok(Some(MatchChange::Update { delta, diff }))
     }
 

@@ -9,6 +9,7 @@ use query_language::interruption;
 use storage_engine::Slice;
 
 use super::Halt;
+use super::contents::Contents;
 use super::pending::{CollectionWrites, Latched, NewVersion, Target, Watch, Writer};
 use crate::apply::{encode_next, read_next};
 use crate::catalog::{CollectionEntry, IdKey, Namespace, Sequence};
@@ -92,7 +93,7 @@ impl<'a> View<'a> {
     }
 
     /// Latches a document and reads it.
-    pub(super) fn read(&mut self, id: &IdKey) -> Result<Option<Slice>, Halt> {
+    pub(super) fn read(&mut self, id: &IdKey) -> Result<Option<Contents>, Halt> {
         self.read_or_assume(id, None)
     }
 
@@ -101,10 +102,10 @@ impl<'a> View<'a> {
         &mut self,
         id: &IdKey,
         assumed: Option<&Slice>,
-    ) -> Result<Option<Slice>, Halt> {
+    ) -> Result<Option<Contents>, Halt> {
         let document = match (self.latch(id)?, assumed) {
             (Some(predicted), _) => predicted,
-            (None, Some(assumed)) => Some(assumed.clone()),
+            (None, Some(assumed)) => Some(assumed.clone().into()),
             (None, None) => self.read_applied(id)?,
         };
         let bytes = document.as_ref().map_or(0, |it| it.len());
@@ -113,22 +114,24 @@ impl<'a> View<'a> {
         Ok(document)
     }
 
-    pub(super) fn read_applied(&mut self, id: &IdKey) -> Result<Option<Slice>, Halt> {
+    pub(super) fn read_applied(&mut self, id: &IdKey) -> Result<Option<Contents>, Halt> {
         let Some(collection) = self.collection.clone() else {
             return Ok(None);
         };
         let state = self.applied();
         let stored = collection.find_by_id(id, |key| state.get_key(key));
-        Ok(stored.map_err(Halt::Fault)?.map(|stored| stored.bytes))
+        Ok(stored
+            .map_err(Halt::Fault)?
+            .map(|stored| stored.bytes.into()))
     }
 
     /// The writer's own version of a document, if it has changed it.
-    pub(super) fn own(&self, id: &IdKey) -> Option<Option<Slice>> {
+    pub(super) fn own(&self, id: &IdKey) -> Option<Option<Contents>> {
         Some(self.writes.versions[*self.own.get(id)?].document.clone())
     }
 
     /// Returns the predicted version, unless that is the applied one.
-    pub(super) fn latch(&mut self, id: &IdKey) -> Result<Option<Option<Slice>>, Halt> {
+    pub(super) fn latch(&mut self, id: &IdKey) -> Result<Option<Option<Contents>>, Halt> {
         if let Some(own) = self.own(id) {
             return Ok(Some(own));
         }
@@ -144,21 +147,21 @@ impl<'a> View<'a> {
     }
 
     /// Records the update or deletion of a latched document.
-    pub(super) fn write(&mut self, id: IdKey, document: Option<&[u8]>) {
-        self.record(id, document, false);
+    pub(super) fn write(&mut self, id: IdKey, document: Option<Vec<u8>>) {
+        self.record(id, document.map(Contents::from), false);
     }
 
     /// Records the insert of a latched document.
     pub(super) fn insert(&mut self, id: IdKey, document: &[u8]) {
-        self.record(id, Some(document), true);
+        self.record(id, Some(Slice::from(document).into()), true);
     }
 
-    fn record(&mut self, id: IdKey, document: Option<&[u8]>, is_insert: bool) {
-        self.bytes += document.map_or(0, <[u8]>::len);
+    fn record(&mut self, id: IdKey, document: Option<Contents>, is_insert: bool) {
+        self.bytes += document.as_deref().map_or(0, <[u8]>::len);
         self.own.insert(id.clone(), self.writes.versions.len());
         self.writes.versions.push(NewVersion {
             id,
-            document: document.map(Slice::from),
+            document,
             is_insert,
         });
     }
@@ -185,7 +188,7 @@ impl<'a> View<'a> {
             Some(predicted) => predicted,
             None => {
                 let stored = self.applied().get_key(&keyspace::sequence_key(id));
-                stored.map_err(Halt::Fault)?
+                stored.map_err(Halt::Fault)?.map(Contents::from)
             }
         };
         let next = record.map_or(Ok(sequence.start), |record| read_next(&record));
@@ -193,6 +196,6 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn advance_sequence(&mut self, next: i64) {
-        self.write(sequence_id(), Some(&encode_next(next)));
+        self.write(sequence_id(), Some(encode_next(next)));
     }
 }

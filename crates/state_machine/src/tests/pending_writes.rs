@@ -115,6 +115,38 @@ fn writes_of_one_document_are_pipelined() {
     assert!(leader.pending.is_idle());
 }
 
+const LARGE_BYTES: usize = 500_000;
+
+fn with_large_document() -> Leader {
+    Leader::with([doc! {"_id": 1, "n": 0, "text": "x".repeat(LARGE_BYTES)}])
+}
+
+#[test]
+fn evaluating_an_update_copies_the_document_once() {
+    let mut leader = with_large_document();
+    let mut log = Vec::new();
+    // The first reads the applied version, the second the pending one.
+    for _ in 0..2 {
+        let allocated = allocation_counter::measure(|| log.push(leader.propose(increment(1))));
+        let allowed = LARGE_BYTES as u64 * 11 / 10;
+        assert!(allocated.bytes_total < allowed, "{allocated:?}");
+    }
+    for proposed in log {
+        assert_eq!(leader.apply(proposed), [updated(1, 1)]);
+    }
+    assert_eq!(leader.host.documents()[0].get_i32("n").ok(), Some(2));
+}
+
+#[test]
+fn a_pending_version_that_has_shrunk_holds_no_large_buffer() {
+    let leader = with_large_document();
+    let unset = update(doc! {"_id": 1}, doc! {"$unset": {"text": 1}}, Vec::new());
+    let mut log = Vec::new();
+    let allocated = allocation_counter::measure(|| log.push(leader.propose(unset)));
+    let allowed = LARGE_BYTES as i64 / 10;
+    assert!(allocated.bytes_current < allowed, "{allocated:?}");
+}
+
 #[test]
 fn an_outdated_version_from_the_search_is_never_applied() {
     let searched = [1, 2, 3].map(|id| doc! {"_id": id, "n": 0});

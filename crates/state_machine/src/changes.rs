@@ -35,6 +35,8 @@ const VERSION_WITH_TIMES: u8 = 2;
 /// Before the third edition, paths in an update's difference had no budget. Such entries keep their
 /// results until the record has this size, which is twice what an event can deliver.
 const UNBUDGETED_RECORD_BYTES: usize = 32 << 20;
+/// Holds the header and the event of a typical update, so that its record is allocated once.
+const SMALL_RECORD_BYTES: usize = 256;
 
 /// What one entry of the log has changed.
 #[derive(Debug, Clone, PartialEq)]
@@ -251,6 +253,9 @@ impl ChangeRecord {
     }
 
     fn begin(&mut self, collection: &CollectionEntry, kind: u8) -> &mut Output {
+        if self.output.bytes.is_empty() {
+            self.output.bytes.reserve(SMALL_RECORD_BYTES);
+        }
         if self.collection != Some(collection.id) {
             self.collection = Some(collection.id);
             self.name(&collection.namespace, &collection.uuid);

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use rust_stemmers::{Algorithm, Stemmer};
 
-use super::stop_words::{StopWords, WordSet, is_english};
+use super::stop_words::{StopWords, WordSet};
 
 /// A language that texts are written in, with the stop words of one text index.
 #[derive(Clone, Copy)]
@@ -18,7 +18,8 @@ struct KnownLanguage {
     /// ISO 639-1.
     code: &'static str,
     stemmer: Option<Algorithm>,
-    stop_words: OnceLock<WordSet>,
+    nltk_stop_words: OnceLock<WordSet>,
+    mongo_stop_words: OnceLock<WordSet>,
 }
 
 const fn known(name: &'static str, code: &'static str, stemmer: Algorithm) -> KnownLanguage {
@@ -26,7 +27,8 @@ const fn known(name: &'static str, code: &'static str, stemmer: Algorithm) -> Kn
         name,
         code,
         stemmer: Some(stemmer),
-        stop_words: OnceLock::new(),
+        nltk_stop_words: OnceLock::new(),
+        mongo_stop_words: OnceLock::new(),
     }
 }
 
@@ -35,7 +37,8 @@ static NONE: KnownLanguage = KnownLanguage {
     name: "none",
     code: "none",
     stemmer: None,
-    stop_words: OnceLock::new(),
+    nltk_stop_words: OnceLock::new(),
+    mongo_stop_words: OnceLock::new(),
 };
 
 static LANGUAGES: [KnownLanguage; 15] = [
@@ -89,19 +92,13 @@ impl Language {
 
     /// Whether a word, in lower case, says nothing by itself.
     pub(super) fn is_stop_word(self, word: &str) -> bool {
-        if self.1 == StopWords::MongoEnglish && self.0.code == "en" {
-            return is_english(word);
-        }
-        let words = self.0.stop_words.get_or_init(|| {
-            // The lists call Norwegian by its own code.
-            let code = if self.0.code == "nb" {
-                "no"
-            } else {
-                self.0.code
-            };
-            let words = stop_words::lookup(code).unwrap_or_default();
-            WordSet::new(words.iter().copied())
-        });
+        let Language(known, lists) = self;
+        let code = known.code;
+        let words = if lists.has_mongo_list(code) {
+            known.mongo_stop_words.get_or_init(|| WordSet::mongo(code))
+        } else {
+            known.nltk_stop_words.get_or_init(|| WordSet::nltk(code))
+        };
         words.contains(word)
     }
 

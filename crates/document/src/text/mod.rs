@@ -8,7 +8,7 @@
 //!
 //! All of it is deterministic, and part of what a text index stores: stemmers, stop words and
 //! Unicode's tables come from crates whose versions are pinned in the workspace's `Cargo.toml`, and
-//! the delimiters and English stop words stand here. Other rules need a feature level, and must
+//! the delimiters and MongoDB's stop words stand here. Other rules need a feature level, and must
 //! leave existing indexes their own (see [`StopWords`]).
 
 mod language;

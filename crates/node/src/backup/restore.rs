@@ -231,7 +231,7 @@ impl<D: Disk> Work<'_, D> {
         let has_new_formats = is_wall_time(machine.reader().clock().time)
             || machine.reader().snapshot().has_write_journals()?;
         let has_level_9_formats =
-            applied.checksum.is_some() || machine.reader().catalog().has_build_ids();
+            applied.checksum.is_some() || machine.reader().catalog().needs_feature_level_9();
         let feature_floor = if has_level_9_formats {
             Some(state_machine::FEATURE_LEVEL_IDENTITIES)
         } else {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bson::RawDocument;
 use document::Edition;
 
-use super::{Catalog, CollectionEntry, IndexEntry, IndexState, parse_index_spec};
+use super::{CollectionEntry, IndexEntry, IndexState, parse_index_spec};
 
 impl IndexEntry {
     /// The id of its build; `None` once it is ready, or if it was started below feature level 9.
@@ -55,13 +55,5 @@ impl CollectionEntry {
         // `_id_` is reported as 0 whatever its id, and is always ready.
         let is_ready = |id| self.index_by_id(id).is_none_or(|index| index.is_ready());
         self.existing_index_id(spec).is_some_and(is_ready)
-    }
-}
-
-impl Catalog {
-    /// Whether a collection's record needs feature level 9.
-    pub fn has_build_ids(&self) -> bool {
-        let mut indexes = self.collections().flat_map(|it| &it.indexes);
-        indexes.any(|index| index.build.is_some())
     }
 }

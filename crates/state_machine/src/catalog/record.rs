@@ -27,13 +27,13 @@ const VERSION_OF_KINDS: u8 = 3;
 const VERSION_OF_SECOND_EDITION: u8 = 4;
 /// Ends with a flag: whether the collection has a write journal.
 const VERSION_OF_WRITE_JOURNALS: u8 = 5;
-/// A collection with long keys, a collated `_id_` or MongoDB's stop words. Each index ends with a
-/// flag for its stop words, and the record with one for long keys.
+/// A collection with long keys, a collated `_id_` or MongoDB's English stop words. Each index ends
+/// with a byte for its stop words, and the record with a flag for long keys.
 const VERSION_OF_LONG_KEYS: u8 = 6;
 /// Ends with the layout: 0 for clustered, 1 for record ids and then the id of the `_id` map, or 2
 /// for a time series.
 pub(super) const VERSION_OF_LAYOUTS: u8 = 7;
-/// A collection with an index that has a build id.
+/// A collection with an index that has a build id, or MongoDB's stop words for all languages.
 const VERSION_OF_BUILDS: u8 = 8;
 
 /// In the place of an index's state: its shadow comes first.
@@ -61,7 +61,7 @@ pub(crate) fn encode_collection(collection: &CollectionEntry) -> Vec<u8> {
     for index in &collection.indexes {
         encode_index(&mut output, index);
         if version >= VERSION_OF_LONG_KEYS {
-            output.bool(has_mongo_stop_words(index));
+            encode_stop_words(&mut output, stop_words(index));
         }
     }
     if version >= VERSION_OF_WRITE_JOURNALS {
@@ -101,6 +101,14 @@ fn decode_layout(input: &mut Input<'_>) -> Result<Layout, DecodeError> {
     }
 }
 
+impl Catalog {
+    /// Whether a collection's record needs feature level 9.
+    pub fn needs_feature_level_9(&self) -> bool {
+        self.collections()
+            .any(|collection| version_of(collection) >= VERSION_OF_BUILDS)
+    }
+}
+
 /// The oldest version whose readers maintain `collection` correctly.
 fn version_of(collection: &CollectionEntry) -> u8 {
     let indexes = collection.indexes.iter().map(|index| version_for(index));
@@ -122,7 +130,7 @@ fn version_of(collection: &CollectionEntry) -> u8 {
 
 /// The oldest version whose programs keep `index` rightly.
 fn version_for(index: &IndexEntry) -> u8 {
-    if index.build.is_some() {
+    if index.build.is_some() || stop_words(index) == StopWords::Mongo {
         return VERSION_OF_BUILDS;
     }
     if index
@@ -138,7 +146,9 @@ fn version_for(index: &IndexEntry) -> u8 {
         || matches!(index.kind, IndexKind::Geo(_))
     {
         VERSION_OF_LAYOUTS
-    } else if has_mongo_stop_words(index) || (index.is_primary_key() && !index.is_id()) {
+    } else if stop_words(index) == StopWords::MongoEnglish
+        || (index.is_primary_key() && !index.is_id())
+    {
         VERSION_OF_LONG_KEYS
     } else if is_unique_text || reference_path(&index.fields).is_some() {
         VERSION_OF_SECOND_EDITION
@@ -151,8 +161,30 @@ fn version_for(index: &IndexEntry) -> u8 {
     }
 }
 
-fn has_mongo_stop_words(index: &IndexEntry) -> bool {
-    matches!(&index.kind, IndexKind::Text(text) if text.rules().stop_words() == StopWords::MongoEnglish)
+/// Indexes of other kinds are stored like text indexes with the oldest lists.
+fn stop_words(index: &IndexEntry) -> StopWords {
+    match &index.kind {
+        IndexKind::Text(text) => text.rules().stop_words(),
+        _ => StopWords::Nltk,
+    }
+}
+
+fn encode_stop_words(output: &mut Output, lists: StopWords) {
+    output.u8(match lists {
+        StopWords::Nltk => 0,
+        StopWords::MongoEnglish => 1,
+        StopWords::Mongo => 2,
+    });
+}
+
+fn decode_stop_words(input: &mut Input<'_>, version: u8) -> Result<StopWords, DecodeError> {
+    let field = "stop words";
+    match input.u8(field)? {
+        0 => Ok(StopWords::Nltk),
+        1 => Ok(StopWords::MongoEnglish),
+        2 if version >= VERSION_OF_BUILDS => Ok(StopWords::Mongo),
+        value => Err(DecodeError::UnknownValue { field, value }),
+    }
 }
 
 fn encode_index(output: &mut Output, index: &IndexEntry) {
@@ -204,8 +236,9 @@ pub(crate) fn decode_collection(
     let indexes = (0..count)
         .map(|_| {
             let mut index = decode_index(&mut input)?;
-            if version >= VERSION_OF_LONG_KEYS && input.bool("stop words")? {
-                index.kind = index.kind.with_stop_words(StopWords::MongoEnglish);
+            if version >= VERSION_OF_LONG_KEYS {
+                let lists = decode_stop_words(&mut input, version)?;
+                index.kind = index.kind.with_stop_words(lists);
             }
             Ok(Arc::new(index))
         })

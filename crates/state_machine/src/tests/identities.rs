@@ -55,7 +55,7 @@ fn a_build_keeps_its_identity_over_a_restart_and_fails_alone() {
     let (other, _) = started(&mut host, &start(&["b"]));
     host.rotate();
     let mut host = Host::on(host.durable_copy());
-    assert!(host.snapshot().catalog().has_build_ids());
+    assert!(host.snapshot().catalog().needs_feature_level_9());
     while let Some(step) = host.machine.reader().background_command() {
         apply(&mut host, &step);
     }
@@ -63,7 +63,7 @@ fn a_build_keeps_its_identity_over_a_restart_and_fails_alone() {
     let collection = snapshot.collection(&places()).expect("it exists");
     let names: Vec<_> = collection.indexes.iter().map(|it| &*it.name).collect();
     assert_eq!(names, ["_id_", "b"]);
-    assert!(!snapshot.catalog().has_build_ids());
+    assert!(!snapshot.catalog().needs_feature_level_9());
     let reader = host.machine.reader();
     assert!(matches!(
         reader.build_failure(failing[0]),

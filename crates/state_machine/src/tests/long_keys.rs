@@ -164,17 +164,20 @@ fn only_a_collection_of_the_third_edition_collates_its_ids() {
 #[test]
 fn a_text_index_keeps_the_stop_words_that_it_was_created_with() {
     for (edition, version, terms) in [
-        (Edition::Second, 3, ["ought"].as_slice()),
-        (Edition::Third, 6, &["just", "will"]),
+        (Edition::Second, 3, ["alor", "ought"].as_slice()),
+        (Edition::Third, 6, &["alor", "just", "will"]),
+        (Edition::Fourth, 8, &["c", "just", "will"]),
     ] {
         let mut host = Host::new().clustered();
-        let create = create_index(doc! { "t": "text" }, "t", doc! {});
+        let create = create_index(doc! { "t": "text", "a.t": "text" }, "t", doc! {});
         host.apply_in(edition, &create);
         assert!(!matches!(host.apply(&create), Reply::Failed(_)));
-        let document = doc! { "_id": 1, "t": "it will just ought", "language": "en" };
+        let french = doc! { "t": "alors c'est", "language": "fr" };
+        let document = doc! { "_id": 1, "t": "it will just ought", "language": "en", "a": french };
         host.one(insert(document.clone()));
         assert_eq!(record_version(&host), version);
         let snapshot = host.machine.reader().snapshot();
+        assert_eq!(snapshot.catalog().needs_feature_level_9(), version == 8);
         let rules = snapshot
             .collection(&places())
             .and_then(|it| it.text_rules())

@@ -24,6 +24,11 @@ pub(super) struct DateFields {
 }
 
 impl DateFields {
+    /// Sets the date to 1 January of `year`.
+    pub fn set_new_year(&mut self, year: i64) {
+        (self.year, self.month, self.day) = (Some(year), Some(1), Some(1));
+    }
+
     pub fn reset_time(&mut self) {
         (self.hour, self.minute, self.second, self.millisecond) = (0, 0, 0, 0);
     }

@@ -6,11 +6,12 @@
 
 use document::Edition;
 
-use super::civil::Civil;
+use super::civil::{Civil, days, iso_days};
 use super::fields::DateFields;
 use super::format::MONTHS;
 use super::relative::Term;
 use super::zone::Zone;
+use crate::interruption;
 
 // What a pattern sets; each at most once in a text.
 const YEAR: u8 = 1;
@@ -19,8 +20,8 @@ const TIME: u8 = 4;
 const ZONE: u8 = 8;
 const WEEKDAY: u8 = 16;
 
-/// Relative terms can repeat, and parsing is not interruptible.
-const TERMS_MAX: usize = 64;
+/// The [`interruption`] steps for trying every pattern at one position.
+const STEPS_PER_TERM: usize = 32;
 
 /// [`Scanner::step`] defines the symbols. Of equally long matches the first wins.
 const PATTERNS: [(u8, &[&str]); 7] = [
@@ -90,18 +91,32 @@ const RARE_ABBREVIATIONS: &[(&str, i64)] = &[
     ("YPT", -28800), ("YST", -32400), ("YWT", -28800),
 ];
 
-/// The parts of the date in `text`; `None` if it has an unknown notation.
+/// The parts of the date in `text`; `None` if it has an unknown notation, or after an interruption.
 pub(super) fn parse(text: &str, edition: Edition) -> Option<DateFields> {
     const SEPARATORS: [char; 8] = [' ', '\u{a0}', '\t', '\n', '\r', '\0', ',', '.'];
     let mut rest = text.trim_matches(|c: char| c.is_ascii() && c.is_whitespace());
-    if let Some(seconds) = rest.strip_prefix('@') {
-        return unix_time(seconds, edition);
+    if edition < Edition::Fourth && rest.starts_with('@') {
+        return unix_time(rest, edition);
     }
     let (mut fields, mut seen) = (DateFields::default(), 0);
-    for _ in 0..=TERMS_MAX {
+    loop {
         rest = rest.trim_start_matches(SEPARATORS);
         if rest.is_empty() {
             return Some(fields);
+        }
+        interruption::count(STEPS_PER_TERM).ok()?;
+        if edition >= Edition::Fourth
+            && seen & ZONE == 0
+            && let Some((millis, after)) = unix_millis(rest, edition)
+        {
+            // As in MongoDB, this replaces the date and time, and a later date replaces the epoch.
+            fields.set_new_year(1970);
+            fields.reset_time();
+            fields.zone = Some(Zone::Fixed(0));
+            fields.relative.get_or_insert_default().add_millis(millis);
+            seen = (seen & WEEKDAY) | ZONE;
+            rest = after;
+            continue;
         }
         let open = PATTERNS.iter().filter(|(sets, _)| sets & seen == 0);
         let matches = open.flat_map(|(sets, patterns)| {
@@ -121,8 +136,8 @@ pub(super) fn parse(text: &str, edition: Edition) -> Option<DateFields> {
                 fields.reset_time();
                 seen &= !TIME;
             }
-            if matches!(term, Term::Noon) {
-                fields.hour = 12;
+            if let Term::Time(hour, minute) = term {
+                (fields.hour, fields.minute) = (hour, minute);
                 seen |= TIME;
             }
             fields.relative.get_or_insert_default().add(term)?;
@@ -132,8 +147,21 @@ pub(super) fn parse(text: &str, edition: Edition) -> Option<DateFields> {
         let (sets, longest) = absolute?;
         (rest, fields) = (longest.rest, longest.fields);
         seen |= sets;
+        if edition >= Edition::Fourth {
+            make_week_date_relative(&mut fields);
+        }
     }
-    None
+}
+
+/// MongoDB reads an ISO week date as 1 January and a number of days, which other terms can negate
+/// or replace.
+fn make_week_date_relative(fields: &mut DateFields) {
+    if let (Some(year), Some(week)) = (fields.iso_year.take(), fields.iso_week.take()) {
+        let day = iso_days(year, week, fields.iso_weekday.take().unwrap_or(1));
+        fields.set_new_year(year);
+        let relative = fields.relative.get_or_insert_default();
+        relative.set_days(day - days(year, 1, 1));
+    }
 }
 
 /// The zone at the start of `text`, and the text after it.
@@ -142,10 +170,10 @@ pub(super) fn zone(text: &str, edition: Edition) -> Option<(Zone, &str)> {
     Some((scanner.fields.zone?, scanner.rest))
 }
 
-/// Seconds since the epoch, with an optional fraction.
-fn unix_time(text: &str, edition: Edition) -> Option<DateFields> {
+/// `@` and the seconds since the epoch, with an optional fraction, and the text after them.
+fn unix_millis(text: &str, edition: Edition) -> Option<(i64, &str)> {
     let mut scanner = Scanner {
-        rest: text,
+        rest: text.strip_prefix('@')?,
         fields: DateFields::default(),
         edition,
     };
@@ -156,8 +184,15 @@ fn unix_time(text: &str, edition: Edition) -> Option<DateFields> {
     } else {
         0
     };
-    let civil = Civil::of(sign * (seconds * 1000 + millis));
-    scanner.rest.is_empty().then(|| DateFields {
+    let is_cut = scanner.rest.starts_with(|c: char| c.is_ascii_digit());
+    (!is_cut).then_some((sign * (seconds * 1000 + millis), scanner.rest))
+}
+
+/// The same as a whole text, which the third edition requires.
+fn unix_time(text: &str, edition: Edition) -> Option<DateFields> {
+    let (millis, rest) = unix_millis(text, edition)?;
+    let civil = Civil::of(millis);
+    rest.is_empty().then(|| DateFields {
         year: Some(civil.year),
         month: Some(civil.month),
         day: Some(civil.day),
@@ -319,15 +354,10 @@ impl<'t> Scanner<'t> {
         Some(found? as i64 + 1)
     }
 
-    /// "am", "pm", "a.m." or "p.m." after an hour.
+    /// Applies "am" or "pm" to the hour.
     fn meridiem(&mut self) -> Option<()> {
-        self.rest = self.rest.trim_start_matches([' ', '\t']);
-        let word = self.take(5, |byte| byte.is_ascii_alphabetic() || *byte == b'.');
-        let added = match word.to_ascii_lowercase().trim_end_matches('.') {
-            "am" | "a.m" => 0,
-            "pm" | "p.m" => 12,
-            _ => return None,
-        };
+        let (added, rest) = meridiem(self.rest)?;
+        self.rest = rest;
         let hour = &mut self.fields.hour;
         (1..=12).contains(hour).then(|| *hour = *hour % 12 + added)
     }
@@ -359,6 +389,18 @@ impl<'t> Scanner<'t> {
         }
         let [hours, minutes, seconds] = parts;
         (hours <= 24 && minutes <= 59).then_some(sign * (hours * 3600 + minutes * 60 + seconds))
+    }
+}
+
+/// The hours that "am", "pm", "a.m." or "p.m." at the start of `text` adds, and the text after it.
+pub(super) fn meridiem(text: &str) -> Option<(i64, &str)> {
+    let text = text.trim_start_matches([' ', '\t']);
+    let is_part = |byte: &u8| byte.is_ascii_alphabetic() || *byte == b'.';
+    let (word, rest) = text.split_at(text.bytes().take(5).take_while(is_part).count());
+    match word.to_ascii_lowercase().trim_end_matches('.') {
+        "am" | "a.m" => Some((0, rest)),
+        "pm" | "p.m" => Some((12, rest)),
+        _ => None,
     }
 }
 

@@ -8,6 +8,7 @@ use super::fields::DateFields;
 use super::format::MONTHS;
 use super::free_form;
 use super::zone::{UTC, Zone, fixed_offset};
+use crate::interruption;
 
 /// A place in a text.
 #[derive(Debug, Clone, Copy)]
@@ -142,7 +143,12 @@ fn parse_in(
     let read = match pattern {
         Some(pattern) => formatted(written, pattern, edition)?,
         None if is_legacy => legacy_free_form(written).ok_or_else(unknown)?,
-        None => free_form::parse(written, edition).ok_or_else(unknown)?,
+        None => {
+            let read = free_form::parse(written, edition);
+            // `onError` must not mistake an interruption for an unknown notation.
+            interruption::count(0)?;
+            read.ok_or_else(unknown)?
+        }
     };
     if !is_legacy && (read.hour > 23 || read.second > 59) {
         return Err(failure(written, "the parsed time was invalid"));
@@ -159,7 +165,6 @@ fn parse_in(
     let zone = read.zone.as_ref().or(zone).unwrap_or(&UTC);
     match read.relative {
         None => Ok(zone.instant(local)),
-        Some(_) if read.iso_year.is_some() => Err(unknown()),
         Some(relative) => relative
             .apply(local)
             .map(|moved| zone.instant(moved))

@@ -5,7 +5,7 @@
 //! wall-clock arithmetic, and a day beyond the end of a month carries over.
 
 use super::civil::{Civil, DAY_MS, days, iso_weekday};
-use super::free_form::{WEEKDAYS, look_up};
+use super::free_form::{WEEKDAYS, look_up, meridiem};
 
 /// The longest count that MongoDB accepts in a relative term.
 const COUNT_DIGITS_MAX: usize = 13;
@@ -40,7 +40,7 @@ const KEYWORDS: &[(&str, Term)] = &[
     ("yesterday", Term::Day(-1)),
     ("today", Term::Day(0)),
     ("midnight", Term::Day(0)),
-    ("noon", Term::Noon),
+    ("noon", Term::Time(12, 0)),
     ("tomorrow", Term::Day(1)),
 ];
 
@@ -52,7 +52,7 @@ pub(super) enum Unit {
     Months,
     Years,
     BusinessDays,
-    /// From 1 (Monday).
+    /// From 0 (Sunday).
     Weekday(i64),
 }
 
@@ -69,8 +69,8 @@ pub(super) enum Term {
     Week(i64),
     /// "yesterday", "today" or "tomorrow".
     Day(i64),
-    /// "noon", which may replace an earlier time.
-    Noon,
+    /// "noon" or "back of 7pm", as the hour and the minute. It may replace an earlier time.
+    Time(i64, i64),
     /// "first day of" or "last day of".
     EndOfMonth(End),
     /// "second Friday of", as the count and the weekday.
@@ -103,6 +103,7 @@ pub(super) struct Relative {
     seconds: i128,
     micros: i128,
     business_days: Option<i64>,
+    /// From 0 (Sunday). "ago" negates it, and makes Sunday -7.
     weekday: Option<i64>,
     search: Search,
     /// The end of the month from which weekdays are counted.
@@ -120,6 +121,10 @@ impl Term {
         let single = look_up(KEYWORDS, first).or_else(|| weekday(first).map(Term::Weekday));
         if let Some(term) = single {
             return Some((term, rest));
+        }
+        if first.eq_ignore_ascii_case("back") || first.eq_ignore_ascii_case("front") {
+            // MongoDB reads "Back" as "front".
+            return Term::scan_quarter(first.starts_with('b'), rest);
         }
         let direction = look_up(DIRECTIONS, first);
         let count = direction.or_else(|| look_up(ORDINALS, first))?;
@@ -142,12 +147,34 @@ impl Term {
         match self {
             Term::Counted(..) | Term::Week(_) | Term::Ago => false,
             Term::Named(_, unit) => matches!(unit, Unit::Weekday(_) | Unit::BusinessDays),
-            Term::Noon
+            Term::Time(..)
             | Term::Weekday(_)
             | Term::Day(_)
             | Term::EndOfMonth(_)
             | Term::WeekdayOfMonth(..) => true,
         }
+    }
+
+    /// " of 7pm" after "back" (a quarter past) or "front" (a quarter to).
+    fn scan_quarter(is_past: bool, text: &str) -> Option<(Term, &str)> {
+        let (of, text) = text.split_at_checked(4)?;
+        let (digits, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+        if !of.eq_ignore_ascii_case(" of ") || digits.len() > 2 {
+            return None;
+        }
+        let named = digits.parse().ok().filter(|hour: &i64| *hour <= 24)?;
+        let (hour, minute) = if is_past {
+            (named, 15)
+        } else {
+            (named - 1, 45)
+        };
+        // MongoDB applies "am" and "pm" to the resulting hour: "front of 12pm" is 23:45.
+        let (hour, rest) = match meridiem(rest) {
+            Some((added, rest)) if hour == 12 => (added, rest),
+            Some((added, rest)) => (hour + added, rest),
+            None => (hour, rest),
+        };
+        (hour >= 0).then_some((Term::Time(hour, minute), rest))
     }
 
     fn scan_counted(text: &str) -> Option<(Term, &str)> {
@@ -180,7 +207,7 @@ impl Relative {
                 self.weekday.get_or_insert(1);
                 self.search = Search::StartOfWeek;
             }
-            Term::Day(0) | Term::Noon => {}
+            Term::Day(0) | Term::Time(..) => {}
             Term::Day(count) => self.days = count,
             Term::EndOfMonth(end) => self.day_of_month = Some(end),
             Term::WeekdayOfMonth(count, day) => {
@@ -193,13 +220,12 @@ impl Relative {
                 };
                 self.add_units(count, Unit::Weekday(day), search);
             }
-            // MongoDB then moves to an unrelated weekday.
-            Term::Ago if self.weekday.is_some() => return None,
             Term::Ago => {
                 // MongoDB does not negate fractions of a second.
                 (self.years, self.months) = (-self.years, -self.months);
                 (self.days, self.seconds) = (-self.days, -self.seconds);
                 self.business_days = self.business_days.map(|count| -count);
+                self.weekday = self.weekday.map(|day| if day == 0 { -7 } else { -day });
             }
         }
         let shifts = [
@@ -209,6 +235,19 @@ impl Relative {
             self.business_days.unwrap_or(0),
         ];
         shifts.iter().all(|it| it.abs() <= SHIFT_MAX).then_some(())
+    }
+
+    /// Adds the value of "@seconds". Its fraction replaces those of the earlier terms.
+    pub fn add_millis(&mut self, millis: i64) {
+        self.seconds += i128::from(millis / 1000);
+        if millis % 1000 != 0 {
+            self.micros = i128::from(millis % 1000) * 1000;
+        }
+    }
+
+    /// Replaces the days of the earlier terms.
+    pub fn set_days(&mut self, days: i64) {
+        self.days = days;
     }
 
     /// The local time to which the terms move `local`; `None` beyond the range of dates.
@@ -249,12 +288,17 @@ impl Relative {
         };
         if let Some(weekday) = self.weekday {
             day = self.moved(day, 0, 0);
-            let ahead = weekday - iso_weekday(day);
+            let today = iso_weekday(day);
+            let ahead = weekday - today % 7;
             day += match self.search {
-                Search::Tomorrow if self.days >= 0 => (ahead - 1).rem_euclid(7) + 1,
+                Search::StartOfWeek if weekday == 0 => 7 - today,
+                Search::StartOfWeek => weekday - today,
+                // That day of the previous week, with weeks that begin on Sunday.
+                _ if weekday < 0 => -weekday - today % 7 - 7,
                 // "last Friday" on a Friday finds that day, and then goes back a week.
-                Search::Today | Search::Tomorrow => ahead.rem_euclid(7),
-                Search::StartOfWeek => ahead,
+                Search::Tomorrow if ahead == 0 && self.days >= 0 => 7,
+                _ if ahead < 0 => ahead + 7,
+                _ => ahead,
             };
         }
         self.moved(day, months + 12 * self.years, self.days)
@@ -294,10 +338,10 @@ fn unit(word: &str) -> Option<Unit> {
         .or_else(|| weekday(word).map(Unit::Weekday))
 }
 
-/// From 1 (Monday), for a full name, its plural or its first three letters.
+/// From 0 (Sunday), for a full name, its plural or its first three letters.
 fn weekday(word: &str) -> Option<i64> {
     let singular = word.strip_suffix(['s', 'S']).unwrap_or(word);
     let is_named =
         |name: &&str| name.eq_ignore_ascii_case(singular) || name[..3].eq_ignore_ascii_case(word);
-    Some(WEEKDAYS.iter().position(is_named)? as i64 + 1)
+    Some((WEEKDAYS.iter().position(is_named)? as i64 + 1) % 7)
 }

@@ -1,13 +1,16 @@
 //! The calendar against counting days one by one, zones against their rules, formats against
 //! reading them back.
 
-use document::{DocumentError, Edition};
+use std::sync::Arc;
+
+use document::{DocumentError, Edition, ErrorKind};
 use proptest::prelude::*;
 
 use super::arithmetic::{TimeUnit, later};
 use super::civil::{Civil, DAY_MS, days, days_in_month, iso_days};
 use super::format::{ISO_UTC, format};
 use super::zone::{UTC, Zone};
+use crate::interruption;
 
 fn parse(text: &str, pattern: Option<&str>, zone: Option<&Zone>) -> Result<i64, DocumentError> {
     super::parse::parse(text, pattern, zone, Edition::CURRENT)
@@ -82,4 +85,73 @@ fn clocks_that_change() {
     assert_eq!(skipped, parse("2024-03-10T07:30:00Z", None, None));
     let twice = parse("2024-11-03T01:30:00", None, Some(&zone));
     assert_eq!(twice, parse("2024-11-03T06:30:00Z", None, None));
+}
+
+/// Texts that the third edition rejects or reads otherwise, with the results of MongoDB 8.0.
+#[rustfmt::skip]
+const RELATIVE_TEXTS: &[(&str, Option<&str>)] = &[
+    ("2024-W24-3 +1 day", Some("2024-06-13T00:00:00.000Z")),
+    ("2024W24 +1 month", Some("2024-07-11T00:00:00.000Z")),
+    ("2024-W24-3 1 day ago", Some("2023-07-21T00:00:00.000Z")),
+    ("2024-W24-3 tomorrow", Some("2024-01-02T00:00:00.000Z")),
+    ("+1 day 2024-W24-3", Some("2024-06-12T00:00:00.000Z")),
+    ("2024-W24-3 Friday", Some("2024-06-16T00:00:00.000Z")),
+    ("2024-W24-3 last day of next month", Some("2024-02-29T00:00:00.000Z")),
+    ("2024-W24-3 +2 weekdays", Some("2024-06-14T00:00:00.000Z")),
+    ("@1718454645 +1 day", Some("2024-06-16T12:30:45.000Z")),
+    ("@1718454645 +1 month", Some("2024-07-16T12:30:45.000Z")),
+    ("1 day ago @1718454645", Some("2024-06-14T12:30:45.000Z")),
+    ("@1718454645 1 day ago", Some("1915-07-18T11:29:15.000Z")),
+    ("@-100.25 ago", Some("1970-01-01T00:01:39.750Z")),
+    ("@1718454645.5 noon", Some("2024-06-16T00:30:45.500Z")),
+    ("10:00 @5 11:00", Some("1970-01-01T11:00:05.000Z")),
+    ("2024-06-15 @5 2023-01-01", Some("2023-01-01T00:00:05.000Z")),
+    ("@5 UTC", None),
+    ("UTC @5", None),
+    ("@5 @5", None),
+    ("2024-06-12 Monday ago", Some("2024-06-03T00:00:00.000Z")),
+    ("2024-06-16 Sunday ago", Some("2024-06-16T00:00:00.000Z")),
+    ("2024-06-16 Sunday ago ago", Some("2024-06-23T00:00:00.000Z")),
+    ("2024-06-12 last Friday ago", Some("2024-06-14T00:00:00.000Z")),
+    ("+5 msec @-100.25", Some("1969-12-31T23:58:19.750Z")),
+    ("2024-06-16 this week ago", Some("2024-06-08T00:00:00.000Z")),
+    ("2024-06-12 Friday ago next week", Some("2024-06-11T00:00:00.000Z")),
+    ("2024-06-12 second Friday of ago", Some("2024-05-17T00:00:00.000Z")),
+    ("2024-06-15 back of 7pm", Some("2024-06-15T19:15:00.000Z")),
+    ("2024-06-15 front of 7pm", Some("2024-06-15T18:45:00.000Z")),
+    ("2024-06-15 back of 12am", Some("2024-06-15T00:15:00.000Z")),
+    ("2024-06-15 front of 12pm", Some("2024-06-15T23:45:00.000Z")),
+    ("2024-06-15 front of 24", Some("2024-06-15T23:45:00.000Z")),
+    ("2024-06-15 Back Of 7PM", Some("2024-06-15T18:45:00.000Z")),
+    ("2024-06-15 10:00 back of 7  p.m. +02:00", Some("2024-06-15T17:15:00.000Z")),
+    ("2024-06-15 back of 7 10:00", None),
+    ("2024-06-15 front of 0", None),
+    ("2024-06-15 back of 24", None),
+    ("2024-06-15 back of 19pm", None),
+    ("2024-06-15 back  of 7", None),
+];
+
+#[test]
+fn relative_terms_combine_with_every_notation() {
+    for (text, expected) in RELATIVE_TEXTS {
+        let expected = expected.map(|it| parse(it, None, None).expect("ISO 8601"));
+        assert_eq!(parse(text, None, None).ok(), expected, "{text}");
+        let frozen = super::parse::parse(text, None, None, Edition::Third).ok();
+        let before = (*text == "2024-W24-3 Friday").then(|| days(2024, 6, 14) * DAY_MS);
+        assert_eq!(frozen, before, "{text}");
+    }
+}
+
+#[test]
+fn any_number_of_terms_is_accepted_until_the_client_gives_up() {
+    struct Gone;
+    impl interruption::Requester for Gone {
+        fn has_given_up(&self) -> bool {
+            true
+        }
+    }
+    let text = "1970-01-01".to_owned() + &" +1 sec".repeat(1000);
+    assert_eq!(parse(&text, None, None), Ok(1_000_000));
+    let parsed = interruption::during(Arc::new(Gone), || parse(&text, None, None));
+    assert_eq!(parsed.map_err(|it| it.kind), Err(ErrorKind::Interrupted));
 }

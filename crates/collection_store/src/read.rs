@@ -175,7 +175,10 @@ impl<T: DeserializeOwned> Find<T> {
 
     /// Compares strings by a collation, for example `doc! { "locale": "en", "strength": 2 }`.
     pub fn collation(self, collation: Document) -> Self {
-        let collation = argument(collation).and_then(|raw| Collation::parse(&raw).translate());
+        let catalog = self.collection.instance.layer.node.reader().catalog();
+        let collation = argument(collation)
+            .map(|given| catalog.resolve_collation(&self.collection.namespace, given))
+            .and_then(|resolved| Collation::parse(&resolved).translate());
         self.change(|request| {
             request.context = request.context.clone().with_collation(collation?);
             Ok(())

@@ -39,6 +39,11 @@ pub async fn create_indexes(
     namespace: Namespace,
     specs: Vec<RawDocumentBuf>,
 ) -> Result<IndexesCreated, Error> {
+    let specs: Vec<_> = {
+        let catalog = context.database.node.reader().catalog();
+        let resolved = |spec| catalog.resolve_index_collation(&namespace, spec);
+        specs.into_iter().map(resolved).collect()
+    };
     let reservations = &context.database.index_reservations;
     let _reserved = reservations.reserve(context, &namespace, &specs).await?;
     let command = {

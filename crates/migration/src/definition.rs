@@ -273,7 +273,7 @@ fn canonical_only(described: &Document, is_wanted: impl Fn(&str) -> bool) -> Doc
 /// The version names a server's collation library, and other servers reject it.
 fn forget_collation_version(described: &mut Document) {
     if let Ok(collation) = described.get_document_mut("collation") {
-        collation.remove("version");
+        document::collation::make_portable(collation);
     }
 }
 

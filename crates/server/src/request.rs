@@ -7,8 +7,9 @@
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
 use database::{ReadLevel, WriteConcern, values};
-use state_machine::SessionStamp;
+use node::Node;
 use state_machine::limits::{DATABASE_NAME_BYTES_MAX, NAMESPACE_BYTES_MAX};
+use state_machine::{Namespace, SessionStamp};
 use wire_protocol::frame::Sequence;
 
 use crate::failure::{Code, Failure};
@@ -39,6 +40,8 @@ pub(crate) struct Request<'a> {
     pub is_silent: bool,
     /// A fail point lets only so many of a write's statements run.
     pub statements_max: usize,
+    /// The member that runs the command; `None` until it is dispatched, and in a dry run.
+    pub node: Option<&'a Node>,
 }
 
 /// Fields that most commands have no more of.
@@ -267,7 +270,21 @@ impl<'a> Request<'a> {
             exhaust_allowed,
             is_silent: false,
             statements_max: usize::MAX,
+            node: None,
         })
+    }
+
+    /// See [`state_machine::Catalog::resolve_collation`].
+    pub(crate) fn resolve_collation(
+        &self,
+        namespace: &Namespace,
+        collation: &mut Option<RawDocumentBuf>,
+    ) {
+        if let Some(node) = self.node
+            && let Some(given) = collation.take()
+        {
+            *collation = Some(node.reader().catalog().resolve_collation(namespace, given));
+        }
     }
 
     /// Reads the options every command may carry, and refuses fields that are neither those nor in

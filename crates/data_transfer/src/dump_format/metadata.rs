@@ -37,7 +37,7 @@ impl Metadata {
         let indexes = self.indexes.iter_mut();
         for described in indexes.chain([&mut self.options]) {
             if let Ok(collation) = described.get_document_mut("collation") {
-                collation.remove("version");
+                document::collation::make_portable(collation);
             }
         }
     }

@@ -26,6 +26,12 @@ use crate::{DocumentError, ErrorKind, raw};
 /// The version of the rules.
 const VERSION: &str = "icu4x-2.4";
 
+/// MongoDB's name of the collation that orders ASCII by code point. Indexes and log entries with this
+/// locale have the order of `en`, because its language tag does not select ICU4X's tailoring.
+const POSIX: &str = "en_US_POSIX";
+/// The spelling that selects the tailoring, in every release.
+const TAILORED_POSIX: &str = "en_US_posix";
+
 /// Languages that MongoDB has collations for.
 const LANGUAGES: &[&str] = &[
     "af", "sq", "am", "ar", "hy", "as", "az", "be", "bn", "bs", "bg", "my", "ca", "chr", "zh",
@@ -119,6 +125,54 @@ impl Collation {
         let mut key: Vec<u8> = Vec::with_capacity(text.len() * 2 + 4);
         let Ok(()) = self.inner.collator.write_sort_key_to(text, &mut key);
         key.into_iter().map(char::from).collect()
+    }
+}
+
+/// A client's collation, spelled so that [`Collation::parse`] gives it MongoDB's order; `None` if it
+/// has that order already, or is a listed one, which includes its version.
+///
+/// The meaning of a specification cannot change, because indexes and the log store it. Every release
+/// reads the result alike, so it needs no feature level.
+pub fn respelled(given: &RawDocument) -> Option<RawDocumentBuf> {
+    let thai = [
+        (cstr!("alternate"), RawBsonRef::String("shifted")),
+        (cstr!("normalization"), RawBsonRef::Boolean(true)),
+    ];
+    let (locale, defaults): (_, &[_]) = match given.get_str("locale").ok()? {
+        _ if raw::field(given, "version").is_some() => return None,
+        POSIX => (TAILORED_POSIX, &[]),
+        "th" => ("th", &thai),
+        _ => return None,
+    };
+    let mut respelled = RawDocumentBuf::new();
+    for field in given {
+        let (name, value) = field.ok()?;
+        respelled.append(
+            name,
+            if name == "locale" {
+                locale.into()
+            } else {
+                value
+            },
+        );
+    }
+    for (name, value) in defaults {
+        if raw::field(given, name.as_str()).is_none() {
+            respelled.append(*name, *value);
+        }
+    }
+    Some(respelled)
+}
+
+/// Makes a listed collation acceptable to other servers, which have another version of the rules
+/// and MongoDB's names for locales.
+pub fn make_portable(listed: &mut bson::Document) {
+    listed.remove("version");
+    if listed
+        .get_str("locale")
+        .is_ok_and(|it| it == TAILORED_POSIX)
+    {
+        listed.insert("locale", POSIX);
     }
 }
 
@@ -320,9 +374,8 @@ impl<'d> Options<'d> {
         if !LANGUAGES.contains(&language) {
             return None;
         }
-        // POSIX is a variant of ICU's that BCP 47 spells otherwise.
         let mut tag = match name {
-            "en_US_POSIX" => "en-US-u-va-posix".to_owned(),
+            POSIX => "en-US-u-va-posix".to_owned(),
             name => format!("{}-u", name.replace('_', "-")),
         };
         if let Some(keywords) = keywords {

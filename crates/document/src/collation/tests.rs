@@ -2,7 +2,7 @@
 
 use bson::{Document, bson, doc};
 
-use super::Collation;
+use super::{Collation, make_portable, respelled};
 use crate::order;
 use crate::testing::{raw, raw_value};
 
@@ -59,6 +59,45 @@ fn languages_and_options_have_their_orders() {
     let canadian = collation(doc! { "locale": "fr_CA" });
     assert!(order_of(&canadian, "côte", "coté").is_lt());
     assert!(order_of(&collation(doc! { "locale": "fr" }), "côte", "coté").is_gt());
+}
+
+/// The orders of respelled collations are those of MongoDB 8.0; the others are in existing indexes.
+#[test]
+fn thai_and_posix_need_another_spelling() {
+    for (given, stored, mongodb) in [
+        (doc! { "locale": "th" }, "ก ข|กก|a b|aa", "กก|ก ข|aa|a b"),
+        (
+            doc! { "locale": "th", "alternate": "non-ignorable" },
+            "a b|aa",
+            "a b|aa",
+        ),
+        (
+            doc! { "locale": "en_US_POSIX" },
+            "_|-|~|1|a|B|é|ez|ø|Z",
+            "-|1|B|Z|_|a|é|ez|~|ø",
+        ),
+    ] {
+        let new = respelled(&raw(given.clone())).expect("respelled");
+        let new = collation(Document::try_from(&*new).expect("sound"));
+        for (collation, expected) in [(collation(given), stored), (new, mongodb)] {
+            let mut sorted: Vec<_> = stored.rsplit('|').collect();
+            sorted.sort_by(|left, right| order_of(&collation, left, right));
+            assert_eq!(sorted.join("|"), expected);
+            assert_eq!(respelled(collation.document()), None);
+        }
+    }
+    assert_eq!(respelled(&raw(doc! { "locale": "en" })), None);
+}
+
+#[test]
+fn a_portable_collation_has_the_name_that_mongodb_knows() {
+    let new = respelled(&raw(doc! { "locale": "en_US_POSIX" })).expect("respelled");
+    let new = collation(Document::try_from(&*new).expect("sound"));
+    let mut listed = Document::try_from(new.document()).expect("sound");
+    make_portable(&mut listed);
+    assert_eq!(listed.get("locale"), Some(&bson!("en_US_POSIX")));
+    let restored = respelled(&raw(listed)).expect("it has no version");
+    assert_eq!(Collation::parse(&restored).expect("acceptable"), Some(new));
 }
 
 #[test]

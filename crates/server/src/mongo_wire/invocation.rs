@@ -31,10 +31,11 @@ impl<'a> Invocation<'a> {
         server: &'a Arc<Server>,
         session: &'a Session,
         command: &'static Entry,
-        request: Request<'a>,
+        mut request: Request<'a>,
         clearance: Clearance,
         deadline: Option<Instant>,
     ) -> Self {
+        request.node = Some(&server.node);
         let options = &request.options;
         let context = OperationContext {
             deadline,

@@ -5,7 +5,9 @@ use bson::raw::{RawDocument, RawDocumentBuf};
 use database::{values, wall_ms};
 use document::Collation;
 use query::Hint;
+use query::write::BulkStatement;
 use query_language::Context;
+use state_machine::Namespace;
 
 use super::server::Server;
 use super::system_version;
@@ -54,9 +56,32 @@ pub(crate) fn hint(request: &Request<'_>) -> Result<Option<Hint>, Failure> {
 pub(crate) fn collation(request: &Request<'_>) -> Result<Option<Option<Collation>>, Failure> {
     match request.document("collation")? {
         Some(collation) if !collation.is_empty() => {
-            Ok(Some(Collation::parse(&normalized_collation(collation)?)?))
+            let collection = request.target.as_str().unwrap_or_default();
+            let mut collation = Some(normalized_collation(collation)?);
+            request.resolve_collation(
+                &Namespace::new(request.database, collection),
+                &mut collation,
+            );
+            Ok(collation.as_deref().map(Collation::parse).transpose()?)
         }
         _ => Ok(None),
+    }
+}
+
+/// Resolves the collation of a statement on `namespace`.
+pub(crate) fn resolve_statement_collation(
+    request: &Request<'_>,
+    namespace: &Namespace,
+    statement: &mut BulkStatement,
+) {
+    match statement {
+        BulkStatement::Insert(_) => {}
+        BulkStatement::Update(update, _) => {
+            request.resolve_collation(namespace, &mut update.collation)
+        }
+        BulkStatement::Delete(delete) => {
+            request.resolve_collation(namespace, &mut delete.collation)
+        }
     }
 }
 

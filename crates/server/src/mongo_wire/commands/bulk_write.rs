@@ -23,7 +23,7 @@ use crate::diagnostics::Counters;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches;
 use crate::mongo_wire::invocation::{Answer, Invocation};
-use crate::mongo_wire::query_options::normalized_collation;
+use crate::mongo_wire::query_options::{normalized_collation, resolve_statement_collation};
 use crate::request::{Fields, Request, Type, unknown_field};
 use crate::security::Need;
 use crate::security::actions::Actions;
@@ -97,8 +97,11 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let mut first = 0;
         for run in runs {
             let count = run.statements.len();
-            let (kinds, statements): (Vec<Kind>, Vec<BulkStatement>) =
+            let (kinds, mut statements): (Vec<Kind>, Vec<BulkStatement>) =
                 run.statements.into_iter().unzip();
+            for statement in &mut statements {
+                resolve_statement_collation(request, &run.namespace, statement);
+            }
             let options = WriteOptions {
                 namespace: run.namespace,
                 statement_ids: ids(&options, first, count),

@@ -114,11 +114,17 @@ pub(super) fn plan(
     let mut options = capped::create_options(request)?;
     let shared = collection_options::read(request, view, snapshot, None, edition)?;
     capped::append_all(&mut options, &shared)?;
+    let parse_collation = |given: &RawDocument| -> Result<_, Failure> {
+        let resolved = snapshot
+            .catalog()
+            .resolve_collation(&namespace, adopted(given)?);
+        Ok(Collation::parse(&resolved)?)
+    };
     let collation = match request.document("collation")? {
-        Some(given) if !given.is_empty() => Collation::parse(&adopted(given)?)?,
+        Some(given) if !given.is_empty() => parse_collation(given)?,
         _ => None,
     };
-    check(request, collation.as_ref())?;
+    check(request, &|given| Ok(parse_collation(given)? == collation))?;
     if let Some(collation) = collation {
         options.append(cstr!("collation"), collation.document());
     }
@@ -145,8 +151,11 @@ fn with_validation_defaults(options: &RawDocument) -> RawDocumentBuf {
     complete
 }
 
+/// Whether a collation is that of the new collection.
+type IsOwnCollation<'a> = &'a dyn Fn(&RawDocument) -> Result<bool, Failure>;
+
 /// Refuses options that contradict each other or the collection.
-fn check(request: &Request<'_>, collation: Option<&Collation>) -> Result<(), Failure> {
+fn check(request: &Request<'_>, is_own: IsOwnCollation<'_>) -> Result<(), Failure> {
     if request
         .document("collation")?
         .is_some_and(RawDocument::is_empty)
@@ -168,21 +177,21 @@ fn check(request: &Request<'_>, collation: Option<&Collation>) -> Result<(), Fai
             "'idIndex' is not allowed with 'clusteredIndex'",
         ));
     }
-    check_id_index(index, collation)?;
+    check_id_index(index, is_own)?;
     check_index_specs(&[&adopted_index(index)?], false)?;
     Ok(())
 }
 
 /// `idIndex` may only say what is so anyway.
-fn check_id_index(index: &RawDocument, collation: Option<&Collation>) -> Result<(), Failure> {
-    let (mut key, mut given) = (None, None);
+fn check_id_index(index: &RawDocument, is_own: IsOwnCollation<'_>) -> Result<(), Failure> {
+    let (mut key, mut has_own_collation) = (None, true);
     for element in values::given(index, &["name", "ns", "v", "collation"]) {
         let (name, value) = element?;
         match name {
             "key" => key = Some(values::document("idIndex.key", value)?),
             "collation" => {
                 let collation = values::document("idIndex.collation", value)?;
-                given = Some(Collation::parse(&adopted(collation)?)?);
+                has_own_collation = is_own(collation)?;
             }
             "name" | "ns" | "v" => {}
             other => {
@@ -208,7 +217,7 @@ fn check_id_index(index: &RawDocument, collation: Option<&Collation>) -> Result<
             "the key of 'idIndex' must be {_id: 1}; use createIndexes for other indexes",
         ));
     }
-    if given.is_some_and(|given| given.as_ref() != collation) {
+    if !has_own_collation {
         return Err(Failure::bad_value(
             "the collation of 'idIndex' must be that of the collection",
         ));

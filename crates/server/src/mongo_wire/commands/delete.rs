@@ -39,7 +39,12 @@ pub(super) static COMMAND: Command = Command {
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let deletes = invocation.request.required_documents("deletes")?;
     let options = insert::options(invocation, deletes.len())?;
-    let statements = deletes.into_iter().map(parse).collect::<Result<_, _>>()?;
+    let mut statements: Vec<_> = deletes.into_iter().map(parse).collect::<Result<_, _>>()?;
+    for statement in &mut statements {
+        invocation
+            .request
+            .resolve_collation(&options.namespace, &mut statement.collation);
+    }
     let need = Need::collection(&options.namespace, actions!("remove"));
     Ok(Prepared::new(need, async move {
         let outcome = write_path::run(

@@ -53,7 +53,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         }
     };
     let command = values::document("explain", request.target)?;
-    let inner = Request::parse(command, &[], Some(request.database), false)?;
+    let mut inner = Request::parse(command, &[], Some(request.database), false)?;
+    inner.node = request.node;
     let (explained, need) = explained(invocation.server, inner)?;
     Ok(Prepared::new(need, async move {
         explain_reply::answer(invocation, command, explained, verbosity).await
@@ -161,7 +162,7 @@ fn of_statement(
         check(WritePlanner::bulk(options, vec![statement.clone()]))?;
     }
     let mut find = FindRequest::new(namespace, RawDocumentBuf::new());
-    let (effect, multi, collation) = match statement {
+    let (effect, multi, mut collation) = match statement {
         BulkStatement::Insert(_) => {
             return Err(Failure::new(
                 Code::IllegalOperation,
@@ -182,6 +183,7 @@ fn of_statement(
     };
     find.limit = (!multi).then_some(1);
     find.context = crate::mongo_wire::query_options::context(request)?;
+    request.resolve_collation(&find.namespace, &mut collation);
     if let Some(collation) = collation {
         find.context = find.context.with_collation(Collation::parse(&collation)?);
     }

@@ -13,7 +13,7 @@ use crate::command_entry::{Access, Class, InTransaction};
 use crate::diagnostics::Counters;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::mongo_wire::query_options::normalized_collation;
+use crate::mongo_wire::query_options::{normalized_collation, resolve_statement_collation};
 use crate::request::{Fields, Type, unknown_field};
 
 pub(super) static COMMAND: Command = Command {
@@ -42,7 +42,10 @@ pub(super) static COMMAND: Command = Command {
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let updates = invocation.request.required_documents("updates")?;
     let options = insert::options(invocation, updates.len())?;
-    let statements: Vec<_> = updates.into_iter().map(parse).collect::<Result<_, _>>()?;
+    let mut statements: Vec<_> = updates.into_iter().map(parse).collect::<Result<_, _>>()?;
+    for statement in &mut statements {
+        resolve_statement_collation(&invocation.request, &options.namespace, statement);
+    }
     let need = insert::need(&options, insert::actions_of(&statements));
     Ok(Prepared::new(need, async move {
         let outcome =

@@ -201,7 +201,7 @@ fn a_collection_has_one_text_index_and_it_is_stored_as_mongodb_shows_it() {
         host.refused(&create_index(doc! { "t": "text" }, "second", doc! {})),
         CommandError::CannotCreateIndex { .. }
     ));
-    assert_eq!(record_version(&host), 6);
+    assert_eq!(record_version(&host), 8);
     host.one(insert(
         doc! { "_id": 1, "a": 1, "t": "les chats noirs", "u": [{ "v": "chat" }] },
     ));

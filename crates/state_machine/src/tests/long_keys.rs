@@ -66,7 +66,8 @@ fn long_keys_are_unique_by_their_whole_value_and_maintained_by_every_edition() {
     host.apply(&create_index(doc! { "u": 1 }, "u", doc! { "unique": true }));
     host.apply(&create_index(doc! { "m": -1, "u": 1 }, "m", doc! {}));
     host.apply(&create_index(doc! { "$**": 1 }, "w", doc! {}));
-    host.apply(&create_index(doc! { "u": 1, "t": "text" }, "t", doc! {}));
+    let text = create_index(doc! { "u": 1, "t": "text" }, "t", doc! {});
+    host.apply_in(Edition::Third, &text);
     let document = |id: &str, u: &str| doc! { "_id": long(id), "u": long(u), "m": [long("1"), "s"], "t": "one two" };
     for name in ["a", "b"] {
         assert_eq!(

@@ -232,7 +232,7 @@ impl<D: Disk> Work<'_, D> {
             || machine.reader().snapshot().has_write_journals()?;
         let has_level_9_formats = table_format(&head) == TableFormat::Current
             || applied.checksum.is_some()
-            || machine.reader().catalog().has_build_ids();
+            || machine.reader().catalog().needs_feature_level_9();
         let feature_floor = if has_level_9_formats {
             Some(state_machine::FEATURE_LEVEL_IDENTITIES)
         } else {

@@ -124,7 +124,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanize1024 }}B free on the WAL disk"
           description: >-
-            Up to 4 GiB of WAL is retained for unreachable members and for a failing archive.
+            Up to a tenth of the disk, or 4 GiB if that is more, is retained as WAL for unreachable members and for a failing
+            archive.
 
       - alert: CstoreArchiveFailing
         expr: cstore_archive_failing == 1 or cstore_archive_gap == 1

@@ -205,6 +205,9 @@ pub enum Input {
     SnapshotStaged(SnapshotMeta),
     /// Entries up to here are gone from the log on disk.
     LogCompacted(LogPosition),
+    /// Some member still needs the entries after this index. A leader's heartbeats repeat it, so that
+    /// a successor has kept those entries too. It has no effect on the protocol.
+    LogNeededAfter(LogIndex),
     /// Hand leadership to this voter, or to the most caught-up one.
     TransferLeadership {
         /// The successor.

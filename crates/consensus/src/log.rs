@@ -189,6 +189,23 @@ impl Log {
         self.start = position;
     }
 
+    /// The reverse of [`Log::compact`]; `terms` are the runs of the entries that come back.
+    pub(crate) fn prepend(&mut self, start: LogPosition, terms: &[(LogIndex, Term)]) {
+        let joint = self.start;
+        assert!(
+            terms
+                .last()
+                .is_some_and(|(first, term)| *first <= joint.index && *term == joint.term),
+            "the terms {terms:?} do not lead to a log that starts at {joint}"
+        );
+        self.runs.pop_front_if(|run| run.term == joint.term);
+        for &(first, term) in terms.iter().rev() {
+            self.runs.push_front(Run { first, term });
+        }
+        self.start = start;
+        self.check_invariants();
+    }
+
     /// Replaces the whole log by a snapshot that ends at `position`.
     pub(crate) fn reset(&mut self, position: LogPosition) {
         self.start = position;

@@ -67,6 +67,8 @@ pub enum Message {
         commit: LogIndex,
         /// The newest round of read confirmation; 0 when there was none yet.
         read_round: u64,
+        /// See [`crate::Input::LogNeededAfter`]; for the receiver's host.
+        needed_after: LogIndex,
     },
     /// The answer to a heartbeat.
     HeartbeatReply {

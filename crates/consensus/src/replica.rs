@@ -66,6 +66,8 @@ pub struct Replica {
     pub(crate) patience: Patience,
     /// As the host says.
     pub(crate) disk_full: bool,
+    /// See [`Input::LogNeededAfter`].
+    pub(crate) needed_after: LogIndex,
     /// With leases on, while this replica does not lead: ticks since it heard a leader, or since it started, whatever its
     /// role was.
     pub(crate) leader_heard_ticks: u32,
@@ -160,6 +162,7 @@ impl Replica {
             reply_times: ReplyTimes::default(),
             patience: Patience::default(),
             disk_full: false,
+            needed_after: log_start.index,
             leader_heard_ticks: 0,
             next_read_number,
             out: Effects::default(),
@@ -171,6 +174,15 @@ impl Replica {
         replica.review_precedence();
         let effects = replica.finish(None);
         (replica, effects)
+    }
+
+    /// Moves the start of the log back to `start`, for a host that has recovered only the end of its
+    /// log. `terms` are the runs of the entries after `start`, up to and including the present start.
+    ///
+    /// # Panics
+    /// If they do not end in the term of the present start.
+    pub fn prepend_log(&mut self, start: LogPosition, terms: &[(LogIndex, Term)]) {
+        self.log.prepend(start, terms);
     }
 
     /// One input.
@@ -236,6 +248,7 @@ impl Replica {
             }
             Input::SnapshotStaged(meta) => self.snapshot_staged(meta),
             Input::LogCompacted(position) => self.log_compacted(position),
+            Input::LogNeededAfter(index) => self.needed_after = index,
             Input::TransferLeadership { to } => self.transfer_requested(to),
             Input::SendHeartbeats(to) => self.send_heartbeats(&to),
             Input::TicksSkipped => self.ticks_skipped(),
@@ -359,7 +372,9 @@ impl Replica {
                 self.append_requested(from, previous, entries, commit);
             }
             Message::AppendReply { outcome } => self.append_replied(from, outcome),
-            Message::Heartbeat { commit, read_round } => {
+            Message::Heartbeat {
+                commit, read_round, ..
+            } => {
                 self.heartbeat_received(from, commit, read_round);
             }
             Message::HeartbeatReply {

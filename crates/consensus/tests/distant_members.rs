@@ -39,6 +39,7 @@ fn heartbeat(replica: &mut Replica) {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 0,
+        needed_after: LogIndex(0),
     };
     let _ = receive(replica, TWO, 1, heartbeat);
 }

@@ -73,6 +73,7 @@ fn stepping_down_within_a_term_keeps_the_vote() {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 0,
+        needed_after: LogIndex(0),
     };
     let _ = receive(&mut candidate, THREE, 2, heartbeat);
     assert_eq!(
@@ -135,6 +136,7 @@ fn a_learner_never_campaigns() {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 0,
+        needed_after: LogIndex(0),
     };
     let _ = receive(&mut learner, TWO, 1, heartbeat);
     assert!(
@@ -292,6 +294,7 @@ fn nothing_a_peer_says_panics() {
                 7 => Message::Heartbeat {
                     commit: LogIndex(number()),
                     read_round: number(),
+                    needed_after: LogIndex(0),
                 },
                 8 => Message::HeartbeatReply {
                     read_round: number(),
@@ -358,6 +361,7 @@ fn who_hears_a_leader_refuses_others_but_not_its_chosen_successor() {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 0,
+        needed_after: LogIndex(0),
     };
     let _ = receive(&mut follower, TWO, 1, heartbeat);
     let request = |transfer| Message::VoteRequest {
@@ -380,6 +384,7 @@ fn who_lost_its_connection_to_the_leader_grants_a_pre_vote_at_once() {
     let heartbeat = || Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 0,
+        needed_after: LogIndex(0),
     };
     let _ = receive(&mut follower, TWO, 1, heartbeat());
     let request = || Message::PreVoteRequest {

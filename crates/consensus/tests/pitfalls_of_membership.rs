@@ -234,6 +234,7 @@ fn a_lower_priority_waits_longer() {
         let heartbeat = Message::Heartbeat {
             commit: LogIndex(0),
             read_round: 0,
+            needed_after: LogIndex(0),
         };
         let _ = receive(&mut replica, TWO, 1, heartbeat);
         for _ in 0..longest - 1 {
@@ -288,6 +289,7 @@ fn with_leases_who_heard_a_leader_grants_no_vote_whatever_came_after() {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 5,
+        needed_after: LogIndex(0),
     };
     let _ = receive(&mut voter, TWO, 1, heartbeat);
     // A stray answer of a newer term makes it forget its leader, but not its promise.
@@ -336,6 +338,7 @@ fn with_leases_nobody_campaigns_when_the_connection_is_reset() {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 5,
+        needed_after: LogIndex(0),
     };
     let _ = receive(&mut voter, TWO, 1, heartbeat);
     let _ = step(&mut voter, Input::PeerDisconnected(TWO));

@@ -113,6 +113,7 @@ fn request_ids_of_forwarded_reads_are_not_reused_after_a_restart() {
         let heartbeat = Message::Heartbeat {
             commit: LogIndex(0),
             read_round: 0,
+            needed_after: LogIndex(0),
         };
         let _ = receive(&mut follower, TWO, 1, heartbeat);
         let mut requests = BTreeSet::new();
@@ -138,6 +139,7 @@ fn forwarded_reads_are_asked_again_and_fail_late_or_with_their_leader() {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 0,
+        needed_after: LogIndex(0),
     };
     let _ = receive(&mut follower, TWO, 1, heartbeat.clone());
     let asked = step(&mut follower, Input::Read(vec![ReadTicket(1)])).send_now;

@@ -231,6 +231,7 @@ fn heartbeats_and_their_answers_never_wait_for_the_disk() {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 9,
+        needed_after: LogIndex(0),
     };
     let effects = receive(&mut follower, TWO, 1, heartbeat);
     assert_eq!(
@@ -301,6 +302,7 @@ fn commit_beyond_the_own_log_is_clamped() {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(u64::MAX),
         read_round: 0,
+        needed_after: LogIndex(0),
     };
     let _ = receive(&mut follower, TWO, 1, heartbeat);
     assert_eq!(follower.commit(), LogIndex(1));

@@ -45,10 +45,18 @@ pub struct NodeConfig {
     pub cache_bytes: u64,
     /// Bounds of the queues between the node's threads.
     pub queues: QueueLimits,
-    /// Entries kept in the log behind the durable applied index for members that were away.
-    pub log_retained_entries: u64,
-    /// Bytes of entries that are kept so at most.
-    pub log_retained_bytes: u64,
+    /// Flushed entries that the WAL keeps, and the most that it keeps for an unreachable member.
+    /// `None`: a short tail, and what such a member needs within a share of the disk.
+    pub log_retained_entries: Option<u64>,
+    /// The same limit in bytes; the lower one applies.
+    pub log_retained_bytes: Option<u64>,
+    /// The most entries that the WAL holds for a member or the archive; each takes memory.
+    pub log_held_entries_max: u64,
+    /// The most segments that it holds for a member; each takes a file descriptor.
+    pub log_held_segments_max: u64,
+    /// Bytes at the end of the WAL that a start reads, or more if they are not flushed. The rest is
+    /// indexed in the background.
+    pub log_bytes_read_at_start: u64,
     /// Bytes per second at which a snapshot is streamed to a member.
     pub snapshot_bytes_per_second: u64,
     /// When replication traffic to other members is compressed.
@@ -123,15 +131,8 @@ const _: () = assert!(
 pub const INBOX_ITEMS_MAX: usize = 16_384;
 /// Entries a learner may lack and still count as caught up.
 pub const LEARNER_LAG_MAX: u64 = 200;
-/// Entries that a connected but slow follower, a snapshot on its way, or the archive may hold back
-/// log truncation by.
-pub const LOG_HELD_ENTRIES_MAX: u64 = 4_000_000;
-/// Bytes of entries that it may.
-pub const LOG_HELD_BYTES_MAX: u64 = 4 << 30;
 /// Appends under way to one follower.
 pub const INFLIGHT_MESSAGES_MAX: usize = 64;
-
-const _: () = assert!(LEARNER_LAG_MAX < LOG_HELD_ENTRIES_MAX);
 
 impl NodeConfig {
     /// A node at `data_dir` with default settings.
@@ -153,8 +154,11 @@ impl NodeConfig {
             log_segment_bytes: 16 << 20,
             cache_bytes: budget.cache_bytes(),
             queues: budget.queues(),
-            log_retained_entries: 50_000,
-            log_retained_bytes: 512 << 20,
+            log_retained_entries: None,
+            log_retained_bytes: None,
+            log_held_entries_max: budget.log_entries_max(),
+            log_held_segments_max: 2048,
+            log_bytes_read_at_start: 64 << 20,
             snapshot_bytes_per_second: 16 << 20,
             peer_compression: peer_transport::Compression::default(),
             archive_dir: None,
@@ -175,6 +179,7 @@ impl NodeConfig {
         self.memtable_bytes = budget.memtable_bytes();
         self.cache_bytes = budget.cache_bytes();
         self.queues = budget.queues();
+        self.log_held_entries_max = budget.log_entries_max();
     }
 }
 

@@ -35,6 +35,7 @@ use applied_by::AppliedBy;
 use disk_space::DiskSpace;
 use entry_waiters::EntryWaiters;
 use initial_sync::InitialSync;
+use log_retention::LogRetention;
 use transactions::{BlockedWrites, LogEndWaiter, Transactions};
 
 use crate::events::{Event, ProposeOutcome, ReadDone, ReadError, StagedSnapshot};
@@ -43,7 +44,7 @@ use crate::flow_control::rounds::{Hold, Rounds};
 use crate::monitoring::metrics::QueueBytes;
 use crate::workers::waiter::Waiter;
 
-pub(crate) use log_retention::LogSizes;
+pub(crate) use log_retention::{LogSizes, RetentionLimits};
 pub(crate) use outputs::Outputs;
 
 /// A call to make once the effects are on their way.
@@ -53,9 +54,7 @@ pub(crate) type Answer = Box<dyn FnOnce() + Send>;
 pub(crate) struct Core {
     replica: Replica,
     cluster_id: [u8; 16],
-    log_retained_entries: u64,
-    log_retained_bytes: u64,
-    log_sizes: LogSizes,
+    retention: LogRetention,
     /// Proposed, consensus has not said where.
     proposed: BTreeMap<ProposalId, Waiter>,
     /// In the log, not applied.
@@ -116,7 +115,7 @@ impl Core {
         replica: Replica,
         cluster_id: [u8; 16],
         feature_level: u32,
-        log_retained_entries: u64,
+        retention: RetentionLimits,
         flushed: LogIndex,
     ) -> Self {
         let removed = LogIndex(replica.first_index().0.saturating_sub(1));
@@ -126,9 +125,7 @@ impl Core {
             applied_by: AppliedBy::default(),
             replica,
             cluster_id,
-            log_retained_entries,
-            log_retained_bytes: u64::MAX,
-            log_sizes: LogSizes::default(),
+            retention: LogRetention::new(retention, removed),
             proposed: BTreeMap::new(),
             entry_waiters: EntryWaiters::default(),
             reads: BTreeMap::new(),
@@ -211,6 +208,10 @@ impl Core {
         let mut inputs = Vec::with_capacity(events.len() + ticks as usize);
         for event in events.drain(..) {
             self.translate(event, &mut inputs, &mut out);
+        }
+        if ticks > 0 {
+            // Before the ticks, which send the heartbeats.
+            self.tick_retention(ticks, &mut inputs, &mut out);
         }
         inputs.extend((0..ticks).map(|_| Input::Tick));
         if ticks > 0 {

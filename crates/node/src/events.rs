@@ -274,6 +274,10 @@ pub(crate) enum Event {
     Sealed(LogIndex),
     Flushed(LogIndex),
     LogRemoved(LogPosition),
+    /// The answer to [`BackgroundWork::IndexOlderLog`]; `None` if those entries are unreadable.
+    OlderLogIndexed(Option<OlderLog>),
+    /// The answer to [`BackgroundWork::MeasureLogDisk`]; `None` if the system does not report it.
+    LogDiskMeasured(Option<platform::FileSystemSpace>),
     /// Nothing is to be removed from the log for now, or it may be again.
     HoldLog(bool),
     /// Everything up to here is archived, or will never be.
@@ -321,6 +325,15 @@ pub(crate) enum StoragePart {
     /// The log's next segment, or a reserve.
     Segments,
     Engine,
+}
+
+/// The beginning of the WAL, which the start did not read.
+pub(crate) struct OlderLog {
+    pub start: LogPosition,
+    /// Where each term begins.
+    pub terms: Vec<(LogIndex, consensus::Term)>,
+    /// Of the whole WAL.
+    pub sizes: crate::core::LogSizes,
 }
 
 /// A snapshot that arrived whole and lies durable beside the engine.
@@ -373,6 +386,14 @@ pub(crate) enum BackgroundWork {
         to: NodeId,
         term: consensus::Term,
     },
+    /// Report the member's snapshot as not sent.
+    PostponeSnapshot {
+        to: NodeId,
+    },
+    /// Index the entries of the WAL up to this one, one segment at a time.
+    IndexOlderLog(LogIndex),
+    /// Report the free space on the WAL's file system.
+    MeasureLogDisk,
     /// The member needs its snapshot no more.
     Unpin {
         to: NodeId,

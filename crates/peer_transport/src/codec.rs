@@ -229,9 +229,14 @@ fn message_to_wire(message: Message) -> wire::Message {
             previous: previous.0,
             conflict: position_to_wire(conflict),
         }),
-        Message::Heartbeat { commit, read_round } => wire::Message::Heartbeat(wire::Heartbeat {
+        Message::Heartbeat {
+            commit,
+            read_round,
+            needed_after,
+        } => wire::Message::Heartbeat(wire::Heartbeat {
             commit: commit.0,
             read_round,
+            needed_after: Some(needed_after.0),
         }),
         Message::HeartbeatReply {
             read_round,
@@ -305,6 +310,8 @@ fn message_from_wire(message: wire::Message) -> Result<Message, FrameError> {
         wire::Message::Heartbeat(heartbeat) => Message::Heartbeat {
             commit: LogIndex(heartbeat.commit),
             read_round: heartbeat.read_round,
+            // Older leaders ask for no retention.
+            needed_after: LogIndex(heartbeat.needed_after.unwrap_or(heartbeat.commit)),
         },
         wire::Message::HeartbeatReply(reply) => Message::HeartbeatReply {
             read_round: reply.read_round,

@@ -241,6 +241,8 @@ pub struct Heartbeat {
     pub commit: u64,
     #[prost(uint64, tag = "2")]
     pub read_round: u64,
+    #[prost(uint64, optional, tag = "3")]
+    pub needed_after: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -23,6 +23,8 @@ pub struct DescriptorBudget {
     pub tables: usize,
     /// Obsolete SSTables whose space is being freed gradually.
     pub deleted_tables: usize,
+    /// WAL segments that are held for lagging members; each stays open.
+    pub wal_segments: usize,
     /// Connections to and from other members.
     pub peer_connections: usize,
     /// Connections to the admin port.
@@ -53,6 +55,7 @@ impl DescriptorBudget {
             limit,
             tables,
             deleted_tables,
+            wal_segments: other_files / 2,
             peer_connections,
             admin_connections,
             client_connections: limit.saturating_sub(reserved).max(1),

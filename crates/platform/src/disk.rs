@@ -17,6 +17,8 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use rustix::fs::FlockOperation;
 
+use crate::resources::{FileSystemSpace, file_system_space};
+
 mod hard_links;
 
 /// How to open a file.
@@ -80,6 +82,8 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Whether the path exists.
     fn exists(&self, path: &Path) -> io::Result<bool>;
+    /// The size and free space of the file system that holds `path`.
+    fn space(&self, path: &Path) -> io::Result<FileSystemSpace>;
     /// Takes an exclusive lock on the file at `path`, creating it if needed. `ErrorKind::WouldBlock` means
     /// that another holder (in this or another process) has it.
     fn lock(&self, path: &Path) -> io::Result<Self::Lock>;
@@ -200,6 +204,10 @@ impl Disk for OsDisk {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         path.try_exists()
+    }
+
+    fn space(&self, path: &Path) -> io::Result<FileSystemSpace> {
+        file_system_space(path)
     }
 
     fn lock(&self, path: &Path) -> io::Result<OsLock> {

@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::disk::{DirEntry, Disk, DiskFile, OpenOptions};
+use crate::resources::FileSystemSpace;
 use crate::splitmix64;
 
 mod faults;
@@ -331,6 +332,15 @@ impl Disk for SimulatedDisk {
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let state = self.state();
         Ok(state.names.contains_key(path) || state.directories.contains(path))
+    }
+
+    fn space(&self, _: &Path) -> io::Result<FileSystemSpace> {
+        let state = self.state();
+        let total_bytes = state.capacity_bytes.unwrap_or(u64::MAX);
+        Ok(FileSystemSpace {
+            total_bytes,
+            available_bytes: total_bytes.saturating_sub(state.used_bytes()),
+        })
     }
 
     fn lock(&self, path: &Path) -> io::Result<SimulatedLock> {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use platform::{Disk, DiskFile};
 
@@ -14,10 +15,11 @@ use crate::format::{
     BATCH_HEADER_BYTES, BadRecord, BatchHeader, FORMAT_VERSION, RECORD_VERSION,
     SEGMENT_HEADER_BYTES, SegmentHeader, records,
 };
-use crate::groups::{Group, Groups, Location};
+use crate::groups::{Group, Groups};
+use crate::locations::Location;
 use crate::reader::SegmentFile;
-use crate::scan::{Batch, ERASE_BYTES, Segment, sequences};
-use crate::segment;
+use crate::scan::{Batch, ERASE_BYTES, Segment, lengths};
+use crate::segment::{self, READ_WRITE};
 use crate::{Start, TornTail, WalError};
 
 /// Number of the first batch of a log.
@@ -60,6 +62,8 @@ pub struct Examination<D: Disk> {
     pub(crate) after: Option<Groups>,
     /// The segments that `before` (of a whole log) or `after` were read from.
     pub(crate) files: BTreeMap<u32, SegmentFile>,
+    /// The oldest segment that was read. Those before it in `files` are only opened.
+    pub(crate) indexed_from: Option<SegmentHeader>,
     pub(crate) tail: Option<Segment<D::File>>,
     /// A file in waiting, or torn in its first write.
     pub(crate) waiting: Option<Segment<D::File>>,
@@ -74,7 +78,68 @@ pub struct Examination<D: Disk> {
 impl<D: Disk> Examination<D> {
     /// Reads the log in a directory; a directory that is missing holds an empty log. Damage is not an error here.
     pub fn of(disk: D, dir: &Path) -> Result<Self, WalError> {
-        examine(disk, dir)
+        Self::of_end(disk, dir, u64::MAX, &BTreeMap::new())
+    }
+
+    /// Like [`Examination::of`], but reads only the end of a long log: at least `bytes_min`, and back to
+    /// each group's entry at `held`. Corruption before that is not found until [`WalReader`] gets there.
+    /// If anything is amiss in the end or in the names of the files, the whole log is read.
+    ///
+    /// [`WalReader`]: crate::WalReader
+    pub fn of_end(
+        disk: D,
+        dir: &Path,
+        mut bytes_min: u64,
+        held: &BTreeMap<u64, Start>,
+    ) -> Result<Self, WalError> {
+        let exists = disk.exists(dir).map_err(WalError::io("look for", dir))?;
+        let lengths = if exists {
+            lengths(&disk, dir)?
+        } else {
+            BTreeMap::new()
+        };
+        let sequences: Vec<u64> = lengths.keys().copied().collect();
+        let has_gaps = sequences.windows(2).any(|pair| pair[0] + 1 != pair[1]);
+        loop {
+            let (mut skipped, mut bytes) = (sequences.len(), 0);
+            while skipped > 0 && (bytes < bytes_min.max(1) || has_gaps) {
+                skipped -= 1;
+                bytes += lengths[&sequences[skipped]];
+            }
+            let (older, end) = sequences.split_at(skipped);
+            let mut found = examine(disk.clone(), dir, end, older.is_empty())?;
+            if older.is_empty() {
+                return Ok(found);
+            }
+            if found.reaches_back_to(held) {
+                for sequence in older {
+                    found.open_unread(*sequence, lengths[sequence])?;
+                }
+                return Ok(found);
+            }
+            bytes_min = bytes.saturating_mul(4);
+        }
+    }
+
+    fn reaches_back_to(&self, held: &BTreeMap<u64, Start>) -> bool {
+        let reaches = |(id, group): (&u64, &Group)| {
+            let is_held = held.get(id).is_some_and(|held| group.first() <= held.index);
+            group.end_known && (group.is_whole() || is_held)
+        };
+        self.damage.is_empty() && self.tail.is_some() && self.before.0.iter().all(reaches)
+    }
+
+    fn open_unread(&mut self, sequence: u64, len: u64) -> Result<(), WalError> {
+        let path = segment::path(&self.dir, sequence);
+        let file = self.disk.open(&path, READ_WRITE);
+        let file = SegmentFile {
+            file: Arc::new(file.map_err(WalError::io("open", &path))?),
+            len,
+            synced: 0,
+        };
+        let sequence = u32::try_from(sequence).expect("sequences stay below 2^32");
+        self.files.insert(sequence, file);
+        Ok(())
     }
 
     /// Everything that is not as it was written, in the order of the log. Empty: the log is whole, but for a torn tail.
@@ -132,7 +197,7 @@ fn extents(groups: &Groups) -> BTreeMap<u64, Extent> {
     let extent = |group: &Group| Extent {
         state: group.state.clone(),
         start: group.start,
-        entries: (!group.locations.is_empty()).then(|| group.first..=group.last()),
+        entries: group.locations.range(),
         end_known: group.end_known,
     };
     groups
@@ -157,6 +222,37 @@ struct Replay {
     before: Option<Groups>,
     /// The log that the first segment says it belongs to.
     log_id: Option<u64>,
+    /// Of the first segment in `files`.
+    first_header: Option<SegmentHeader>,
+}
+
+/// A segment that was replayed by itself.
+pub(crate) struct OlderSegment {
+    pub header: SegmentHeader,
+    pub groups: Groups,
+    /// Where its batches end.
+    pub synced: u64,
+}
+
+/// Replays the segment before the one that begins with `next`.
+pub(crate) fn replay_older(
+    segment: &Segment<dyn DiskFile>,
+    next: &SegmentHeader,
+) -> Result<OlderSegment, WalError> {
+    let mut replay = Replay {
+        log_id: Some(next.log_id),
+        ..Replay::default()
+    };
+    replay.batches(segment, None)?;
+    replay.check_follows(next, Some(&(segment.path.clone(), replay.offset)));
+    match replay.damage.into_iter().next() {
+        Some(damage) => Err(WalError::Damaged(damage)),
+        None => Ok(OlderSegment {
+            header: replay.first_header.expect("an intact segment has a header"),
+            groups: replay.groups,
+            synced: replay.offset as u64,
+        }),
+    }
 }
 
 impl Replay {
@@ -166,10 +262,29 @@ impl Replay {
         let groups = std::mem::take(&mut self.groups);
         self.before.get_or_insert(groups);
         self.files.clear();
+        self.first_header = None;
         self.next_batch = None;
     }
 
     fn segment<F: DiskFile>(
+        &mut self,
+        segment: &Segment<F>,
+        previous: Option<&(PathBuf, usize)>,
+    ) -> Result<(), WalError> {
+        self.batches(segment, previous)?;
+        if self.next_batch.is_some() {
+            let file = SegmentFile {
+                file: segment.file.clone(),
+                len: segment.bytes.len() as u64,
+                synced: self.offset as u64,
+            };
+            let sequence = u32::try_from(segment.sequence).expect("sequences stay below 2^32");
+            self.files.insert(sequence, file);
+        }
+        Ok(())
+    }
+
+    fn batches<F: DiskFile + ?Sized>(
         &mut self,
         segment: &Segment<F>,
         previous: Option<&(PathBuf, usize)>,
@@ -196,6 +311,7 @@ impl Replay {
             return Ok(());
         }
         self.check_follows(&header, previous);
+        self.first_header.get_or_insert(header);
         self.offset = SEGMENT_HEADER_BYTES;
         let mut number = header.first_batch;
         self.next_batch = Some(number);
@@ -207,13 +323,6 @@ impl Replay {
             number += 1;
             self.next_batch = Some(number);
         }
-        let file = SegmentFile {
-            file: segment.file.clone(),
-            len: segment.bytes.len() as u64,
-            synced: self.offset as u64,
-        };
-        let sequence = u32::try_from(segment.sequence).expect("sequences stay below 2^32");
-        self.files.insert(sequence, file);
         Ok(())
     }
 
@@ -233,7 +342,7 @@ impl Replay {
         }
     }
 
-    fn batch<F: DiskFile>(
+    fn batch<F: DiskFile + ?Sized>(
         &mut self,
         segment: &Segment<F>,
         batch: &BatchHeader,
@@ -279,14 +388,14 @@ fn missing(dir: &Path, sequence: u64, next: u64) -> Damage {
     }
 }
 
-/// Reads everything; changes nothing.
-fn examine<D: Disk>(disk: D, dir: &Path) -> Result<Examination<D>, WalError> {
-    let exists = disk.exists(dir).map_err(WalError::io("look for", dir))?;
-    let mut sequences = if exists {
-        sequences(&disk, dir)?
-    } else {
-        Vec::new()
-    };
+/// Reads these segments, the last of the log; changes nothing.
+fn examine<D: Disk>(
+    disk: D,
+    dir: &Path,
+    sequences: &[u64],
+    is_whole_log: bool,
+) -> Result<Examination<D>, WalError> {
+    let mut sequences = sequences.to_vec();
     // The last file may be in waiting, or torn in its first write; then the one before it is the tail.
     let mut waiting = None;
     if let Some(last) = sequences.last() {
@@ -312,7 +421,9 @@ fn examine<D: Disk>(disk: D, dir: &Path) -> Result<Examination<D>, WalError> {
         tail = Some(segment);
     }
     check_end(&mut replay, dir, tail.as_ref(), waiting.as_ref());
-    check_front(&mut replay, dir);
+    if is_whole_log {
+        check_front(&mut replay, dir);
+    }
     Ok(conclude(replay, disk, dir, tail, waiting))
 }
 
@@ -335,6 +446,7 @@ fn conclude<D: Disk>(
         before,
         after,
         files: replay.files,
+        indexed_from: replay.first_header,
         tail,
         waiting,
         next_batch: replay.next_batch.unwrap_or(FIRST_BATCH),
@@ -434,7 +546,7 @@ fn check_front(replay: &mut Replay, dir: &Path) {
         detail: format!(
             "entries {} to {} of group {id} are missing before it",
             group.start.index + 1,
-            group.first - 1
+            group.first() - 1
         ),
     };
     replay.damage.push(damage);

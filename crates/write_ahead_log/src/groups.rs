@@ -1,68 +1,49 @@
 //! What the synced records of each group amount to: its state, its start, and where its entries stand.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use crate::Start;
 use crate::format::{BadRecord, RecordHeader, RecordKind};
-
-/// Where a record stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Location {
-    /// Sequence of the segment; 32 bits last for 64 PiB of log.
-    pub segment: u32,
-    pub offset: u32,
-}
+use crate::locations::{Location, Locations};
 
 /// One group.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     pub state: Option<Vec<u8>>,
     pub start: Start,
-    /// Index of the first entry in `locations`. During recovery it may lie beyond `start.index + 1`, when
-    /// the removed entries' segments are gone and the record of their removal is still to come.
-    pub first: u64,
-    pub locations: VecDeque<Location>,
+    /// They may begin beyond `start.index + 1`: while older segments are not indexed, and during
+    /// recovery, when the removed entries' segments are gone and the record of their removal is still
+    /// to come.
+    pub locations: Locations,
     /// An entry or a reset was seen: then the last entry is known, even if the replay began in the middle.
     pub end_known: bool,
 }
 
 impl Group {
-    /// Index of the last entry, or of the start if there is none.
-    pub fn last(&self) -> u64 {
-        match self.locations.len() as u64 {
-            0 => self.start.index,
-            count => self.first + count - 1,
-        }
+    /// Index of the first entry whose location is known, or of the one after the start if there is none.
+    pub fn first(&self) -> u64 {
+        self.locations.first().unwrap_or(self.start.index + 1)
     }
 
-    pub fn location(&self, index: u64) -> Option<Location> {
-        let at = index.checked_sub(self.first)?;
-        self.locations.get(usize::try_from(at).ok()?).copied()
+    /// Index of the last entry, or of the start if there is none.
+    pub fn last(&self) -> u64 {
+        let range = self.locations.range();
+        range.map_or(self.start.index, |range| *range.end())
     }
 
     /// Whether the entries follow the start without a gap.
     pub fn is_whole(&self) -> bool {
-        self.locations.is_empty() || self.first == self.start.index + 1
+        self.first() == self.start.index + 1
     }
 
     fn put_entry(&mut self, index: u64, location: Location) {
         self.end_known = true;
-        if self.locations.is_empty() || index < self.first || index > self.last() + 1 {
-            self.locations.clear();
-            self.first = index;
-        } else {
-            let keep = usize::try_from(index - self.first).expect("within the deque");
-            self.locations.truncate(keep);
-        }
-        self.locations.push_back(location);
+        self.locations.put(index, location);
     }
 
     pub fn remove_through(&mut self, start: Start) {
         self.start = start;
-        while !self.locations.is_empty() && self.first <= start.index {
-            self.locations.pop_front();
-            self.first += 1;
-        }
+        self.locations.remove_through(start.index);
     }
 }
 
@@ -87,7 +68,7 @@ impl Groups {
                 tag: header.tag(stored)?,
             }),
             RecordKind::Reset => {
-                group.locations.clear();
+                group.locations = Locations::default();
                 group.end_known = true;
                 group.start = Start {
                     index: header.index,
@@ -98,11 +79,19 @@ impl Groups {
         Ok(())
     }
 
-    /// The oldest segment that still holds an entry, if any does.
+    /// Whether every entry has its location.
+    pub fn are_whole(&self) -> bool {
+        self.0.values().all(Group::is_whole)
+    }
+
+    /// The oldest segment that may still hold an entry, if any does.
     pub fn oldest_segment(&self) -> Option<u32> {
+        if !self.are_whole() {
+            return Some(0);
+        }
         self.0
             .values()
-            .filter_map(|group| group.locations.front())
+            .filter_map(|group| group.locations.get(group.first()))
             .map(|location| location.segment)
             .min()
     }

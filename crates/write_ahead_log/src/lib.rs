@@ -17,6 +17,9 @@
 //! **What is left of a damaged log** is what [`Examination`] says. If whole segments follow the damage, and all that
 //! is missing before them is held elsewhere by the caller, [`WriteAheadLog::open_examined`] drops the rest.
 //!
+//! **A long log** need not be read to be opened. [`Examination::of_end`] reads the newest segments only, and
+//! [`WalReader`] indexes and verifies the older ones later, newest first.
+//!
 //! **Failures.** After a failed write or sync the handle refuses further use: the kernel may have dropped the
 //! pages though it shows them. Recovery writes the last batch again before anything builds on it. The exception is a full
 //! disk ([`WalError::DiskFull`]): what is buffered stays buffered, and the call can be repeated. As segments are written ahead
@@ -31,6 +34,7 @@ mod error;
 mod examination;
 mod format;
 mod groups;
+mod locations;
 mod reader;
 mod recovery;
 mod scan;
@@ -47,6 +51,9 @@ pub use reader::WalReader;
 pub use recovery::cut_at_damage;
 pub use segment_allocator::BackgroundAllocator;
 pub use writer::WriteAheadLog;
+
+/// The memory that the log takes for each entry that it retains.
+pub const INDEX_BYTES_PER_ENTRY: u64 = size_of::<u32>() as u64;
 
 /// How to run a log.
 #[derive(Clone, Debug)]

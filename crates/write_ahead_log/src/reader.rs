@@ -6,10 +6,15 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use platform::DiskFile;
 
-use crate::format::{RECORD_HEADER_BYTES, RecordHeader, RecordKind, Seed, record_bytes};
-use crate::groups::{Groups, Location};
+use crate::examination::replay_older;
+use crate::format::{
+    RECORD_HEADER_BYTES, RecordHeader, RecordKind, Seed, SegmentHeader, record_bytes,
+};
+use crate::groups::Groups;
+use crate::locations::Location;
+use crate::scan::Segment;
 use crate::segment::path;
-use crate::{Damage, RecoveredEntry, WalError};
+use crate::{Damage, RecoveredEntry, Start, WalError};
 
 /// Bytes read at once, if so many are wanted: neighbouring entries come with one read.
 const WINDOW_BYTES_MAX: usize = 128 << 10;
@@ -29,6 +34,9 @@ pub(crate) struct PublishedLog {
     pub dir: std::path::PathBuf,
     pub groups: Groups,
     pub files: BTreeMap<u32, SegmentFile>,
+    /// The oldest segment that has been read since the log was opened. A group that is not whole has
+    /// entries before it.
+    pub indexed_from: Option<SegmentHeader>,
 }
 
 /// Reads synced entries; clones share the log.
@@ -50,13 +58,17 @@ impl WalReader {
     }
 
     /// The synced entries of a group, beginning with `from`: at least one if it is in the log, then as many as
-    /// fit in `bytes_max` of payload. Empty if `from` was removed or is past the end.
+    /// fit in `bytes_max` of payload. Empty if `from` was removed or is past the end. Indexes the segments back to
+    /// `from` first, if they are not yet.
     pub fn read(
         &self,
         group: u64,
         from: u64,
         bytes_max: usize,
     ) -> Result<Vec<RecoveredEntry>, WalError> {
+        while self.is_unindexed(group, from) {
+            self.index_older_segment()?;
+        }
         let mut entries = Vec::new();
         let mut bytes = 0;
         let mut window = None;
@@ -85,7 +97,77 @@ impl WalReader {
             .map(|group| (group.start.index, group.last()))
     }
 
-    /// About how much of the disk a group's entries take: indexes at least `step` bytes apart, ending with the last one, each
+    /// The position before a group's first entry, as synced.
+    pub fn start(&self, group: u64) -> Start {
+        let published = self.published.read();
+        let group = published.groups.0.get(&group);
+        group.map(|group| group.start).unwrap_or_default()
+    }
+
+    /// The first entry of a group that is indexed, if there are older ones that are not.
+    pub fn indexed_from(&self, group: u64) -> Option<u64> {
+        let published = self.published.read();
+        let group = published.groups.0.get(&group)?;
+        (!group.is_whole()).then(|| group.first())
+    }
+
+    fn is_unindexed(&self, group: u64, index: u64) -> bool {
+        let published = self.published.read();
+        let group = published.groups.0.get(&group);
+        group.is_some_and(|group| group.start.index < index && index < group.first())
+    }
+
+    /// Reads, verifies and indexes the newest segment that [`crate::Examination::of_end`] left out.
+    /// Returns false if every entry was indexed already. After an error the newer entries stay readable;
+    /// removing the prefix before them frees the corrupt segment.
+    pub fn index_older_segment(&self) -> Result<bool, WalError> {
+        let published = self.published.read();
+        let Some(next) = published
+            .indexed_from
+            .filter(|_| !published.groups.are_whole())
+        else {
+            return Ok(false);
+        };
+        let sequence = next.sequence.saturating_sub(1);
+        let key = u32::try_from(sequence).expect("sequences stay below 2^32");
+        let path = path(&published.dir, sequence);
+        let file = published.files.get(&key).map(|it| Arc::clone(&it.file));
+        drop(published);
+        let damaged = |detail: &str| {
+            WalError::Damaged(Damage {
+                segment: path.clone(),
+                offset: 0,
+                detail: detail.to_owned(),
+            })
+        };
+        let file = file.ok_or_else(|| damaged("the file is missing"))?;
+        let segment = Segment::read_file(file, path.clone(), sequence, Vec::new())?;
+        let older = replay_older(&segment, &next)?;
+
+        let mut published = self.published.write();
+        // Another reader may have been faster.
+        if published.indexed_from != Some(next) {
+            return Ok(true);
+        }
+        // The writer may have freed the segment meanwhile, but only after every group became whole.
+        let Some(file) = published.files.get_mut(&key) else {
+            return Ok(true);
+        };
+        file.synced = older.synced;
+        for (id, older) in older.groups.0 {
+            let group = published.groups.0.get_mut(&id);
+            if let Some(group) = group.filter(|group| !group.is_whole()) {
+                if !group.locations.prepend(older.locations) {
+                    return Err(damaged("entries are missing after this segment"));
+                }
+                group.locations.remove_through(group.start.index);
+            }
+        }
+        published.indexed_from = Some(older.header);
+        Ok(true)
+    }
+
+    /// About how much of the disk a group's indexed entries take: indexes at least `step` bytes apart, ending with the last one, each
     /// with the bytes of all entries up to it.
     pub fn sizes(&self, group: u64, step: u64) -> Vec<(u64, u64)> {
         let published = self.published.read();
@@ -94,19 +176,41 @@ impl WalReader {
         };
         let mut sizes: Vec<(u64, u64)> = Vec::new();
         let (mut total, mut counted) = (0, 0);
-        let mut locations = (found.first..).zip(&found.locations).peekable();
-        while let Some((index, location)) = locations.next() {
-            let end = match locations.peek() {
-                Some((_, next)) if next.segment == location.segment => u64::from(next.offset),
-                _ => published
-                    .files
-                    .get(&location.segment)
-                    .map_or(0, |file| file.synced),
+        let offset_of = |index| {
+            found
+                .locations
+                .get(index)
+                .map_or(0, |it| u64::from(it.offset))
+        };
+        for (segment, entries) in found.locations.by_segment() {
+            let (mut from, last) = entries.into_inner();
+            let synced = published.files.get(&segment).map_or(0, |file| file.synced);
+            let end_of = |index| {
+                if index == last {
+                    synced
+                } else {
+                    offset_of(index + 1)
+                }
             };
-            total += end.saturating_sub(u64::from(location.offset));
-            if total - counted >= step || locations.peek().is_none() {
-                counted = total;
-                sizes.push((index, total));
+            while from <= last {
+                // A binary search for the entry that completes the step: the writer waits for this lock.
+                let step_ends =
+                    offset_of(from).saturating_add(step.saturating_sub(total - counted));
+                let (mut index, mut high) = (from, last);
+                while index < high {
+                    let middle = index.midpoint(high);
+                    if end_of(middle) >= step_ends {
+                        high = middle;
+                    } else {
+                        index = middle + 1;
+                    }
+                }
+                total += end_of(index).saturating_sub(offset_of(from));
+                if total - counted >= step || index == found.last() {
+                    counted = total;
+                    sizes.push((index, total));
+                }
+                from = index + 1;
             }
         }
         sizes
@@ -114,7 +218,7 @@ impl WalReader {
 
     fn locate(&self, group: u64, index: u64) -> Option<(Location, SegmentFile)> {
         let published = self.published.read();
-        let location = published.groups.0.get(&group)?.location(index)?;
+        let location = published.groups.0.get(&group)?.locations.get(index)?;
         // A file that a reader holds is never reused, so its bytes stay while it is read.
         let file = published
             .files

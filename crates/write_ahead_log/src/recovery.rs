@@ -68,6 +68,7 @@ pub(crate) fn settle<D: Disk>(
             dir: found.dir,
             groups,
             files: found.files,
+            indexed_from: found.indexed_from,
         },
         tail: found.tail.map(|segment| Tail {
             sequence: segment.sequence,
@@ -118,7 +119,7 @@ fn drop_prefix(
 
 /// Whether `held` closes the gap before the group's first entry, and the log goes on from there.
 fn reaches(group: &Group, held: Start) -> bool {
-    held.index + 1 >= group.first && held.index <= group.last()
+    held.index + 1 >= group.first() && held.index <= group.last()
 }
 
 /// Renames damaged segments older than the first one kept, and removes the intact ones among them, oldest first.

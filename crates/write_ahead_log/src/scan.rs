@@ -1,5 +1,6 @@
 //! A segment's bytes in memory, and what stands where in them.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::{Damage, WalError};
 pub(crate) const ERASE_BYTES: usize = 4096;
 
 /// A segment in memory.
-pub(crate) struct Segment<F> {
+pub(crate) struct Segment<F: ?Sized> {
     pub sequence: u64,
     pub path: PathBuf,
     pub file: Arc<F>,
@@ -44,12 +45,24 @@ impl<F: DiskFile> Segment<F> {
         disk: &D,
         dir: &Path,
         sequence: u64,
-        mut bytes: Vec<u8>,
+        bytes: Vec<u8>,
     ) -> Result<Self, WalError> {
         let path = segment::path(dir, sequence);
         let file = disk
             .open(&path, READ_WRITE)
             .map_err(WalError::io("open", &path))?;
+        Self::read_file(Arc::new(file), path, sequence, bytes)
+    }
+}
+
+impl<F: DiskFile + ?Sized> Segment<F> {
+    /// Reads an open segment into `bytes`.
+    pub fn read_file(
+        file: Arc<F>,
+        path: PathBuf,
+        sequence: u64,
+        mut bytes: Vec<u8>,
+    ) -> Result<Self, WalError> {
         let len = file.len().map_err(WalError::io("measure", &path))?;
         bytes.resize(usize::try_from(len).expect("a segment fits memory"), 0);
         let count = file
@@ -59,7 +72,7 @@ impl<F: DiskFile> Segment<F> {
         Ok(Self {
             sequence,
             path,
-            file: Arc::new(file),
+            file,
             bytes,
         })
     }
@@ -141,11 +154,14 @@ impl<F: DiskFile> Segment<F> {
 
 /// Sequences of the segment files, ascending.
 pub(crate) fn sequences<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<u64>, WalError> {
+    Ok(lengths(disk, dir)?.into_keys().collect())
+}
+
+/// The length of each segment file, by sequence.
+pub(crate) fn lengths<D: Disk>(disk: &D, dir: &Path) -> Result<BTreeMap<u64, u64>, WalError> {
     let entries = disk.list(dir).map_err(WalError::io("list", dir))?;
-    let mut sequences: Vec<u64> = entries
+    let segments = entries
         .iter()
-        .filter_map(|entry| segment::sequence(&entry.name))
-        .collect();
-    sequences.sort_unstable();
-    Ok(sequences)
+        .filter_map(|entry| Some((segment::sequence(&entry.name)?, entry.len)));
+    Ok(segments.collect())
 }

@@ -8,6 +8,7 @@ use super::*;
 
 mod damage;
 mod full_disk;
+mod long_log;
 mod model;
 
 const DIR: &str = "/data/wal";

@@ -12,7 +12,8 @@ use crate::format::{
     BATCH_ALIGNMENT, BATCH_HEADER_BYTES, BatchHeader, FORMAT_VERSION, MARK_BYTES, Mark, RecordKind,
     SEGMENT_HEADER_BYTES, Seed, SegmentHeader, append_record, records, reseal_record,
 };
-use crate::groups::{Groups, Location};
+use crate::groups::Groups;
+use crate::locations::Location;
 use crate::reader::{PublishedLog, SegmentFile, WalReader};
 use crate::recovery::{self, Tail};
 use crate::segment::{extend, path};

@@ -157,3 +157,18 @@ fn requests_are_cut_by_weight_but_hold_one_entry_at_least() {
     assert_eq!(log.cached_up_to_bytes(LogIndex(2), 1).len(), 1);
     assert_eq!(log.cached_up_to_bytes(LogIndex(11), 1).len(), 0);
 }
+
+#[test]
+fn prepending_undoes_a_compaction() {
+    let terms = [1, 1, 2, 4, 4, 4, 5];
+    let runs = [(1, 1), (3, 2), (4, 4), (7, 5)].map(|(first, term)| (LogIndex(first), Term(term)));
+    for joint in (1..=7).map(LogIndex) {
+        let mut log = log(&terms);
+        log.compact(log.position_at(joint).unwrap());
+        let count = runs.partition_point(|(first, _)| *first <= joint);
+        log.prepend(LogPosition::ZERO, &runs[..count]);
+        for (index, term) in (1..).zip(terms) {
+            assert_eq!(log.term_at(LogIndex(index)), Some(Term(term)), "{joint}");
+        }
+    }
+}

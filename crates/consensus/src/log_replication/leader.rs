@@ -290,7 +290,12 @@ impl Replica {
             };
             let commit = progress.known_commit(self.commit);
             progress.commit_sent = progress.commit_sent.max(commit);
-            self.send_now(*to, Message::Heartbeat { commit, read_round });
+            let heartbeat = Message::Heartbeat {
+                commit,
+                read_round,
+                needed_after: self.needed_after,
+            };
+            self.send_now(*to, heartbeat);
         }
     }
 }

@@ -188,10 +188,10 @@ pub(crate) struct ServeOptions {
     #[arg(help_heading = "Replication")]
     pub peer_compression: PeerCompressionOption,
     /// Maximum size of the WAL retained for lagging members; a member that is further behind
-    /// receives a snapshot.
-    #[arg(long, value_name = "MIB", default_value_t = 512)]
+    /// receives a snapshot [default: a tenth of the disk, within the free space].
+    #[arg(long, value_name = "MIB")]
     #[arg(help_heading = "Replication")]
-    pub log_retained_mib: u64,
+    pub log_retained_mib: Option<u64>,
     /// Interval between scans for expired documents in TTL indexes.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     #[arg(help_heading = "Storage")]
@@ -249,10 +249,11 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "DIR")]
     #[arg(help_heading = "Storage")]
     pub archive_dir: Option<PathBuf>,
-    /// Maximum number of WAL entries retained for lagging members.
-    #[arg(long, value_name = "N", default_value_t = 50_000)]
+    /// Maximum number of WAL entries retained for lagging members [default: as many as --memory
+    /// allows].
+    #[arg(long, value_name = "N")]
     #[arg(help_heading = "Replication")]
-    pub log_retained_entries: u64,
+    pub log_retained_entries: Option<u64>,
     /// Maximum size of the change history; a change stream cannot resume from before its start.
     #[arg(long, value_name = "MIB", default_value_t = 1_024)]
     #[arg(help_heading = "Storage")]

@@ -231,7 +231,8 @@ fn node_config(
             bytes: mib(options.change_history_mib),
             age: Duration::from_secs(3_600 * u64::from(options.change_history_hours)),
         },
-        log_retained_bytes: mib(options.log_retained_mib),
+        log_retained_bytes: options.log_retained_mib.map(mib),
+        log_held_segments_max: platform::DescriptorBudget::of_process().wal_segments as u64,
         log_retained_entries: options.log_retained_entries,
         log_segment_bytes: kib(options.log_segment_kib),
         notices,
@@ -375,11 +376,13 @@ mod tests {
             ..ServeOptions::default()
         };
         let config = Settings::resolve(&options).expect("valid").node;
-        let unsaid = NodeConfig::new(
+        let mut unsaid = NodeConfig::new(
             config.data_dir.clone(),
             config.peer_listen.clone(),
             config.advertise.clone(),
         );
+        // These follow the machine.
+        unsaid.log_held_segments_max = platform::DescriptorBudget::of_process().wal_segments as u64;
         assert_eq!(format!("{config:?}"), format!("{unsaid:?}"));
     }
 

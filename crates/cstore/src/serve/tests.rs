@@ -231,7 +231,7 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "--log-retained-mib=0",
         "log_retained_mib = 0",
         "log_retained_mib = 4",
-        "log_retained_bytes: 0",
+        "log_retained_bytes: Some(0)",
     ),
     (
         "--ttl-seconds=5",
@@ -268,7 +268,7 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "--log-retained-entries=0",
         "log_retained_entries = 0",
         "log_retained_entries = 4",
-        "log_retained_entries: 0",
+        "log_retained_entries: Some(0)",
     ),
     (
         "--change-history-mib=3",

@@ -389,6 +389,9 @@ impl Disk for ShortOfDescriptors {
     fn exists(&self, path: &Path) -> io::Result<bool> {
         self.0.exists(path)
     }
+    fn space(&self, path: &Path) -> io::Result<platform::FileSystemSpace> {
+        self.0.space(path)
+    }
     fn lock(&self, path: &Path) -> io::Result<Self::Lock> {
         self.with_descriptor()?.lock(path)
     }

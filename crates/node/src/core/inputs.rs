@@ -83,6 +83,8 @@ impl Core {
             Event::LogRemoved(position) => Input::LogCompacted(position),
             Event::Fetched { to, entries } => Input::EntriesFetched { to, entries },
             Event::Archived(index) => return self.archived(index, out),
+            Event::OlderLogIndexed(older) => return self.older_log_indexed(older, out),
+            Event::LogDiskMeasured(space) => return self.log_disk_measured(space, out),
             Event::HoldLog(holds) => {
                 self.holds_log = holds;
                 return;
@@ -131,6 +133,9 @@ impl Core {
         for envelope in &envelopes {
             self.applied_by.observe(envelope);
             self.initial_sync.observe(envelope);
+            if envelope.term >= self.replica.term() {
+                self.retention.observe(envelope);
+            }
         }
         let is_full = self.backlog.is_full();
         let disk_space = &mut self.disk_space;

@@ -1,23 +1,141 @@
-//! How much of the log is kept: what the engine would need after a crash, what members that were
-//! away for a while need, what connected ones still lack, what follows a snapshot that is on its
-//! way, and what is not archived yet. All but the first within bounds.
+//! How much of the WAL is kept.
+//!
+//! Unflushed entries always stay, and so does a short tail behind them. Beyond that, the log is
+//! *held* only for something that needs it: a member that is behind, a snapshot transfer, or the
+//! archive. A hold that exceeds its limits is released entirely, because a part of it helps nobody.
+//!
+//! Only the leader knows how far each member is. Its heartbeats carry the oldest index that it
+//! holds for a member, and followers hold the same, so that any of them can take over.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use consensus::{Entry, LogIndex, LogPosition, NodeId, RoleName};
+use consensus::{
+    Entry, Envelope, Input, LogIndex, LogPosition, Message, NodeId, PeerProgress, RoleName,
+};
+use platform::FileSystemSpace;
 use write_ahead_log::WalReader;
 
 use crate::cluster::peers::GROUP;
-use crate::config::{LOG_HELD_BYTES_MAX, LOG_HELD_ENTRIES_MAX};
+use crate::config::NodeConfig;
 use crate::core::{Core, Outputs};
-use crate::events::{BackgroundWork, LogWork};
+use crate::events::{BackgroundWork, LogWork, OlderLog};
 use crate::flow_control::backlog::Backlog;
 use crate::flow_control::memory::QueueLimits;
 
+/// The tail that is kept although no member is behind, unless it is configured.
+const TAIL_ENTRIES: u64 = 50_000;
+const TAIL_BYTES: u64 = 512 << 20;
+/// A hold may take one part in this many of the WAL's file system.
+const DISK_SHARE_DIVISOR: u64 = 10;
+/// The share of a small disk. The archive gets it even if space is short, because a gap in the
+/// archive is permanent, whereas a member can be sent a snapshot.
+const HELD_BYTES_MIN: u64 = 4 << 30;
+/// Ticks between two measurements of the free space, while the log is held.
+const MEASURE_TICKS: u32 = 100;
 /// Bytes between two marks.
 const MARK_BYTES: u64 = 1 << 20;
 /// What an entry takes in the log beside its content.
 const ENTRY_OVERHEAD_BYTES: u64 = 48;
+
+/// The configured bounds of the retained log.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RetentionLimits {
+    /// See [`NodeConfig::log_retained_entries`].
+    pub entries: Option<u64>,
+    /// See [`NodeConfig::log_retained_bytes`].
+    pub bytes: Option<u64>,
+    /// The entries whose index fits into memory.
+    pub held_entries: u64,
+    /// The bytes in as many segments as can be open.
+    pub held_bytes: u64,
+}
+
+impl RetentionLimits {
+    pub fn of(config: &NodeConfig) -> Self {
+        RetentionLimits {
+            entries: config.log_retained_entries,
+            bytes: config.log_retained_bytes,
+            held_entries: config.log_held_entries_max,
+            held_bytes: config
+                .log_held_segments_max
+                .saturating_mul(config.log_segment_bytes),
+        }
+    }
+}
+
+/// What the log is held for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Holder {
+    /// An unreachable member or, on a follower, whatever the leader holds its log for.
+    AbsentMember,
+    /// A member that is receiving entries or a snapshot.
+    ActiveMember,
+    Archive,
+}
+
+/// What decides where the log is truncated.
+pub(super) struct LogRetention {
+    limits: RetentionLimits,
+    pub sizes: LogSizes,
+    /// Where consensus takes the log to start, while older entries are still being indexed.
+    pub indexed_from: Option<LogPosition>,
+    /// What heartbeats say: the leader's own result, or the last one that a follower received.
+    needed_after: LogIndex,
+    /// That index when this member was last a follower. It stands in for the match index of a
+    /// member that this one has not reached since.
+    inherited: LogIndex,
+    /// Set while more than the tail is kept.
+    disk: Option<DiskWatch>,
+}
+
+#[derive(Default)]
+struct DiskWatch {
+    space: Option<FileSystemSpace>,
+    ticks_to_measure: u32,
+}
+
+impl LogRetention {
+    /// After a restart, any of the log may be needed until a leader says otherwise.
+    pub fn new(limits: RetentionLimits, start: LogIndex) -> Self {
+        LogRetention {
+            limits,
+            sizes: LogSizes::default(),
+            indexed_from: None,
+            needed_after: start,
+            inherited: start,
+            disk: None,
+        }
+    }
+
+    /// Notes what a leader's heartbeat says.
+    pub fn observe(&mut self, envelope: &Envelope) {
+        if let Message::Heartbeat { needed_after, .. } = envelope.message {
+            self.needed_after = needed_after;
+        }
+    }
+
+    /// Whether the entries after `index` may be held.
+    fn allows(&self, holder: Holder, index: LogIndex, last: LogIndex) -> bool {
+        let limits = &self.limits;
+        let space = self.disk.as_ref().and_then(|disk| disk.space);
+        // Holding no more than remains free leaves half of the space to data and compaction, and
+        // releases the hold as they grow.
+        let on_disk = space.map_or(HELD_BYTES_MIN, |space| {
+            let share = (space.total_bytes / DISK_SHARE_DIVISOR).max(HELD_BYTES_MIN);
+            share.min(space.available_bytes)
+        });
+        let (entries_max, bytes_max) = (limits.held_entries, on_disk.min(limits.held_bytes));
+        let (entries_max, bytes_max) = match holder {
+            Holder::AbsentMember => (
+                entries_max.min(limits.entries.unwrap_or(u64::MAX)),
+                bytes_max.min(limits.bytes.unwrap_or(u64::MAX)),
+            ),
+            Holder::ActiveMember => (entries_max, bytes_max),
+            Holder::Archive => (entries_max, bytes_max.max(HELD_BYTES_MIN)),
+        };
+        last.0.saturating_sub(index.0) <= entries_max && self.sizes.after(index) <= bytes_max
+    }
+}
 
 /// About how many bytes of entries the log holds after an index, by marks a megabyte apart.
 #[derive(Debug, Default)]
@@ -62,6 +180,21 @@ impl LogSizes {
         }
     }
 
+    /// Adds what `all` has counted before this count began.
+    fn prepend(&mut self, all: LogSizes) {
+        let joint = self.marks.front().map_or(self.last, |(index, _)| *index);
+        let mut marks = all.marks;
+        marks.retain(|(index, _)| *index < joint);
+        let bytes = marks.back().map_or(0, |(_, total)| *total);
+        marks.extend(
+            self.marks
+                .iter()
+                .map(|(index, total)| (*index, total + bytes)),
+        );
+        self.marks = marks;
+        self.total += bytes;
+    }
+
     /// Entries up to here are gone.
     pub fn removed(&mut self, through: LogIndex) {
         while self.marks.get(1).is_some_and(|(mark, _)| *mark <= through) {
@@ -92,11 +225,40 @@ impl LogSizes {
 }
 
 impl Core {
-    /// Says what is in the log that was found, and how many bytes of it may be kept for members
-    /// that are away.
-    pub fn bound_log(&mut self, sizes: LogSizes, retained_bytes: u64) {
-        self.log_sizes = sizes;
-        self.log_retained_bytes = retained_bytes;
+    /// Says what is in the log that was found, and where it starts. If consensus was given less,
+    /// nothing is removed until [`Core::older_log_indexed`].
+    pub fn found_log(&mut self, sizes: LogSizes, start: LogIndex) {
+        let index = self.removed;
+        let known = self
+            .replica
+            .term_at(index)
+            .map(|term| LogPosition { index, term });
+        self.removed = start;
+        self.retention = LogRetention {
+            sizes,
+            indexed_from: known.filter(|_| start < index),
+            ..LogRetention::new(self.retention.limits, start)
+        };
+    }
+
+    /// Where consensus takes the log to start, while older entries are still being indexed.
+    pub fn log_indexed_from(&self) -> Option<LogPosition> {
+        self.retention.indexed_from
+    }
+
+    /// Makes the older entries available to followers, or removes them if they are unreadable.
+    pub(super) fn older_log_indexed(&mut self, older: Option<OlderLog>, out: &mut Outputs) {
+        // A snapshot may have replaced the log meanwhile.
+        let Some(joint) = self.retention.indexed_from.take() else {
+            return;
+        };
+        if let Some(older) = older {
+            self.replica.prepend_log(older.start, &older.terms);
+            self.retention.sizes.prepend(older.sizes);
+        } else {
+            self.removed = joint.index;
+            out.log.push(LogWork::RemovePrefix(joint));
+        }
     }
 
     /// Says how much may wait for the node's threads. To be called before anything does.
@@ -114,24 +276,64 @@ impl Core {
         self.archived = Some(self.removed);
     }
 
-    /// Removes from the log what nobody is likely to need.
-    pub(super) fn remove_log_prefix(&mut self, out: &mut Outputs) {
-        if self.holds_log {
-            return;
+    /// Updates what heartbeats say, and has the free space measured while the log is held.
+    pub(super) fn tick_retention(
+        &mut self,
+        ticks: u32,
+        inputs: &mut Vec<Input>,
+        out: &mut Outputs,
+    ) {
+        if self.replica.role() == RoleName::Leader {
+            let needed = self.needed_by_members().into_iter().map(|(_, index)| index);
+            self.retention.needed_after = needed.min().unwrap_or(self.replica.commit());
+        } else {
+            // A restarted leader asks for all of its log, which may start a little before this one.
+            self.retention.needed_after = self.retention.needed_after.max(self.removed);
+            self.retention.inherited = self.retention.needed_after;
         }
-        // A flush may be heard of before the application that it contains.
-        let safe = self.flushed.min(self.applied);
-        let by_count = safe.0.saturating_sub(self.log_retained_entries);
-        let by_bytes = self.log_sizes.within(self.log_retained_bytes);
-        let mut through = LogIndex(by_count).max(by_bytes).min(safe);
-        for index in self.still_needed(out) {
-            let entries = self.replica.last().index.0.saturating_sub(index.0);
-            let held =
-                entries < LOG_HELD_ENTRIES_MAX && self.log_sizes.after(index) < LOG_HELD_BYTES_MAX;
-            if held {
-                through = through.min(index);
+        inputs.push(Input::LogNeededAfter(self.retention.needed_after));
+        if let Some(disk) = &mut self.retention.disk {
+            disk.ticks_to_measure = disk.ticks_to_measure.saturating_sub(ticks);
+            if disk.ticks_to_measure == 0 {
+                disk.ticks_to_measure = MEASURE_TICKS;
+                out.background.push(BackgroundWork::MeasureLogDisk);
             }
         }
+    }
+
+    /// Also ends the hold for a member that has caught up, if no flush follows.
+    pub(super) fn log_disk_measured(&mut self, space: Option<FileSystemSpace>, out: &mut Outputs) {
+        if let Some(disk) = &mut self.retention.disk {
+            disk.space = space;
+            self.remove_log_prefix(out);
+        }
+    }
+
+    /// Removes the entries that are neither in the tail nor held.
+    pub(super) fn remove_log_prefix(&mut self, out: &mut Outputs) {
+        if self.holds_log || self.retention.indexed_from.is_some() {
+            return;
+        }
+        self.unpin_delivered_snapshots(out);
+        let LogRetention { limits, sizes, .. } = &self.retention;
+        // A flush may be heard of before the application that it contains.
+        let safe = self.flushed.min(self.applied);
+        let by_count = safe
+            .0
+            .saturating_sub(limits.entries.unwrap_or(TAIL_ENTRIES));
+        let by_bytes = sizes.within(limits.bytes.unwrap_or(TAIL_BYTES));
+        let tail = LogIndex(by_count).max(by_bytes).min(safe);
+
+        let mut needed = self.needed_by_members();
+        let archived = self.archived.filter(|index| *index >= self.removed);
+        needed.extend(archived.map(|index| (Holder::Archive, index)));
+        let last = self.replica.last().index;
+        let through = needed
+            .into_iter()
+            .filter(|(holder, index)| self.retention.allows(*holder, *index, last))
+            .fold(tail, |through, (_, index)| through.min(index));
+        let watch = self.retention.disk.take();
+        self.retention.disk = (through < tail).then(|| watch.unwrap_or_default());
         if through <= self.removed {
             return;
         }
@@ -139,33 +341,59 @@ impl Core {
             return;
         };
         self.removed = through;
-        self.log_sizes.removed(through);
+        self.retention.sizes.removed(through);
         out.log.push(LogWork::RemovePrefix(LogPosition {
             index: through,
             term,
         }));
     }
 
-    /// After which indices entries are needed: by members who are connected, by those a snapshot is
-    /// on its way to, which is of use only if the log goes on where it ends, and by the archive.
-    fn still_needed(&mut self, out: &mut Outputs) -> Vec<LogIndex> {
-        let followers = self.replica.progress();
-        if self.replica.role() == RoleName::Leader {
-            self.snapshots.retain(|id, index| {
-                let progress = followers.get(id);
-                let needed = progress.is_some_and(|progress| progress.match_index < Some(*index));
-                if !needed {
-                    out.background.push(BackgroundWork::Unpin { to: *id });
-                }
-                needed
-            });
+    fn unpin_delivered_snapshots(&mut self, out: &mut Outputs) {
+        if self.replica.role() != RoleName::Leader {
+            return;
         }
-        let connected = followers
-            .into_iter()
-            .filter(|(id, progress)| progress.recently_active && !self.snapshots.contains_key(id))
-            .map(|(_, progress)| progress.match_index.unwrap_or_default());
-        let kept = self.snapshots.values().copied().chain(self.archived);
-        connected.chain(kept).collect()
+        let followers = self.replica.progress();
+        self.snapshots.retain(|id, index| {
+            let progress = followers.get(id);
+            let needed = progress.is_some_and(|progress| progress.match_index < Some(*index));
+            if !needed {
+                out.background.push(BackgroundWork::Unpin { to: *id });
+            }
+            needed
+        });
+    }
+
+    /// After which indexes members need entries, as far as the log still has them. A snapshot is of
+    /// use only if the log continues where it ends.
+    fn needed_by_members(&self) -> Vec<(Holder, LogIndex)> {
+        let of_follower = |progress: PeerProgress| {
+            if progress.recently_active {
+                (
+                    Holder::ActiveMember,
+                    progress.match_index.unwrap_or(self.removed),
+                )
+            } else {
+                let inherited = self.retention.inherited;
+                (
+                    Holder::AbsentMember,
+                    progress.match_index.unwrap_or(inherited),
+                )
+            }
+        };
+        let mut followers = self.replica.progress();
+        followers.remove(&self.replica.id());
+        let mut needed = Vec::new();
+        for (id, index) in &self.snapshots {
+            // The pin outlives the transfer until the next flush.
+            let matched = followers.remove(id).and_then(|it| it.match_index);
+            needed.push((Holder::ActiveMember, matched.unwrap_or(*index).max(*index)));
+        }
+        needed.extend(followers.into_values().map(of_follower));
+        if self.replica.role() != RoleName::Leader {
+            needed.push((Holder::AbsentMember, self.retention.needed_after));
+        }
+        needed.retain(|(_, index)| *index >= self.removed);
+        needed
     }
 }
 
@@ -207,5 +435,17 @@ mod tests {
         sizes.append(&entries(71, 80, 300_000));
         let said = sizes.after(LogIndex(60));
         assert!(said >= bytes(20) - MARK_BYTES && said <= bytes(20) + 2 * MARK_BYTES);
+    }
+
+    #[test]
+    fn older_entries_are_counted_once_they_are_indexed() {
+        let (mut all, mut newer) = (LogSizes::default(), LogSizes::default());
+        all.append(&entries(1, 100, 300_000));
+        newer.append(&entries(60, 100, 300_000));
+        let expected = [0, 30, 80].map(|index| (index, all.after(LogIndex(index))));
+        newer.prepend(all);
+        for (index, bytes) in expected {
+            assert!(newer.after(LogIndex(index)).abs_diff(bytes) < 2 * MARK_BYTES);
+        }
     }
 }

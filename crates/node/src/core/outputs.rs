@@ -86,6 +86,11 @@ impl Core {
         let fetches = fetch.into_iter().map(BackgroundWork::Fetch);
         out.background.extend(fetches);
         for to in send_snapshot {
+            if self.retention.indexed_from.is_some() {
+                // The older entries may be all that the member needs. Consensus asks again.
+                out.background.push(BackgroundWork::PostponeSnapshot { to });
+                continue;
+            }
             self.snapshots.entry(to).or_insert(self.applied);
             let term = self.replica.term();
             out.background
@@ -136,7 +141,8 @@ impl Core {
         self.removed = index;
         // The log did not have the snapshot's last entry, so nothing behind that was committed.
         self.known_at_start = self.known_at_start.min(index);
-        self.log_sizes = LogSizes::default();
+        self.retention.sizes = LogSizes::default();
+        self.retention.indexed_from = None;
         self.flushed = self.flushed.max(index);
         self.applied = self.applied.max(index);
         self.backlog.flushed(index);
@@ -157,7 +163,7 @@ impl Core {
                 self.known_at_start = self.known_at_start.min(first.index.previous());
             }
             let bytes = persist.entries.iter().map(Entry::bytes).sum();
-            self.log_sizes.append(&persist.entries);
+            self.retention.sizes.append(&persist.entries);
             self.backlog.persisting(persist.position, bytes);
         }
         let must_wait = promised > self.durable && !then_send.is_empty();

@@ -1,6 +1,7 @@
 //! The core by itself, its workers played by the test.
 
 mod batching;
+mod retention;
 
 use std::sync::{Arc, Mutex};
 
@@ -11,7 +12,7 @@ use consensus::{
 use peer_transport::JoinRequest;
 
 use super::*;
-use crate::config::{FEATURE_LEVEL, LOG_HELD_ENTRIES_MAX};
+use crate::config::FEATURE_LEVEL;
 use crate::error::ExitReason;
 use crate::events::{ApplyWork, BackgroundWork, LogWork, ProposeDone};
 use crate::flow_control::memory::QueueLimits;
@@ -21,6 +22,13 @@ pub(super) const OTHER: NodeId = NodeId(2);
 const MIB: usize = 1 << 20;
 /// So late that no proposal is held.
 pub(super) const LATER: Duration = Duration::MAX;
+const LOG_HELD_ENTRIES_MAX: u64 = 4_000_000;
+const RETENTION: RetentionLimits = RetentionLimits {
+    entries: Some(1),
+    bytes: Some(u64::MAX),
+    held_entries: LOG_HELD_ENTRIES_MAX,
+    held_bytes: u64::MAX,
+};
 
 /// Entries of a mebibyte that fill the queue of the apply thread.
 fn unapplied_max() -> usize {
@@ -54,7 +62,7 @@ pub(super) fn core_with(log_start: u64, membership: Membership) -> Core {
             entries: Vec::new(),
         },
     );
-    let mut core = Core::new(replica, [0; 16], FEATURE_LEVEL, 1, index);
+    let mut core = Core::new(replica, [0; 16], FEATURE_LEVEL, RETENTION, index);
     drop(core.begin(first));
     core
 }
@@ -308,6 +316,7 @@ fn a_follower_that_falls_behind_takes_no_entries_but_hears_its_leader() {
         Message::Heartbeat {
             commit: LogIndex(last),
             read_round: 3,
+            needed_after: LogIndex(0),
         },
     );
     let out = step(&mut core, heartbeat, 0);

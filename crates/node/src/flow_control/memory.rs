@@ -15,7 +15,9 @@ pub const MEMORY_BYTES_DEFAULT: u64 = 1024 * MIB;
 
 /// Shares in percent.
 const MEMTABLES: u64 = 12;
-const BLOCK_CACHE: u64 = 24;
+const BLOCK_CACHE: u64 = 22;
+/// The locations of the entries in the WAL.
+const LOG_INDEX: u64 = 2;
 /// Tables' indexes and filters that are always in memory; they grow with the data, a few KiB a
 /// table.
 const TABLES: u64 = 4;
@@ -32,6 +34,7 @@ const PROGRAM: u64 = 4;
 
 const WHOLE: u64 = MEMTABLES
     + BLOCK_CACHE
+    + LOG_INDEX
     + TABLES
     + UNSYNCED
     + UNAPPLIED
@@ -167,6 +170,11 @@ impl MemoryBudget {
         self.cache_bytes.unwrap_or(share(self.bytes, BLOCK_CACHE))
     }
 
+    /// The entries that the WAL can index.
+    pub fn log_entries_max(self) -> u64 {
+        share(self.bytes, LOG_INDEX) / write_ahead_log::INDEX_BYTES_PER_ENTRY
+    }
+
     /// Bounds of the queues between a node's threads.
     pub fn queues(self) -> QueueLimits {
         let of = |percent| usize::try_from(share(self.bytes, percent)).unwrap_or(usize::MAX);
@@ -246,6 +254,6 @@ mod tests {
         assert_eq!(own.queues(), budget.queues());
         let memtables = MemoryBudget::memtables_bytes(9 * MIB);
         assert_eq!(own.parts()[0], ("memtables", memtables));
-        assert_eq!(own.bytes(), (1000 - 120 - 240 + 2048) * MIB + memtables);
+        assert_eq!(own.bytes(), (1000 - 120 - 220 + 2048) * MIB + memtables);
     }
 }

@@ -54,7 +54,7 @@ impl NodeConfig {
         config.set_memory(MemoryBudget::embedded());
         config.log_segment_bytes = LOG_SEGMENT_BYTES;
         // No follower needs old entries.
-        config.log_retained_bytes = LOG_SEGMENT_BYTES;
+        config.log_retained_bytes = Some(LOG_SEGMENT_BYTES);
         config.history = HistoryLimits {
             bytes: HISTORY_BYTES,
             ..HistoryLimits::default()

@@ -107,12 +107,21 @@ fn open_once<D: Disk, C: Clock>(
     let began = clock.monotonic();
     let directory = engine_dirs::open(disk, &engine_root(&config.data_dir))?;
     let damage_met = repair::marked(disk, &config.data_dir, Marker::Damaged)?;
+    let mut log_bytes = config.log_bytes_read_at_start;
     if damage_met.is_some() {
         machine.engines.verify(&directory)?;
+        log_bytes = u64::MAX;
     }
     let state = open_state(machine.engines.clone(), directory, &inboxes.core)?;
     let state_opened = clock.monotonic();
-    let (log, recovered) = recover(disk, config, &state.machine, &identity, clock.wall_ms())?;
+    let (log, recovered) = recover(
+        disk,
+        config,
+        &state.machine,
+        &identity,
+        clock.wall_ms(),
+        log_bytes,
+    )?;
     let log_read = clock.monotonic();
     if log_read.saturating_sub(began) >= LONG_OPENING {
         config.notices.say(

@@ -25,7 +25,7 @@ use crate::cluster::peers::{GROUP, Peers};
 use crate::cluster::pins::Pins;
 use crate::cluster::staging::Staging;
 use crate::config::{INFLIGHT_MESSAGES_MAX, NodeConfig, StartMode};
-use crate::core::{Core, LogSizes};
+use crate::core::{Core, LogSizes, RetentionLimits};
 use crate::directory::identity::Identity;
 use crate::directory::space::Space;
 use crate::directory::{engine_dirs, peers_file};
@@ -104,7 +104,6 @@ pub(crate) fn build<D: Disk, C: Clock>(
     state.machine.planned_before(written_ms.unwrap_or_default());
     let last = last_index(&recovered);
     let replay = Replay::new(recovered.applied, last, config.notices.clone());
-    let log_sizes = LogSizes::found(&log.reader());
     let consensus = consensus_config(config, &identity, machine.entropy.next_u64());
     let (replica, first_effects) = Replica::new(consensus, recovered);
     let is_alone = replica.membership().members.keys().eq([&identity.node_id]);
@@ -114,7 +113,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
     }
     let requires_initiation = invitation::requires_initiation(&machine.disk, config)?;
     let flushed = LogIndex(state.machine.applied().index);
-    let core = core(config, &identity, replica, flushed, log_sizes, &pins);
+    let core = core(config, &identity, replica, flushed, &log.reader(), &pins);
 
     // The way to the other members.
     // What an earlier run left over is looked at soon.
@@ -184,21 +183,21 @@ fn core<D: Disk>(
     identity: &Identity,
     replica: Replica,
     flushed: LogIndex,
-    log_sizes: LogSizes,
+    log: &WalReader,
     pins: &Pins<D>,
 ) -> Core {
     let mut core = Core::new(
         replica,
         identity.cluster_id,
         config.feature_level,
-        config.log_retained_entries,
+        RetentionLimits::of(config),
         flushed,
     );
     core.watch_disk_space(
         config.data_dir.display().to_string(),
         config.log_segment_bytes,
     );
-    core.bound_log(log_sizes, config.log_retained_bytes);
+    core.found_log(LogSizes::found(log), LogIndex(log.start(GROUP.0).index));
     core.bound_queues(config.queues);
     core.hold_log_for(pins.positions());
     if config.archive_dir.is_some() {
@@ -259,7 +258,10 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             reader: self.reader.clone(),
             peers: self.peers.clone(),
             core: self.inboxes.core.clone(),
+            inbox: self.inboxes.background.clone(),
             disk: self.disk.clone(),
+            data_dir: data_dir.clone(),
+            notices: self.config.notices.clone(),
             staging,
             pins,
             retired: Vec::new(),

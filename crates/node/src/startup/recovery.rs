@@ -16,6 +16,7 @@ use write_ahead_log::{Examination, Extent, RecoveredGroup, Start, WalReader, Wri
 use crate::cluster::member_context::MemberContext;
 use crate::cluster::peers::GROUP;
 use crate::config::NodeConfig;
+use crate::core::LogSizes;
 use crate::directory::engine_dirs;
 use crate::directory::entry_codec::{
     CodecError, decode_entry, decode_hard_state, decode_membership,
@@ -23,6 +24,7 @@ use crate::directory::entry_codec::{
 use crate::directory::identity::Identity;
 use crate::directory::layout;
 use crate::error::StartError;
+use crate::events::OlderLog;
 use crate::monitoring::notices::Part;
 use crate::startup::new_history::{first_term, is_of_new_history};
 
@@ -73,13 +75,15 @@ fn broken(data_dir: &Path, what: String) -> StartError {
     }
 }
 
-/// Opens the log and fits it to the engine's durable state.
+/// Opens the log and fits it to the engine's durable state. Of a log that is longer than
+/// `read_bytes_min`, consensus gets only the end; [`older_log`] has the rest.
 pub(crate) fn recover<D: Disk>(
     disk: &D,
     config: &NodeConfig,
     machine: &StateMachine,
     identity: &Identity,
     now_ms: i64,
+    read_bytes_min: u64,
 ) -> Result<(WriteAheadLog<D>, Recovered), StartError> {
     let data_dir = &config.data_dir;
     let root = engine_root(data_dir);
@@ -88,7 +92,8 @@ pub(crate) fn recover<D: Disk>(
         index: LogIndex(applied.index),
         term: Term(applied.term),
     };
-    let found = Examination::of(disk.clone(), &log_dir(data_dir))?;
+    let held = BTreeMap::from([(GROUP.0, start_of(applied_at))]);
+    let found = Examination::of_end(disk.clone(), &log_dir(data_dir), read_bytes_min, &held)?;
     let installing = engine_dirs::is_installing(disk, &root, applied_at.index)?;
     let needed = if installing {
         LogIndex(0)
@@ -103,7 +108,6 @@ pub(crate) fn recover<D: Disk>(
         Problem::Unreadable(what, error) => unreadable(data_dir, what, error),
         Problem::Other(what) => broken(data_dir, what),
     })?;
-    let held = BTreeMap::from([(GROUP.0, start_of(applied_at))]);
     let (mut log, mut found) =
         WriteAheadLog::open_examined(found, log_options(config, &identity.directory), &held)?;
     if let Some(dropped) = &found.dropped {
@@ -179,6 +183,7 @@ pub(crate) fn recover<D: Disk>(
         },
         false => hard_state,
     };
+    let log_start = stored.indexed_from()?.unwrap_or(log_start);
     let terms = stored.terms(log_start.index.next(), applied_at.index)?;
     let recovered = Recovered {
         hard_state,
@@ -189,6 +194,21 @@ pub(crate) fn recover<D: Disk>(
         entries,
     };
     Ok((log, recovered))
+}
+
+/// What consensus and retention need to know of the entries up to `through`, once they are indexed.
+pub(crate) fn older_log(
+    data_dir: &Path,
+    log: &WalReader,
+    through: LogIndex,
+) -> Result<OlderLog, StartError> {
+    let start = position_of(log.start(GROUP.0));
+    let reader = log.clone();
+    Ok(OlderLog {
+        start,
+        terms: LogOnDisk { data_dir, reader }.terms(start.index.next(), through)?,
+        sizes: LogSizes::found(log),
+    })
 }
 
 /// Whether the log is whole and holds every entry since the first.
@@ -298,6 +318,14 @@ impl LogOnDisk<'_> {
         decode_entry(record.index, &record.payload)
             .map(|entry| Some(entry.term))
             .map_err(|error| unreadable(self.data_dir, &format!("log entry {index}"), error))
+    }
+
+    /// The oldest entry that is indexed, if older ones are not.
+    fn indexed_from(&self) -> Result<Option<LogPosition>, StartError> {
+        let Some(index) = self.reader.indexed_from(GROUP.0).map(LogIndex) else {
+            return Ok(None);
+        };
+        Ok(self.term_at(index)?.map(|term| LogPosition { index, term }))
     }
 
     /// Where each run of one term begins among the entries from `first` to `last`, which the log

@@ -62,7 +62,7 @@ fn an_empty_follower_is_filled_from_a_snapshot() {
         .map(|_| tempfile::tempdir().expect("temporary directory"))
         .collect();
     let mut first = config(directories[0].path(), &[]);
-    first.log_retained_entries = 1;
+    first.log_retained_entries = Some(1);
     first.memtable_bytes = 16 << 10;
     let leader = start(first.clone()).expect("starts");
     divergence::create_collection(std::slice::from_ref(&leader));
@@ -110,7 +110,7 @@ fn the_log_stays_within_its_bound_while_a_member_is_away() {
         .map(|directory| directory.path().to_owned())
         .collect();
     let (mut nodes, configs) = cluster_with(&paths, |config| {
-        config.log_retained_bytes = RETAINED;
+        config.log_retained_bytes = Some(RETAINED);
         config.log_segment_bytes = SEGMENT;
         config.memtable_bytes = MEMTABLE;
     });
@@ -365,4 +365,55 @@ fn a_joiner_that_never_heard_of_its_cluster_finds_it_from_another_address() {
     assert!(votes, "{} {}", describe(&founder), describe(&moved));
     moved.stop();
     founder.stop();
+}
+
+/// The member that serves the absent one was a follower when the entries were written, and has
+/// restarted since without reading the beginning of its log.
+#[test]
+fn a_member_far_behind_catches_up_from_the_log_of_a_restarted_follower() {
+    let directories: Vec<_> = (0..3)
+        .map(|_| tempfile::tempdir().expect("temporary directory"))
+        .collect();
+    let paths: Vec<PathBuf> = directories.iter().map(|it| it.path().to_owned()).collect();
+    let (nodes, configs) = cluster_with(&paths, |config| {
+        config.log_segment_bytes = 256 << 10;
+        config.log_bytes_read_at_start = 512 << 10;
+        config.memtable_bytes = 1 << 20;
+    });
+    let first = write(&nodes, 0);
+    let mut members: Vec<_> = nodes.into_iter().zip(configs).collect();
+    members.sort_by_key(|(node, _)| !node.status().writable);
+    let (mut nodes, configs): (Vec<_>, Vec<_>) = members.into_iter().unzip();
+    await_applied(&nodes[2], first);
+    nodes.pop().expect("three members").stop();
+
+    // More entries than the tail that is always kept.
+    let mark = Command::time_mark(1).encode();
+    let deadline = Instant::now() + 10 * PATIENCE;
+    while nodes[0].indices().applied < first + 52_000 {
+        let leader = nodes.iter().find(|node| node.status().writable);
+        let leader = leader.unwrap_or(&nodes[0]);
+        for _ in 0..1_000 {
+            leader.propose(mark.clone(), Box::new(drop));
+        }
+        propose(leader, mark.clone());
+        assert!(Instant::now() < deadline, "the entries were not written");
+    }
+    // Enough to cause flushes, after which the log is truncated.
+    for id in 1..30 {
+        write_text(&nodes, id, 100_000);
+    }
+    await_applied(&nodes[1], write(&nodes, 30));
+    for node in nodes.drain(..) {
+        node.stop();
+    }
+
+    let nodes = [1, 2].map(|number| start(configs[number].clone()).expect("starts again"));
+    let last = write(&nodes, 31);
+    assert_eq!(hash_at(&nodes[0], last), hash_at(&nodes[1], last));
+    let generation = configs[2].data_dir.join("engine/2");
+    assert!(!generation.exists(), "it was sent a snapshot");
+    for node in &nodes {
+        node.stop();
+    }
 }

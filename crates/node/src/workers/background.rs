@@ -1,8 +1,9 @@
 //! The background thread's work: whatever may take long and must hold up neither consensus, log nor
 //! apply.
 //!
-//! Reads old log entries for followers that lag behind the leader's memory, starts snapshot
-//! streams, and removes from the engine's directory what nobody needs any more.
+//! Indexes the part of the WAL that the start did not read, reads old log entries for followers that
+//! lag behind the leader's memory, starts snapshot streams, and removes from the engine's directory
+//! what nobody needs any more.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +24,8 @@ use crate::cluster::staging::Staging;
 use crate::directory::entry_codec::{decode_entry, decode_membership};
 use crate::error::{Fault, StartError};
 use crate::events::{BackgroundWork, Event};
+use crate::monitoring::notices::{Notices, Part};
+use crate::startup::recovery::{log_dir, older_log};
 use crate::workers::mailbox::Mailbox;
 
 pub(crate) struct BackgroundWorker<D: Disk> {
@@ -31,7 +34,11 @@ pub(crate) struct BackgroundWorker<D: Disk> {
     pub reader: Arc<RwLock<Reader>>,
     pub peers: Arc<dyn Peers>,
     pub core: Arc<Mailbox<Event>>,
+    /// Its own, for work that is done in steps.
+    pub inbox: Arc<Mailbox<BackgroundWork>>,
     pub disk: D,
+    pub data_dir: PathBuf,
+    pub notices: Notices,
     pub staging: Arc<Staging<D>>,
     pub pins: Pins<D>,
     pub retired: Vec<RetiredEngine>,
@@ -78,6 +85,12 @@ impl<D: Disk> BackgroundWorker<D> {
                 self.core.push(Event::Fetched { to, entries });
             }
             BackgroundWork::SendSnapshot { to, term } => self.send_snapshot(to, term)?,
+            BackgroundWork::PostponeSnapshot { to } => self.not_sent(to),
+            BackgroundWork::IndexOlderLog(through) => self.index_older_log(through),
+            BackgroundWork::MeasureLogDisk => {
+                let space = self.disk.space(&log_dir(&self.data_dir)).ok();
+                self.core.push(Event::LogDiskMeasured(space));
+            }
             BackgroundWork::Unpin { to } => {
                 let given_up = self.pins.give_up(to);
                 given_up.map_err(|error| error.to_string())?;
@@ -92,6 +105,27 @@ impl<D: Disk> BackgroundWorker<D> {
             BackgroundWork::RaiseFeatureFloor(level) => (self.raise_feature_floor)(level),
         }
         Ok(())
+    }
+
+    /// Indexes one segment, so that other work can run in between.
+    fn index_older_log(&self, through: LogIndex) {
+        let older = match self.log.index_older_segment() {
+            Ok(true) => return self.inbox.push(BackgroundWork::IndexOlderLog(through)),
+            Ok(false) => older_log(&self.data_dir, &self.log, through),
+            Err(error) => Err(error.into()),
+        };
+        // A snapshot that has replaced the log also makes these entries unreadable.
+        if let Err(error) = &older
+            && self.log.start(GROUP.0).index < through.0
+        {
+            let sentence = format!(
+                "{error}; the affected entries are already in the storage engine, so the WAL now \
+                 starts after entry {}",
+                through.0
+            );
+            self.notices.warn(Part::Storage, sentence);
+        }
+        self.core.push(Event::OlderLogIndexed(older.ok()));
     }
 
     /// Whether an empty member must copy the state instead. Statements that another program or

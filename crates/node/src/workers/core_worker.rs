@@ -152,6 +152,10 @@ impl<C: Clock> CoreWorker<C> {
         self.next_tick = self.clock.monotonic() + self.tick;
         self.publish(None);
         self.measure_election_timeout();
+        if let Some(joint) = self.core.log_indexed_from() {
+            let work = BackgroundWork::IndexOlderLog(joint.index);
+            self.inboxes.background.push(work);
+        }
         if let Some(first) = self.first.take() {
             let out = self.core.begin(first);
             self.hand_out(out);

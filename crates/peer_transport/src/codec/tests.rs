@@ -83,9 +83,10 @@ fn message() -> impl Strategy<Value = Message> {
                 conflict
             }
         }),
-        any::<[u64; 2]>().prop_map(|[commit, read_round]| Message::Heartbeat {
+        any::<[u64; 3]>().prop_map(|[commit, read_round, needed_after]| Message::Heartbeat {
             commit: LogIndex(commit),
-            read_round
+            read_round,
+            needed_after: LogIndex(needed_after),
         }),
         (any::<u64>(), any::<bool>()).prop_map(|(read_round, disk_full)| {
             Message::HeartbeatReply {

@@ -201,6 +201,7 @@ fn a_full_follower_takes_changes_of_leader_and_few_commands() {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 7,
+        needed_after: LogIndex(0),
     };
     let event = from_other(&core, heartbeat);
     let out = step(&mut core, event, 0);

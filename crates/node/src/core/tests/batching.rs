@@ -77,6 +77,7 @@ fn a_held_proposal_does_not_outlive_its_term() {
         message: Message::Heartbeat {
             commit: LogIndex(0),
             read_round: 0,
+            needed_after: LogIndex(0),
         },
     };
     let out = core.process(&mut vec![Event::Received(vec![successor])], 0, NOW);

@@ -559,6 +559,7 @@ fn no_transaction_outlives_the_leadership_it_began_under() {
         message: Message::Heartbeat {
             commit: last,
             read_round: 1,
+            needed_after: LogIndex(0),
         },
     };
     turn(&mut core, vec![commit_one, Event::Received(vec![newer])]);

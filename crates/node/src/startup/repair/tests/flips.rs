@@ -31,7 +31,7 @@ fn template(short: bool) -> (TempDir, NodeConfig) {
     config.log_segment_bytes = 8 << 10;
     config.memtable_bytes = 16 << 10;
     if short {
-        config.log_retained_entries = 30;
+        config.log_retained_entries = Some(30);
     }
     let node = start(config.clone()).expect("starts");
     for id in 0..200 {

@@ -1,0 +1,146 @@
+//! Holding the log for members that are behind.
+
+use platform::FileSystemSpace;
+
+use super::*;
+
+const ABSENT: NodeId = NodeId(3);
+/// More than the tail that is always kept.
+const MANY: u64 = 60_000;
+const AUTOMATIC: RetentionLimits = RetentionLimits {
+    entries: None,
+    bytes: None,
+    ..RETENTION
+};
+
+/// A follower of `OTHER` that has flushed `MANY` entries, of which some member needs those after
+/// `needed_after`.
+fn follower(limits: RetentionLimits, needed_after: u64) -> Core {
+    let mut core = core(0, &[OWN, OTHER, ABSENT]);
+    core.retention = LogRetention::new(limits, LogIndex(0));
+    let entry = |index| Entry {
+        index: LogIndex(index),
+        term: Term(1),
+        kind: EntryKind::Noop,
+    };
+    let append = Message::AppendRequest {
+        previous: core.replica.last(),
+        entries: (1..=MANY).map(entry).collect(),
+        commit: LogIndex(MANY),
+    };
+    let append = from_other(&core, append);
+    step(&mut core, append, 0);
+    announce(&mut core, needed_after);
+    flush(&mut core);
+    core
+}
+
+fn announce(core: &mut Core, needed_after: u64) -> Outputs {
+    let heartbeat = Message::Heartbeat {
+        commit: LogIndex(MANY),
+        read_round: 0,
+        needed_after: LogIndex(needed_after),
+    };
+    let heartbeat = from_other(core, heartbeat);
+    step(core, heartbeat, 1)
+}
+
+fn flush(core: &mut Core) {
+    step(core, Event::Applied(LogIndex(MANY)), 0);
+    step(core, Event::Flushed(LogIndex(MANY)), 0);
+}
+
+fn measure(core: &mut Core, available_bytes: u64) {
+    let space = FileSystemSpace {
+        total_bytes: 1 << 40,
+        available_bytes,
+    };
+    step(core, Event::LogDiskMeasured(Some(space)), 0);
+}
+
+fn measures(out: &Outputs) -> bool {
+    let mut work = out.background.iter();
+    work.any(|work| matches!(work, BackgroundWork::MeasureLogDisk))
+}
+
+#[test]
+fn a_healthy_cluster_keeps_only_the_tail() {
+    let mut core = follower(AUTOMATIC, MANY);
+    assert_eq!(core.removed.0, MANY - 50_000);
+    assert!(!measures(&announce(&mut core, MANY)));
+}
+
+#[test]
+fn a_follower_holds_the_log_until_the_member_has_caught_up() {
+    let mut core = follower(AUTOMATIC, 7);
+    assert_eq!(core.removed.0, 7);
+    assert!(measures(&announce(&mut core, 7)));
+    measure(&mut core, 1 << 30);
+    assert_eq!(core.removed.0, 7);
+    announce(&mut core, MANY);
+    measure(&mut core, 1 << 30);
+    assert_eq!(core.removed.0, MANY - 50_000, "without another flush");
+}
+
+#[test]
+fn a_hold_is_released_before_the_disk_fills() {
+    let mut core = follower(AUTOMATIC, 7);
+    let held_bytes = core.retention.sizes.after(LogIndex(7));
+    measure(&mut core, held_bytes);
+    assert_eq!(core.removed.0, 7);
+    measure(&mut core, held_bytes - 1);
+    assert_eq!(core.removed.0, MANY - 50_000);
+}
+
+#[test]
+fn memory_descriptors_and_flags_each_limit_a_hold() {
+    let changes: [fn(&mut RetentionLimits); 3] = [
+        |limits| limits.held_entries = MANY - 8,
+        |limits| limits.held_bytes = 1 << 20,
+        |limits| limits.entries = Some(50_000),
+    ];
+    for change in changes {
+        let mut limits = AUTOMATIC;
+        change(&mut limits);
+        assert_eq!(follower(limits, 7).removed.0, MANY - 50_000, "{limits:?}");
+    }
+}
+
+#[test]
+fn a_new_leader_holds_what_its_predecessor_held_and_tells_the_followers() {
+    let mut core = follower(AUTOMATIC, 7);
+    for _ in 0..200 {
+        step_with_other(&mut core, Vec::new(), 1, LATER);
+    }
+    assert!(core.writable());
+    flush(&mut core);
+    assert_eq!(core.removed.0, 7);
+    let announced = |core: &mut Core| {
+        let out = core.process(&mut Vec::new(), 5, LATER);
+        let mut sent = out.send_now.iter().rev();
+        sent.find_map(|envelope| match envelope.message {
+            Message::Heartbeat { needed_after, .. } => Some(needed_after.0),
+            _ => None,
+        })
+    };
+    assert_eq!(announced(&mut core), Some(7));
+    // Once the leader has given up on the member, the followers do too.
+    measure(&mut core, 0);
+    assert_eq!(announced(&mut core), Some(core.replica.last().index.0));
+}
+
+#[test]
+fn the_archive_keeps_its_hold_on_a_full_disk_but_not_beyond_the_memory_limit() {
+    let mut core = follower(AUTOMATIC, 7);
+    core.hold_log_for_archive();
+    measure(&mut core, 0);
+    assert_eq!(core.removed.0, 7);
+
+    let limits = RetentionLimits {
+        held_entries: MANY - 8,
+        ..AUTOMATIC
+    };
+    core.retention = LogRetention::new(limits, core.removed);
+    flush(&mut core);
+    assert_eq!(core.removed.0, MANY - 50_000);
+}

@@ -1,0 +1,133 @@
+//! The index of one group: where each of its consecutive entries is stored.
+//!
+//! It takes [`crate::INDEX_BYTES_PER_ENTRY`] and grows and shrinks by pages, so a long log is never
+//! copied while the writer waits, and its memory is freed when the log is truncated.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+const PAGE_ENTRIES: usize = 1024;
+
+/// Where a record stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Location {
+    /// Sequence of the segment; 32 bits last for 64 PiB of log.
+    pub segment: u32,
+    pub offset: u32,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Locations {
+    first: u64,
+    count: u64,
+    /// By page number. Slots of indexes outside the range are meaningless.
+    offsets: BTreeMap<u64, Box<[u32; PAGE_ENTRIES]>>,
+    /// The first entry of each segment that has any.
+    segments: BTreeMap<u64, u32>,
+}
+
+fn page_and_slot(index: u64) -> (u64, usize) {
+    let entries = PAGE_ENTRIES as u64;
+    let slot = usize::try_from(index % entries).expect("within a page");
+    (index / entries, slot)
+}
+
+impl Locations {
+    /// The indexes of the entries, if there are any.
+    pub fn range(&self) -> Option<RangeInclusive<u64>> {
+        (self.count > 0).then(|| self.first..=self.end() - 1)
+    }
+
+    /// The index of the first entry, if there is any.
+    pub fn first(&self) -> Option<u64> {
+        (self.count > 0).then_some(self.first)
+    }
+
+    fn end(&self) -> u64 {
+        self.first + self.count
+    }
+
+    pub fn get(&self, index: u64) -> Option<Location> {
+        if !(self.first..self.end()).contains(&index) {
+            return None;
+        }
+        let (page, slot) = page_and_slot(index);
+        Some(Location {
+            segment: *self.segments.range(..=index).next_back()?.1,
+            offset: self.offsets.get(&page)?[slot],
+        })
+    }
+
+    /// Each segment with its entries, in order. Offsets ascend within a segment.
+    pub fn by_segment(&self) -> impl Iterator<Item = (u32, RangeInclusive<u64>)> {
+        let ends = self.segments.keys().skip(1).copied().chain([self.end()]);
+        let runs = self.segments.iter().zip(ends);
+        runs.map(|((first, segment), end)| (*segment, *first..=end - 1))
+    }
+
+    /// Supersedes the entries from `index` on, and all of them if `index` leaves a gap.
+    pub fn put(&mut self, index: u64, location: Location) {
+        if index <= self.first || index > self.end() {
+            *self = Locations {
+                first: index,
+                ..Locations::default()
+            };
+        }
+        self.truncate(index);
+        let (page, slot) = page_and_slot(index);
+        let offsets = self.offsets.entry(page);
+        offsets.or_insert_with(|| Box::new([0; PAGE_ENTRIES]))[slot] = location.offset;
+        if self.segments.values().next_back() != Some(&location.segment) {
+            self.segments.insert(index, location.segment);
+        }
+        self.count += 1;
+    }
+
+    /// Removes the entries from `index` on, which is not before the first.
+    fn truncate(&mut self, index: u64) {
+        if index < self.end() {
+            self.count = index - self.first;
+            self.offsets.split_off(&(page_and_slot(index).0 + 1));
+            self.segments.split_off(&index);
+        }
+    }
+
+    pub fn remove_through(&mut self, index: u64) {
+        if index < self.first {
+            return;
+        }
+        let first = index + 1;
+        let Some(location) = self.get(first) else {
+            *self = Locations::default();
+            return;
+        };
+        self.count = self.end() - first;
+        self.first = first;
+        self.offsets = self.offsets.split_off(&page_and_slot(first).0);
+        self.segments = self.segments.split_off(&first);
+        self.segments.insert(first, location.segment);
+    }
+
+    /// Adds the entries of earlier segments, except those that these supersede. Returns false, and
+    /// changes nothing, if entries are missing in between.
+    pub fn prepend(&mut self, mut older: Locations) -> bool {
+        if older.first().is_none_or(|first| first >= self.first) {
+            return true;
+        }
+        if older.end() < self.first {
+            return false;
+        }
+        older.truncate(self.first);
+        let (page, slot) = page_and_slot(self.first);
+        if let (Some(shared), Some(own)) =
+            (older.offsets.remove(&page), self.offsets.get_mut(&page))
+        {
+            own[..slot].copy_from_slice(&shared[..slot]);
+        }
+        self.offsets.extend(older.offsets);
+        self.segments.extend(older.segments);
+        self.first = older.first;
+        self.count += older.count;
+        true
+    }
+}

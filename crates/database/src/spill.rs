@@ -14,8 +14,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The subdirectory of [`Spill::for_spool`].
 const SPOOL: &str = "spool";
-/// Bytes that all operations of a node together may have on disk.
+/// Bytes that all operations of a node together may have on a small disk, and in the spool.
 const SPILLED_BYTES_MAX: u64 = 8 << 30;
+/// On a large disk they may have one part in this many.
+const DISK_SHARE_DIVISOR: u64 = 10;
 /// Bytes that are left to the log and the tables: a node whose disk is full takes no writes.
 const LEFT_FREE_BYTES: u64 = 512 << 20;
 /// Bytes of a run between two looks at how much is free.
@@ -42,12 +44,16 @@ impl Spill {
         remove_leftovers(&dir.join(SPOOL));
         remove_leftovers(&dir);
         let descriptors = platform::DescriptorBudget::of_process().client_connections;
+        let disk = dir
+            .ancestors()
+            .find_map(|it| platform::file_system_space(it).ok());
+        let share = disk.map_or(0, |disk| disk.total_bytes / DISK_SHARE_DIVISOR);
         Spill {
             dir: dir.into(),
             used: Arc::default(),
             files: Arc::default(),
             descriptors: Arc::new(Semaphore::new(descriptors.min(Semaphore::MAX_PERMITS))),
-            bytes_max: SPILLED_BYTES_MAX,
+            bytes_max: share.max(SPILLED_BYTES_MAX),
             left_free_bytes: LEFT_FREE_BYTES,
             buffer_bytes: BUFFER_BYTES,
         }
@@ -59,6 +65,7 @@ impl Spill {
         Spill {
             dir: self.dir.join(SPOOL).into(),
             used: Arc::default(),
+            bytes_max: self.bytes_max.min(SPILLED_BYTES_MAX),
             buffer_bytes: 0,
             ..self.clone()
         }

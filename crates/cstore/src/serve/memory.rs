@@ -1,10 +1,15 @@
-//! Relates `--memory` to the memory of the machine or container.
+//! Relates `--memory` and `--worker-threads` to the machine or container.
 
-use node::{MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MemoryBudget, Notices, Part};
+use node::{MEMORY_BYTES_DEFAULT, MemoryBudget, Notices, Part};
 
 /// The budget when `--memory` is not given, in MiB.
-pub(super) fn default_mib() -> u64 {
-    default_within(platform::memory_limit_bytes()) >> 20
+pub(crate) fn default_mib() -> u64 {
+    MemoryBudget::for_machine(platform::memory_limit_bytes()).bytes() >> 20
+}
+
+/// The CPUs that the process may use, by its affinity mask and the quota of its cgroup (v1 or v2).
+pub(super) fn cpus() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// Logs a default budget that was lowered, and warns of a budget that the process cannot get.
@@ -20,15 +25,9 @@ pub(super) fn report(budget: MemoryBudget, limit_bytes: Option<u64>, notices: &N
     if budget_mib >= limit_mib {
         let warning = format!("{figures}; the kernel may kill the server under load");
         notices.warn(Part::Control, warning);
-    } else if default_within(limit_bytes) < MEMORY_BYTES_DEFAULT {
+    } else if MemoryBudget::for_machine(limit_bytes).bytes() < MEMORY_BYTES_DEFAULT {
         notices.say(Part::Control, figures);
     }
-}
-
-/// Half of the limit at most: the page cache and operations on very large documents need the rest.
-fn default_within(limit_bytes: Option<u64>) -> u64 {
-    let half = limit_bytes.map_or(u64::MAX, |bytes| bytes / 2);
-    half.clamp(MEMORY_BYTES_MIN, MEMORY_BYTES_DEFAULT)
 }
 
 #[cfg(test)]
@@ -39,20 +38,6 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
-
-    #[test]
-    fn the_default_is_half_of_a_small_limit() {
-        for (limit, default) in [
-            (100, 128),
-            (256, 128),
-            (600, 300),
-            (2048, 1024),
-            (9000, 1024),
-        ] {
-            assert_eq!(default_within(Some(limit << 20)), default << 20, "{limit}");
-        }
-        assert_eq!(default_within(None), MEMORY_BYTES_DEFAULT);
-    }
 
     #[test]
     fn a_small_limit_is_logged_and_a_budget_that_fills_it_is_a_warning() {

@@ -6,7 +6,7 @@ mod journal;
 mod listeners;
 mod log_dir;
 mod log_output;
-mod memory;
+pub(crate) mod memory;
 mod options;
 mod process;
 mod security;

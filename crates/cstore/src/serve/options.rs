@@ -12,9 +12,6 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 pub(crate) use node::StartMode as Topology;
 use serde::Deserialize;
 
-/// Client threads, unless told otherwise, where there are as many processors.
-const WORKER_THREADS_DEFAULT_MAX: usize = 4;
-
 /// What an operator can say to `serve`. `None`: what follows from the others, as the help says.
 #[derive(Debug, Clone, Args, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -115,10 +112,11 @@ pub(crate) struct ServeOptions {
     /// Enable the fail points used by driver test suites; not for production.
     #[arg(long)]
     pub enable_test_commands: bool,
-    /// Number of threads that serve client connections [default: number of CPUs, at most 4].
-    #[arg(long, value_name = "N", default_value_t = worker_threads(), hide_default_value = true)]
+    /// Number of threads that serve client connections [default: one per CPU, at most 64; beyond 4,
+    /// one per 128 MiB of --memory].
+    #[arg(long, value_name = "N")]
     #[arg(help_heading = "Resources")]
-    pub worker_threads: usize,
+    pub worker_threads: Option<usize>,
     /// Maximum number of concurrent client connections; lowered to fit the open-files limit.
     #[arg(long, value_name = "N", default_value_t = 20_000)]
     #[arg(help_heading = "Resources")]
@@ -166,7 +164,7 @@ pub(crate) struct ServeOptions {
     #[arg(help_heading = "Replication")]
     pub hold_feature_level: Option<u32>,
     /// Memory budget shared by memtables, block cache, queues, messages, queries and cursors
-    /// [default: 1024, or half of the RAM or cgroup limit if that is less; minimum: 128].
+    /// [default: a quarter of the RAM or cgroup limit, or up to half to reach 1024; minimum: 128].
     #[arg(
         long = "memory",
         value_name = "MIB",
@@ -337,12 +335,6 @@ pub(crate) fn parse_switch(text: &str) -> Option<bool> {
         "false" | "0" | "no" | "off" => Some(false),
         _ => None,
     }
-}
-
-fn worker_threads() -> usize {
-    std::thread::available_parallelism()
-        .map_or(1, usize::from)
-        .min(WORKER_THREADS_DEFAULT_MAX)
 }
 
 impl Default for ServeOptions {

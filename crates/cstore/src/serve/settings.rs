@@ -128,7 +128,7 @@ impl Settings {
         Ok(Settings {
             admin_listen: addresses.admin_listen,
             sockets: Sockets::default(),
-            worker_threads: options.worker_threads,
+            worker_threads: worker_threads(options),
             log_dir: options.log_dir.clone(),
             server: server::Settings {
                 data_dir: data_dir.clone(),
@@ -269,6 +269,11 @@ fn memory(options: &ServeOptions) -> MemoryBudget {
     budget
 }
 
+fn worker_threads(options: &ServeOptions) -> usize {
+    let default = || memory(options).worker_threads(super::memory::cpus());
+    options.worker_threads.unwrap_or_else(default)
+}
+
 fn read_token(path: &Path) -> Result<String, SettingsError> {
     let unusable = |reason: String| SettingsError::File {
         flag: "admin-token-file",
@@ -306,7 +311,7 @@ fn check_limits(options: &ServeOptions) -> Result<(), SettingsError> {
     let election_timeout_ms_min = if options.leases { 50 } else { 20 };
     let memtable_kib = options.memtable_kib.unwrap_or(SIZE_KIB_MIN);
     for (flag, value, least) in [
-        ("worker-threads", options.worker_threads as u64, 1),
+        ("worker-threads", worker_threads(options) as u64, 1),
         ("connections-max", options.connections_max as u64, 1),
         (
             "election-timeout-ms",
@@ -382,6 +387,7 @@ mod tests {
             config.advertise.clone(),
         );
         // These follow the machine.
+        unsaid.set_memory(memory(&options));
         unsaid.log_held_segments_max = platform::DescriptorBudget::of_process().wal_segments as u64;
         assert_eq!(format!("{config:?}"), format!("{unsaid:?}"));
     }

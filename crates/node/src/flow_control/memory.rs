@@ -1,7 +1,8 @@
 //! One budget of memory for a whole node, and the parts it is shared out to.
 //!
-//! Promises: every part is a share of the budget, the shares are no more than the whole, and what a
-//! part holds is bounded by it: when a part is full, work is slowed down or refused as overload, it
+//! Promises: every part is a share of the budget, capped where more would only lengthen a queue, and
+//! the block cache gets the rest. Nothing is allocated in advance. What a part holds is bounded by its
+//! share: when a part is full, work is slowed down or refused as overload, it
 //! does not grow. `docs/resources.md` has the table. The parts above this crate (messages,
 //! queries, cursors) are handed to whoever keeps them.
 
@@ -10,12 +11,11 @@ const MIB: u64 = 1 << 20;
 /// The smallest budget. A message or entry that is larger than its part is processed alone, and
 /// exceeds the part for that time.
 pub const MEMORY_BYTES_MIN: u64 = 128 * MIB;
-/// What a node takes if it is not told.
+/// The budget where the size of the machine is unknown or irrelevant.
 pub const MEMORY_BYTES_DEFAULT: u64 = 1024 * MIB;
 
 /// Shares in percent.
 const MEMTABLES: u64 = 12;
-const BLOCK_CACHE: u64 = 22;
 /// The locations of the entries in the WAL.
 const LOG_INDEX: u64 = 2;
 /// Tables' indexes and filters that are always in memory; they grow with the data, a few KiB a
@@ -32,19 +32,20 @@ const CURSORS: u64 = 4;
 /// The program itself, its threads, and what an allocator cannot give back.
 const PROGRAM: u64 = 4;
 
-const WHOLE: u64 = MEMTABLES
-    + BLOCK_CACHE
-    + LOG_INDEX
-    + TABLES
-    + UNSYNCED
-    + UNAPPLIED
-    + ENTRY_CACHE
-    + PEERS
-    + MESSAGES
-    + QUERIES
-    + CURSORS
-    + PROGRAM;
-const _: () = assert!(WHOLE == 100);
+const QUEUES: u64 = UNSYNCED + UNAPPLIED + ENTRY_CACHE + PEERS;
+const UNCAPPED: u64 = LOG_INDEX + TABLES + QUERIES + CURSORS + PROGRAM;
+// The block cache gets at least a fifth.
+const _: () = assert!(MEMTABLES + QUEUES + MESSAGES + UNCAPPED <= 80);
+
+/// The budget at which the queues stop growing: longer ones add latency and no throughput.
+const QUEUES_BUDGET_MAX: u64 = 2048 * MIB;
+/// The budget at which the share of messages stops growing.
+const MESSAGES_BUDGET_MAX: u64 = 8192 * MIB;
+/// Client threads that any budget allows, and the most that are started by default.
+const WORKER_THREADS_MIN: usize = 4;
+const WORKER_THREADS_MAX: usize = 64;
+/// The budget per client thread, each of which may hold copies of a 16 MiB document.
+const BYTES_PER_WORKER_THREAD: u64 = 128 * MIB;
 
 /// Full memtables that may wait to be flushed, beside the one that is written.
 pub const SEALED_MEMTABLES_MAX: usize = 8;
@@ -105,6 +106,21 @@ impl MemoryBudget {
         }
     }
 
+    /// The default for a machine or cgroup with this much memory: a quarter, so that three members
+    /// fit on one machine and the page cache has room. A small machine gives up to half.
+    pub fn for_machine(limit_bytes: Option<u64>) -> Self {
+        MemoryBudget::new(limit_bytes.map_or(MEMORY_BYTES_DEFAULT, |limit| {
+            (limit / 2).min(MEMORY_BYTES_DEFAULT).max(limit / 4)
+        }))
+    }
+
+    /// The default number of threads that serve clients: one per CPU, as far as memory allows.
+    pub fn worker_threads(self, cpus: usize) -> usize {
+        let affordable = usize::try_from(self.bytes / BYTES_PER_WORKER_THREAD);
+        let affordable = affordable.unwrap_or(usize::MAX);
+        cpus.clamp(1, affordable.clamp(WORKER_THREADS_MIN, WORKER_THREADS_MAX))
+    }
+
     /// With a block cache of a size of its own; the other parts stay as they are.
     pub fn with_cache(self, bytes: u64) -> Self {
         MemoryBudget {
@@ -123,9 +139,27 @@ impl MemoryBudget {
 
     /// All of it, with the parts that have a size of their own.
     pub fn bytes(self) -> u64 {
-        let shares = share(self.bytes, MEMTABLES) + share(self.bytes, BLOCK_CACHE);
+        let shares = self.memtables_share() + self.cache_share();
         let own = self.memtables_limit().saturating_add(self.cache_bytes());
         (self.bytes - shares).saturating_add(own)
+    }
+
+    fn memtables_share(self) -> u64 {
+        let all = MEMTABLE_BYTES_MAX * (SEALED_MEMTABLES_MAX as u64 + 1);
+        share(self.bytes, MEMTABLES).min(MemoryBudget::memtables_bytes(all))
+    }
+
+    fn queue_share(self, percent: u64) -> u64 {
+        share(self.bytes.min(QUEUES_BUDGET_MAX), percent)
+    }
+
+    fn messages_share(self) -> u64 {
+        share(self.bytes.min(MESSAGES_BUDGET_MAX), MESSAGES)
+    }
+
+    fn cache_share(self) -> u64 {
+        let capped = self.memtables_share() + self.queue_share(QUEUES) + self.messages_share();
+        self.bytes - capped - share(self.bytes, UNCAPPED)
     }
 
     fn memtables_limit(self) -> u64 {
@@ -133,21 +167,22 @@ impl MemoryBudget {
             let all = bytes.saturating_mul(SEALED_MEMTABLES_MAX as u64 + 1);
             MemoryBudget::memtables_bytes(all)
         });
-        own.unwrap_or(share(self.bytes, MEMTABLES))
+        own.unwrap_or(self.memtables_share())
     }
 
     /// What the part of this name may take, by the names of the metrics.
-    pub fn parts(self) -> [(&'static str, u64); 10] {
+    pub fn parts(self) -> [(&'static str, u64); 11] {
         let of = |percent| share(self.bytes, percent);
         [
             ("memtables", self.memtables_limit()),
             ("block_cache", self.cache_bytes()),
             ("tables", of(TABLES)),
-            ("unsynced", of(UNSYNCED)),
-            ("unapplied", of(UNAPPLIED)),
-            ("entry_cache", of(ENTRY_CACHE)),
-            ("peers", of(PEERS)),
-            ("messages", of(MESSAGES)),
+            ("log_index", of(LOG_INDEX)),
+            ("unsynced", self.queue_share(UNSYNCED)),
+            ("unapplied", self.queue_share(UNAPPLIED)),
+            ("entry_cache", self.queue_share(ENTRY_CACHE)),
+            ("peers", self.queue_share(PEERS)),
+            ("messages", self.messages_share()),
             ("queries", of(QUERIES)),
             ("cursors", of(CURSORS)),
         ]
@@ -167,7 +202,7 @@ impl MemoryBudget {
 
     /// Bytes of table blocks kept.
     pub fn cache_bytes(self) -> u64 {
-        self.cache_bytes.unwrap_or(share(self.bytes, BLOCK_CACHE))
+        self.cache_bytes.unwrap_or(self.cache_share())
     }
 
     /// The entries that the WAL can index.
@@ -177,7 +212,7 @@ impl MemoryBudget {
 
     /// Bounds of the queues between a node's threads.
     pub fn queues(self) -> QueueLimits {
-        let of = |percent| usize::try_from(share(self.bytes, percent)).unwrap_or(usize::MAX);
+        let of = |percent| usize::try_from(self.queue_share(percent)).unwrap_or(usize::MAX);
         QueueLimits {
             uncommitted_bytes: of(UNSYNCED) / 2,
             unsynced_bytes: of(UNSYNCED),
@@ -189,7 +224,7 @@ impl MemoryBudget {
 
     /// Bytes of large messages and replies that all connections together may hold.
     pub fn message_bytes(self) -> usize {
-        usize::try_from(share(self.bytes, MESSAGES)).unwrap_or(usize::MAX)
+        usize::try_from(self.messages_share()).unwrap_or(usize::MAX)
     }
 
     /// Bytes that sorts and groups of all queries together may hold.
@@ -254,6 +289,48 @@ mod tests {
         assert_eq!(own.queues(), budget.queues());
         let memtables = MemoryBudget::memtables_bytes(9 * MIB);
         assert_eq!(own.parts()[0], ("memtables", memtables));
-        assert_eq!(own.bytes(), (1000 - 120 - 220 + 2048) * MIB + memtables);
+        // The other parts and the program have 66%.
+        assert_eq!(own.bytes(), (660 + 2048) * MIB + memtables);
+    }
+
+    #[test]
+    fn the_default_follows_the_machine() {
+        for (limit, default) in [
+            (100, 128),
+            (600, 300),
+            (2048, 1024),
+            (4096, 1024),
+            (65_536, 16_384),
+        ] {
+            let budget = MemoryBudget::for_machine(Some(limit * MIB));
+            assert_eq!(budget.bytes(), default * MIB, "{limit}");
+        }
+        assert_eq!(MemoryBudget::for_machine(None), MemoryBudget::default());
+    }
+
+    #[test]
+    fn threads_follow_the_cpus_as_far_as_memory_allows() {
+        for (mib, cpus, threads) in [
+            (128, 2, 2),
+            (128, 64, 4),
+            (1024, 64, 8),
+            (16_384, 48, 48),
+            (65_536, 256, 64),
+        ] {
+            let budget = MemoryBudget::new(mib * MIB);
+            assert_eq!(
+                budget.worker_threads(cpus),
+                threads,
+                "{mib} MiB, {cpus} CPUs"
+            );
+        }
+    }
+
+    #[test]
+    fn the_cache_gets_what_capped_parts_leave() {
+        let percent = |mib: u64| MemoryBudget::new(mib * MIB).cache_bytes() * 100 / (mib * MIB);
+        assert_eq!([128, 1024, 8192, 65_536].map(percent), [22, 24, 50, 69]);
+        let queues = |mib: u64| MemoryBudget::new(mib * MIB).queues();
+        assert_eq!(queues(2048), queues(1 << 20));
     }
 }

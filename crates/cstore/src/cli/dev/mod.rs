@@ -28,6 +28,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const REPEATED_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const URI_RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+/// The WAL that a node keeps for one that is stopped.
+const LOG_RETAINED_MIB: u64 = 512;
 
 /// The flags of `dev`.
 #[derive(clap::Args, Debug)]
@@ -249,7 +251,7 @@ fn plan(args: &DevArgs) -> Result<Vec<Plan>, CliError> {
     // Node 0 founds the cluster, unless another one has lived before: then everyone new joins
     // those.
     let founded = (0..args.nodes).any(|number| has_identity(&directory(number)));
-    let mut further_flags = args.serve_flags.clone();
+    let mut further_flags = with_small_defaults(&args.serve_flags);
     if args.auth {
         further_flags.push("--auth".to_owned());
     }
@@ -284,6 +286,25 @@ fn plan(args: &DevArgs) -> Result<Vec<Plan>, CliError> {
         });
     }
     Ok(plans)
+}
+
+/// Adds limits that do not grow with the machine, unless a flag or a configuration file may set them.
+fn with_small_defaults(flags: &[String]) -> Vec<String> {
+    let is_given = |name: &str| {
+        flags
+            .iter()
+            .any(|flag| flag.split('=').next() == Some(name))
+    };
+    let memory_mib = crate::serve::memory::default_mib().min(node::MEMORY_BYTES_DEFAULT >> 20);
+    let defaults = [
+        ("--memory", memory_mib),
+        ("--log-retained-mib", LOG_RETAINED_MIB),
+    ];
+    let missing = defaults
+        .into_iter()
+        .filter(|(name, _)| !is_given(name) && !is_given("--config"));
+    let added = missing.map(|(name, value)| format!("{name}={value}"));
+    added.chain(flags.iter().cloned()).collect()
 }
 
 fn has_identity(directory: &Path) -> bool {

@@ -36,7 +36,7 @@ fn numbers_that_the_configuration_file_mentions_are_the_defaults() {
     let numbers =
         mentioned(&text).filter(|line| line.ends_with(|last: char| last.is_ascii_digit()));
     let numbers = numbers.collect::<Vec<_>>().join("\n");
-    assert!(numbers.contains("memory_mib"), "{numbers}");
+    assert!(numbers.contains("connections_max"), "{numbers}");
     let options: ServeOptions = toml::from_str(&numbers).expect("each is known");
     let defaults = ServeOptions::default();
     assert_eq!(format!("{options:?}"), format!("{defaults:?}"));

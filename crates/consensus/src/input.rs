@@ -147,6 +147,8 @@ pub struct SnapshotMeta {
     pub position: LogPosition,
     /// The members as of `position`.
     pub membership: Membership,
+    /// About how many keys it has, for the host's progress reports; 0 if unknown.
+    pub keys_estimated: u64,
 }
 
 /// Everything that can happen to a replica.

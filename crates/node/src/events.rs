@@ -386,6 +386,8 @@ pub(crate) enum BackgroundWork {
         to: NodeId,
         term: consensus::Term,
     },
+    /// Log why an outgoing snapshot has failed.
+    ReportFailure(Box<crate::monitoring::transfers::Transfer>),
     /// Report the member's snapshot as not sent.
     PostponeSnapshot {
         to: NodeId,

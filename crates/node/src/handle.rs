@@ -28,6 +28,7 @@ use crate::events::{
 use crate::flow_control::throttle::Throttle;
 use crate::monitoring::metrics::Metrics;
 use crate::monitoring::status::{Gauges, Indices, NodeStatus, Observer, StatusBoard};
+use crate::monitoring::transfers::{TransferMetrics, Transfers};
 use crate::workers::applied_waiters::AppliedWaiters;
 use crate::workers::core_worker::{Exit, Inboxes};
 use crate::workers::mailbox::Urgency;
@@ -56,6 +57,7 @@ pub(crate) struct NodeParts {
     pub seeds: Arc<[PeerAddress]>,
     /// Bytes of a snapshot on its way in.
     pub incoming_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
+    pub transfers: Arc<Transfers>,
     pub throttle: Throttle,
     pub history: Arc<dyn ReadChanges>,
     /// How the archive stands, if there is one.
@@ -457,6 +459,11 @@ impl Node {
     /// How many bytes of a snapshot have come, while one is on its way in.
     pub fn incoming_snapshot_bytes(&self) -> Option<u64> {
         (self.parts.incoming_bytes)()
+    }
+
+    /// The snapshots that this member sends and receives.
+    pub fn transfers(&self) -> TransferMetrics {
+        self.parts.transfers.metrics()
     }
 
     /// How the archive of this member stands; `None` when it keeps none.

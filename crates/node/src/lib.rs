@@ -80,6 +80,7 @@ pub use monitoring::metrics::{
 };
 pub use monitoring::notices::{Detail, Notice, Notices, Part, Severity};
 pub use monitoring::status::{Indices, NodeStatus, Observer};
+pub use monitoring::transfers::{TransferMetrics, TransferStatus};
 pub use peer_transport::{
     Compression as PeerCompression, KeyFile, KeyFileError, NothingTellsMembers, Security,
 };

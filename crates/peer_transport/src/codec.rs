@@ -76,6 +76,7 @@ pub fn encode_snapshot_meta(buffer: &mut Vec<u8>, meta: &SnapshotMeta) {
         leader_term: meta.leader_term.0,
         position: position_to_wire(meta.position),
         membership: membership_to_wire(&meta.membership),
+        keys_estimated: meta.keys_estimated,
     };
     encode_body(buffer, &message);
 }
@@ -84,6 +85,7 @@ pub fn encode_snapshot_meta(buffer: &mut Vec<u8>, meta: &SnapshotMeta) {
 pub fn decode_snapshot_meta(body: Bytes) -> Result<SnapshotMeta, FrameError> {
     let message: wire::SnapshotBegin = decode_body(Kind::SnapshotBegin, body)?;
     Ok(SnapshotMeta {
+        keys_estimated: message.keys_estimated,
         leader: NodeId(message.leader),
         leader_term: Term(message.leader_term),
         position: position_from_wire(message.position),

@@ -282,6 +282,8 @@ pub struct SnapshotBegin {
     pub position: Position,
     #[prost(message, required, tag = "4")]
     pub membership: Membership,
+    #[prost(uint64, tag = "5")]
+    pub keys_estimated: u64,
 }
 
 /// The receiver's answer to `SnapshotBegin`.

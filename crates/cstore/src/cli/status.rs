@@ -50,6 +50,8 @@ pub(crate) struct MemberStatus {
     pub lag_entries: Option<i64>,
     /// Bytes of a snapshot that have come, while one is on its way to it.
     pub snapshot_bytes: Option<i64>,
+    /// The snapshots that it is sending or receiving.
+    pub transfers: Vec<TransferStatus>,
     /// Why its archive falls behind, or what that lacks.
     pub archive_error: Option<String>,
     /// What found no free space, while its disk is full.
@@ -59,6 +61,35 @@ pub(crate) struct MemberStatus {
     /// Why it is not reachable.
     pub error: Option<String>,
     pub space: SpaceStatus,
+}
+
+/// A snapshot transfer in progress.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub(crate) struct TransferStatus {
+    pub outgoing: bool,
+    pub member: i64,
+    pub bytes: i64,
+    pub percent: Option<i64>,
+    pub seconds_left: Option<i64>,
+}
+
+impl TransferStatus {
+    fn describe(&self) -> String {
+        let what = if self.outgoing {
+            "sending a snapshot to"
+        } else {
+            "receiving a snapshot from"
+        };
+        let percent = self.percent.map(|it| format!(", about {it}%"));
+        let left = self.seconds_left.map(|it| format!(", {it} s left"));
+        let (percent, left) = (percent.unwrap_or_default(), left.unwrap_or_default());
+        format!(
+            "{what} member {}: {}{percent}{left}",
+            self.member,
+            bytes_text(self.bytes)
+        )
+    }
 }
 
 /// What a member's files take.
@@ -258,6 +289,9 @@ fn troubles(members: &[MemberStatus]) -> String {
     let mut text = String::new();
     for member in members {
         let id = member.id;
+        for transfer in &member.transfers {
+            text.push_str(&format!("\nmember {id}: {}\n", transfer.describe()));
+        }
         if let Some(error) = &member.error {
             text.push_str(&format!("\nmember {id}: {error}\n"));
         }

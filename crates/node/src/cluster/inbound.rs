@@ -13,6 +13,7 @@ use crate::cluster::staging::Staging;
 use crate::error::ExitReason;
 use crate::events::Event;
 use crate::monitoring::status::Gauges;
+use crate::monitoring::transfers::{Transfer, Transfers};
 use crate::workers::mailbox::{Mailbox, Urgency};
 
 /// How long a join may take before the asker is told to try again.
@@ -25,6 +26,7 @@ pub(crate) struct Inbound<D: Disk> {
     pub core: Arc<Mailbox<Event>>,
     pub requests: Arc<RwLock<Option<RequestHandler>>>,
     pub staging: Arc<Staging<D>>,
+    pub transfers: Arc<Transfers>,
     pub gauges: Arc<Gauges>,
     /// Length of a consensus tick.
     pub tick: Duration,
@@ -106,6 +108,51 @@ impl<D: Disk> Handler for Inbound<D> {
                 meta.leader
             ));
         }
-        self.staging.begin(meta)
+        let mut transfer = self.transfers.attempt(false, from, &meta);
+        let sink = match self.staging.begin(meta) {
+            Ok(sink) => sink,
+            Err(reason) => {
+                transfer.finish(Err(reason.clone()));
+                return Err(reason);
+            }
+        };
+        transfer.start(self.staging.received_keys());
+        Ok(Box::new(ReportingSink {
+            sink,
+            staging: self.staging.clone(),
+            transfer: Some(transfer),
+        }))
+    }
+}
+
+/// Reports the progress of an incoming snapshot.
+struct ReportingSink<D: Disk> {
+    sink: Box<dyn SnapshotSink>,
+    staging: Arc<Staging<D>>,
+    /// `None` after a failure.
+    transfer: Option<Transfer>,
+}
+
+impl<D: Disk> SnapshotSink for ReportingSink<D> {
+    fn progress(&self) -> Vec<u8> {
+        self.sink.progress()
+    }
+
+    fn chunk(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let outcome = self.sink.chunk(bytes);
+        if let Some(failed) = self.transfer.take_if(|_| outcome.is_err()) {
+            failed.finish(outcome.clone());
+        } else if let Some(transfer) = &mut self.transfer {
+            transfer.advance(bytes.len() as u64, self.staging.received_keys());
+        }
+        outcome
+    }
+
+    fn finish(self: Box<Self>) -> Result<(), String> {
+        let outcome = self.sink.finish();
+        if let Some(transfer) = self.transfer {
+            transfer.finish(outcome.clone());
+        }
+        outcome
     }
 }

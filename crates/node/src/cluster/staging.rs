@@ -91,6 +91,14 @@ impl<D: Disk> Staging<D> {
         Some(self.received_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
+    /// How many keys of the snapshot under way are here. Waits for a chunk that is being stored.
+    pub fn received_keys(&self) -> u64 {
+        match &*self.state.lock() {
+            State::Receiving(receiving) => receiving.import.progress().entries,
+            State::Idle | State::Whole => 0,
+        }
+    }
+
     /// Begins or takes up a snapshot; the sink says how far it has come already.
     pub fn begin(self: &Arc<Self>, meta: SnapshotMeta) -> Result<Box<dyn SnapshotSink>, String> {
         let mut state = self.state.lock();

@@ -4,3 +4,4 @@ pub(crate) mod chronicle;
 pub(crate) mod metrics;
 pub(crate) mod notices;
 pub(crate) mod status;
+pub(crate) mod transfers;

@@ -38,6 +38,7 @@ use crate::monitoring::chronicle::Chronicle;
 use crate::monitoring::metrics::ReplicationClock;
 use crate::monitoring::notices::Part;
 use crate::monitoring::status::{Gauges, NodeStatus, StatusBoard, feature_level_of};
+use crate::monitoring::transfers::Transfers;
 use crate::startup::opened_directory::{OpenedDirectory, OpenedState, open};
 use crate::startup::recovery::{engine_root, last_index, written_ms};
 use crate::startup::replay::Replay;
@@ -126,7 +127,10 @@ pub(crate) fn build<D: Disk, C: Clock>(
         upkeep.clone(),
     );
     let requests = Arc::new(RwLock::new(None));
+    let clock = machine.clock.clone();
+    let transfers = Transfers::new(move || clock.monotonic(), config.notices.clone());
     let inbound = Inbound {
+        transfers: transfers.clone(),
         core: inboxes.core.clone(),
         requests: requests.clone(),
         staging: staging.clone(),
@@ -160,6 +164,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
         reader: Arc::new(RwLock::new(state.machine.reader())),
         waiters: Arc::new(AppliedWaiters::new(gauges.clone())),
         gauges,
+        transfers,
         exit: Arc::default(),
         upkeep,
         is_embedded: machine.is_embedded,
@@ -221,6 +226,7 @@ struct Wiring<'a, D, C> {
     waiters: Arc<AppliedWaiters>,
     board: Arc<StatusBoard>,
     gauges: Arc<Gauges>,
+    transfers: Arc<Transfers>,
     exit: Arc<Exit>,
     /// Set while the background worker has something to tidy up.
     upkeep: Arc<AtomicBool>,
@@ -263,6 +269,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             data_dir: data_dir.clone(),
             notices: self.config.notices.clone(),
             staging,
+            transfers: self.transfers.clone(),
             pins,
             retired: Vec::new(),
             upkeep: self.upkeep.clone(),
@@ -390,6 +397,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             security: self.config.security.clone(),
             seeds: seeds(&self.config.join),
             incoming_bytes: Box::new(move || staging.received_bytes()),
+            transfers: self.transfers,
             throttle: Throttle::default(),
             history,
             archive: archiver.map(Archiver::status),

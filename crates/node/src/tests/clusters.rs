@@ -82,6 +82,8 @@ fn an_empty_follower_is_filled_from_a_snapshot() {
     let later = write(std::slice::from_ref(&leader), 501);
     assert_eq!(hash_at(&follower, later), hash_at(&leader, later));
     assert_eq!(count(&follower), 502);
+    let received_bytes = follower.transfers().received_bytes;
+    assert!(received_bytes > 0 && leader.transfers().sent_bytes >= received_bytes);
     divergence::await_agreement(&follower, later);
     // The generation it began with is read by nobody any more.
     let engine = directories[1].path().join("engine");
@@ -411,8 +413,7 @@ fn a_member_far_behind_catches_up_from_the_log_of_a_restarted_follower() {
     let nodes = [1, 2].map(|number| start(configs[number].clone()).expect("starts again"));
     let last = write(&nodes, 31);
     assert_eq!(hash_at(&nodes[0], last), hash_at(&nodes[1], last));
-    let generation = configs[2].data_dir.join("engine/2");
-    assert!(!generation.exists(), "it was sent a snapshot");
+    assert_eq!(nodes[1].transfers(), crate::TransferMetrics::default());
     for node in &nodes {
         node.stop();
     }

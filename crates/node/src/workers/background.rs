@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use consensus::{Entry, LogIndex, LogPosition, NodeId, SnapshotMeta, Term};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use peer_transport::SnapshotSource;
 use platform::Disk;
 use state_machine::{Export, Progress, Reader};
@@ -25,6 +25,7 @@ use crate::directory::entry_codec::{decode_entry, decode_membership};
 use crate::error::{Fault, StartError};
 use crate::events::{BackgroundWork, Event};
 use crate::monitoring::notices::{Notices, Part};
+use crate::monitoring::transfers::{Transfer, Transfers};
 use crate::startup::recovery::{log_dir, older_log};
 use crate::workers::mailbox::Mailbox;
 
@@ -40,6 +41,7 @@ pub(crate) struct BackgroundWorker<D: Disk> {
     pub data_dir: PathBuf,
     pub notices: Notices,
     pub staging: Arc<Staging<D>>,
+    pub transfers: Arc<Transfers>,
     pub pins: Pins<D>,
     pub retired: Vec<RetiredEngine>,
     /// Set while there is something to tidy up.
@@ -85,6 +87,13 @@ impl<D: Disk> BackgroundWorker<D> {
                 self.core.push(Event::Fetched { to, entries });
             }
             BackgroundWork::SendSnapshot { to, term } => self.send_snapshot(to, term)?,
+            BackgroundWork::ReportFailure(transfer) => {
+                let health = self.peers.health().remove(&transfer.peer());
+                let cause = health.and_then(|health| health.last_error);
+                transfer.finish(Err(
+                    cause.unwrap_or_else(|| "the member is unreachable".to_owned())
+                ));
+            }
             BackgroundWork::PostponeSnapshot { to } => self.not_sent(to),
             BackgroundWork::IndexOlderLog(through) => self.index_older_log(through),
             BackgroundWork::MeasureLogDisk => {
@@ -214,26 +223,43 @@ impl<D: Disk> BackgroundWorker<D> {
             term: Term(applied.term),
         };
         let meta = SnapshotMeta {
+            keys_estimated: export.keys_estimated(),
             leader: self.id,
             leader_term,
             position,
             membership,
         };
-        let core = self.core.clone();
+        let transfer = Arc::new(Mutex::new(Some(self.transfers.attempt(true, to, &meta))));
+        let (core, reported) = (self.core.clone(), transfer.clone());
         let source: SnapshotSource = Box::new(move |progress| {
             let progress = Progress::decode(position.index.0, progress)
                 .map_err(|error| format!("invalid progress report from the receiver: {error}"))?;
-            let chunks = export.after(progress).map(move |chunk| {
-                chunk.map_err(|fault| {
+            if let Some(transfer) = &mut *reported.lock() {
+                transfer.start(progress.entries);
+            }
+            let mut export = export.after(progress);
+            let chunks = std::iter::from_fn(move || {
+                let chunk = export.next()?;
+                if let (Ok(chunk), Some(transfer)) = (&chunk, &mut *reported.lock()) {
+                    transfer.advance(chunk.len() as u64, export.progress().entries);
+                }
+                Some(chunk.map_err(|fault| {
                     let said = fault.to_string();
                     core.push(Event::fault(fault));
                     said
-                })
+                }))
             });
             Ok(Box::new(chunks))
         });
-        let core = self.core.clone();
+        let (core, inbox) = (self.core.clone(), self.inbox.clone());
         let done = Box::new(move |delivered| {
+            let ended = transfer.lock().take();
+            match ended {
+                Some(transfer) if delivered => transfer.finish(Ok(())),
+                // The cause is looked up outside the transport's own callback.
+                Some(transfer) => inbox.push(BackgroundWork::ReportFailure(Box::new(transfer))),
+                None => {}
+            }
             streaming.store(false, Ordering::Release);
             core.push(Event::SnapshotSent {
                 to,

@@ -126,7 +126,7 @@ proptest! {
     fn a_snapshot_description_round_trips(
         leader in any::<u64>(), leader_term in any::<u64>(), position in position(), membership in membership(),
     ) {
-        let meta = SnapshotMeta { leader: NodeId(leader), leader_term: Term(leader_term), position, membership };
+        let meta = SnapshotMeta { keys_estimated: leader, leader: NodeId(leader), leader_term: Term(leader_term), position, membership };
         let mut buffer = Vec::new();
         encode_snapshot_meta(&mut buffer, &meta);
         prop_assert_eq!(decode_snapshot_meta(buffer.into()).expect("decodes"), meta);

@@ -122,6 +122,52 @@ pub(super) fn render(text: &mut String, diagnostics: &Diagnostics) {
     batches(text, diagnostics);
     replication(text, diagnostics);
     memory(text, diagnostics);
+    transfers(text, diagnostics);
+}
+
+fn transfers(text: &mut String, diagnostics: &Diagnostics) {
+    let all = diagnostics.node.transfers();
+    let seconds_left = all.active.iter().filter_map(|it| it.seconds_left).max();
+    for (name, help, kind, value) in [
+        (
+            "cstore_snapshot_transfers",
+            "Snapshots being sent or received.",
+            "gauge",
+            all.active.len() as u64,
+        ),
+        (
+            "cstore_snapshot_remaining_seconds",
+            "Estimated time until those transfers finish; 0 if unknown.",
+            "gauge",
+            seconds_left.unwrap_or(0),
+        ),
+        (
+            "cstore_snapshot_sent_bytes_total",
+            "Compressed snapshot bytes sent.",
+            "counter",
+            all.sent_bytes,
+        ),
+        (
+            "cstore_snapshot_received_bytes_total",
+            "Compressed snapshot bytes received.",
+            "counter",
+            all.received_bytes,
+        ),
+        (
+            "cstore_snapshot_transfers_completed_total",
+            "Snapshot transfers that finished.",
+            "counter",
+            all.completed,
+        ),
+        (
+            "cstore_snapshot_transfers_failed_total",
+            "Attempted snapshot transfers that failed.",
+            "counter",
+            all.failed,
+        ),
+    ] {
+        metric(text, name, help, kind, value);
+    }
 }
 
 /// How many entries each sync took along.

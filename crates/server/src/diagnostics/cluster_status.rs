@@ -58,6 +58,13 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         durable_index: indices.durable,
         written_ms: diagnostics.node.written_ms(),
         snapshot_bytes: diagnostics.node.incoming_snapshot_bytes(),
+        transfers: diagnostics
+            .node
+            .transfers()
+            .active
+            .into_iter()
+            .map(Into::into)
+            .collect(),
         memory: named_numbers(memory_use::report(diagnostics)),
         archived_index: archive.as_ref().map(|archive| archive.archived_index),
         archive_error: archive.and_then(|archive| archive.trouble()),

@@ -69,6 +69,9 @@ pub(crate) struct MemberStatus {
     /// Bytes of a snapshot that have come, while one is on its way to it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_bytes: Option<u64>,
+    /// The snapshots that it is sending or receiving.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub transfers: Vec<Transfer>,
     /// Bytes by part of the memory budget, with `budget` and `resident`.
     #[serde(skip_serializing_if = "Document::is_empty")]
     pub memory: Document,
@@ -96,6 +99,29 @@ pub(crate) struct MemberStatus {
     /// Why it has not answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+}
+
+/// A snapshot transfer; see [`node::TransferStatus`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Transfer {
+    pub outgoing: bool,
+    pub member: u64,
+    pub bytes: u64,
+    pub percent: Option<u64>,
+    pub seconds_left: Option<u64>,
+}
+
+impl From<node::TransferStatus> for Transfer {
+    fn from(status: node::TransferStatus) -> Self {
+        Transfer {
+            outgoing: status.is_outgoing,
+            member: status.peer.0,
+            bytes: status.bytes,
+            percent: status.percent,
+            seconds_left: status.seconds_left,
+        }
+    }
 }
 
 impl MemberStatus {

@@ -93,6 +93,19 @@ impl Export {
         &self.applied
     }
 
+    /// What has been exported, including what the importer had already.
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// About how many keys the export has. Sparse indexes have fewer, and multikey indexes more.
+    pub fn keys_estimated(&self) -> u64 {
+        let collections = self.snapshot.catalog().collections();
+        let keys =
+            collections.map(|it| it.counters.get().documents * (1 + it.indexes.len() as u64));
+        keys.sum()
+    }
+
     /// The entries of a space that the importer does not have yet.
     fn entries_left(&self, space: KeySpace) -> Result<EntryScan, StorageFault> {
         // No wildcard arm, here or in `meta`: see `keyspace`.

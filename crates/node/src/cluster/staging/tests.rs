@@ -165,6 +165,7 @@ impl Sender {
 
 fn meta(leader: u64, term: u64, applied: &AppliedPosition) -> SnapshotMeta {
     SnapshotMeta {
+        keys_estimated: 0,
         leader: NodeId(leader),
         leader_term: Term(term),
         position: LogPosition {

@@ -50,6 +50,12 @@ impl Client {
         self
     }
 
+    /// Removes the time limit of replies, for commands whose duration grows with the data.
+    pub fn remove_reply_timeout(&mut self) -> Result<(), ClientError> {
+        self.reply_timeout = Duration::MAX;
+        self.primary()?.set_reply_timeout(Duration::MAX)
+    }
+
     /// The primary's connection, found anew when there is none.
     pub fn primary(&mut self) -> Result<&mut Connection, ClientError> {
         if self.primary.is_none() {

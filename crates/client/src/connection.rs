@@ -63,7 +63,7 @@ impl Connection {
         Err(network(last))
     }
 
-    /// From now on answers have this long to come.
+    /// From now on answers have this long to come; [`Duration::MAX`] sets no limit.
     pub fn set_reply_timeout(&mut self, timeout: Duration) -> Result<(), ClientError> {
         set_timeouts(&self.stream.socket, timeout)
             .map_err(|error| network_error(&self.address, &error))
@@ -178,8 +178,9 @@ impl Connection {
 }
 
 fn set_timeouts(socket: &TcpStream, timeout: Duration) -> io::Result<()> {
-    socket.set_read_timeout(Some(timeout))?;
-    socket.set_write_timeout(Some(timeout))
+    let timeout = (timeout != Duration::MAX).then_some(timeout);
+    socket.set_read_timeout(timeout)?;
+    socket.set_write_timeout(timeout)
 }
 
 /// What a failure of a socket, or of its encryption, means.

@@ -18,6 +18,8 @@ use platform::OsDisk;
 use super::{CliError, ClusterArgs, status};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// For each reply during authentication.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// A member whose engine has dropped the versions of that index cannot hash it any more; a newer
 /// index is tried then.
 const ATTEMPTS_MAX: usize = 5;
@@ -37,9 +39,9 @@ pub(crate) struct CheckArgs {
     /// Compare the members without verifying indexes against documents
     #[arg(long)]
     no_indexes: bool,
-    /// Time limit for each member to hash its data
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-    timeout: u64,
+    /// Time limit for each member to hash its data [default: none]
+    #[arg(long, value_name = "SECONDS")]
+    timeout: Option<u64>,
     /// Check a stopped member's data directory offline: verify file checksums and indexes
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -144,7 +146,7 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
             .max();
         let index = index
             .ok_or_else(|| CliError::Reply("the server".to_owned(), "members.applied_index"))?;
-        let timeout = Duration::from_secs(args.timeout);
+        let timeout = args.timeout.map_or(Duration::MAX, Duration::from_secs);
         let verify = !args.no_indexes;
         let asked: Vec<_> = members
             .into_iter()
@@ -244,7 +246,8 @@ fn hash(
     verify: bool,
     timeout: Duration,
 ) -> Result<Option<(Hashes, Vec<String>)>, ClientError> {
-    let mut connection = access.enter(address, CONNECT_TIMEOUT, timeout)?;
+    let mut connection = access.enter(address, CONNECT_TIMEOUT, timeout.min(LOGIN_TIMEOUT))?;
+    connection.set_reply_timeout(timeout)?;
     let mut command = rawdoc! { "cstoreHash": 1, "atIndex": index };
     if verify {
         command.append(bson::raw::cstr!("verifyIndexes"), true);

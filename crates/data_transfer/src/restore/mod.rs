@@ -238,6 +238,7 @@ fn build(
     let mut refused = Vec::new();
     for (database, collection, index) in indexes.iter() {
         let command = doc! { "createIndexes": collection, "indexes": [index] };
+        client.remove_reply_timeout()?;
         match client.run(database, &raw(&command)?) {
             Ok(_) => {}
             Err(error @ ClientError::Command { .. }) => {

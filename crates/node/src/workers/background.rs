@@ -25,7 +25,7 @@ use crate::directory::entry_codec::{decode_entry, decode_membership};
 use crate::error::{Fault, StartError};
 use crate::events::{BackgroundWork, Event};
 use crate::monitoring::notices::{Notices, Part};
-use crate::monitoring::transfers::{Transfer, Transfers};
+use crate::monitoring::transfers::Transfers;
 use crate::startup::recovery::{log_dir, older_log};
 use crate::workers::mailbox::Mailbox;
 

@@ -246,19 +246,26 @@ impl<C: Clock> CoreWorker<C> {
             let now = self.clock.monotonic();
             let health = self.peers.health();
             self.chronicle.look(&self.board.latest(), &health, now);
-            if self.core.writable() {
-                let level = self.core.feature_level().0;
-                // Only others can be behind.
-                let marks = level >= Command::time_mark(0).feature_level()
-                    && self.core.replica().membership().members.len() > 1;
-                let written_ms = marks.then(|| self.gauges.written_ms());
-                events.extend(self.housekeeping.next(level, written_ms));
-            }
+            events.extend(self.own_proposal());
             if self.upkeep.load(Ordering::Acquire) && self.inboxes.background.is_empty() {
                 let now = self.clock.monotonic();
                 self.inboxes.background.push(BackgroundWork::Tidy { now });
             }
+        } else if self.housekeeping.continues_build() {
+            events.extend(self.own_proposal());
         }
+    }
+
+    fn own_proposal(&mut self) -> Option<Event> {
+        if !self.core.writable() {
+            return None;
+        }
+        let level = self.core.feature_level().0;
+        // Only others can be behind.
+        let marks = level >= Command::time_mark(0).feature_level()
+            && self.core.replica().membership().members.len() > 1;
+        let written_ms = marks.then(|| self.gauges.written_ms());
+        self.housekeeping.next(level, written_ms)
     }
 
     fn release_versions_when_idle(&mut self) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use consensus::EntryKind;
 use parking_lot::{Mutex, RwLock};
 use platform::Clock;
-use state_machine::{Command, Reader, Reply};
+use state_machine::{CatalogReply, Command, Reader, Reply};
 
 use super::session_horizon::SessionHorizon;
 use crate::core::Outputs;
@@ -29,6 +29,8 @@ const EXPIRY_COMMAND_TAKES: RangeInclusive<Duration> =
 const SESSION_EXPIRY_PERIOD: Duration = Duration::from_secs(60);
 /// Between two marks of time; drivers reckon with it (`idleWritePeriodMS` of their specifications).
 const MARK_PERIOD: Duration = Duration::from_secs(10);
+/// No step of an index build is longer than this, so longer commands need not be decoded.
+const BUILD_STEP_BYTES_MAX: usize = 64;
 
 /// Decides what to propose next; one command is under way at a time.
 pub(crate) struct Housekeeping<C: Clock> {
@@ -38,6 +40,10 @@ pub(crate) struct Housekeeping<C: Clock> {
     next_session_expiry: Duration,
     session_horizon: SessionHorizon,
     under_way: Arc<AtomicBool>,
+    /// Set when a step of an index build that was proposed here has been applied.
+    has_built: Arc<AtomicBool>,
+    /// The steps of index builds that have entered the log since the last proposal.
+    build_steps: u32,
     /// The last session that the search for old ones has passed; `None` between two searches.
     session_expiry_after: Arc<Mutex<Option<Vec<u8>>>>,
     /// How many sessions the next command looks at.
@@ -57,6 +63,11 @@ fn next_limit(limit: u32, took: Duration) -> u32 {
     }
 }
 
+fn is_build_step(kind: &EntryKind) -> bool {
+    matches!(kind, EntryKind::Command(bytes) if bytes.len() <= BUILD_STEP_BYTES_MAX
+        && matches!(Command::decode(bytes), Ok(Command::IndexBuildChunk { .. })))
+}
+
 impl<C: Clock> Housekeeping<C> {
     pub fn new(clock: C, reader: Arc<RwLock<Reader>>) -> Self {
         let next_session_expiry = clock.monotonic() + SESSION_EXPIRY_PERIOD;
@@ -67,6 +78,8 @@ impl<C: Clock> Housekeeping<C> {
             expires_sessions: true,
             next_session_expiry,
             under_way: Arc::default(),
+            has_built: Arc::default(),
+            build_steps: 0,
             session_expiry_after: Arc::default(),
             sessions_limit: Arc::new(AtomicU32::new(SESSIONS_PER_COMMAND)),
             last_write: (None, Duration::ZERO),
@@ -77,6 +90,15 @@ impl<C: Clock> Housekeeping<C> {
     pub fn with_session_expiry(mut self, expires_sessions: bool) -> Self {
         self.expires_sessions = expires_sessions;
         self
+    }
+
+    /// Whether to call [`Housekeeping::next`] now instead of at the next period: a step of an index
+    /// build is applied, and no client drives the build, as after a failover. Beside a client, a
+    /// second step in flight would only make writes wait longer.
+    pub fn continues_build(&self) -> bool {
+        self.build_steps == 1
+            && !self.under_way.load(Ordering::Acquire)
+            && self.has_built.swap(false, Ordering::AcqRel)
     }
 
     /// The next proposal for a cluster of this feature level; `None` when there is nothing to do or
@@ -90,11 +112,21 @@ impl<C: Clock> Housekeeping<C> {
         let command = mark.or_else(|| self.next_command())?;
         let payload = command.encode_for(feature_level).ok()?;
         self.under_way.store(true, Ordering::Release);
+        self.has_built.store(false, Ordering::Release);
+        self.build_steps = 0;
+        let has_built = self.has_built.clone();
         let (under_way, session_expiry_after) =
             (self.under_way.clone(), self.session_expiry_after.clone());
         let limit = self.sessions_limit.clone();
         let (clock, began) = (self.clock.clone(), self.clock.monotonic());
         let done = Box::new(move |outcome| {
+            if let ProposeOutcome::Applied {
+                reply: Reply::Catalog(CatalogReply::IndexBuild(_)),
+                ..
+            } = &outcome
+            {
+                has_built.store(true, Ordering::Release);
+            }
             if let ProposeOutcome::Applied {
                 reply: Reply::SessionsExpired { next, .. },
                 ..
@@ -125,9 +157,6 @@ impl<C: Clock> Housekeeping<C> {
 
     /// Notes what enters the log and the state, in any role: a later expiry must spare its sessions.
     pub fn observe(&mut self, out: &Outputs) {
-        if !self.expires_sessions {
-            return;
-        }
         let entries = out.log.iter().flat_map(|work| match work {
             LogWork::Persist {
                 persist: Some(persist),
@@ -135,6 +164,14 @@ impl<C: Clock> Housekeeping<C> {
             } => &persist.entries[..],
             _ => &[],
         });
+        // Up to the second step, which shows that a client proposes them too.
+        if self.under_way.load(Ordering::Acquire) || self.has_built.load(Ordering::Acquire) {
+            let steps = entries.clone().filter(|entry| is_build_step(&entry.kind));
+            self.build_steps = steps.fold(self.build_steps, |count, _| (count + 1).min(2));
+        }
+        if !self.expires_sessions {
+            return;
+        }
         let planned = entries.filter_map(|entry| match &entry.kind {
             EntryKind::Command(command) => Command::planned_ms(command),
             EntryKind::Noop | EntryKind::Membership(_) => None,
@@ -255,6 +292,47 @@ mod tests {
         hands.put(-60_000);
         hands.pass(Duration::from_secs(1));
         assert!(house.mark(Some(5_000)).is_some());
+    }
+
+    #[test]
+    fn an_index_build_continues_at_once_unless_a_client_drives_it() {
+        let step = Command::IndexBuildChunk {
+            index_id: u32::MAX,
+            limit: u32::MAX,
+        };
+        let entry = consensus::Entry {
+            index: consensus::LogIndex(1),
+            term: consensus::Term(1),
+            kind: EntryKind::Command(step.encode().into()),
+        };
+        for (steps, continues) in [(1, true), (2, false)] {
+            let machine = StateMachine::open(Arc::new(MemoryEngine::default())).expect("no fault");
+            let reader = Arc::new(RwLock::new(machine.reader()));
+            let mut house = Housekeeping::new(Hands::default(), reader);
+            // Any proposal will do: only its reply is looked at.
+            let Some(Event::Propose { done, .. }) = house.next(crate::FEATURE_LEVEL, Some(None))
+            else {
+                panic!("a mark of time is due");
+            };
+            let persist = Some(consensus::Persist {
+                position: consensus::PersistPosition(1),
+                hard_state: None,
+                reset_to: None,
+                entries: vec![entry.clone(); steps],
+            });
+            let then_send = Vec::new();
+            let log = vec![LogWork::Persist { persist, then_send }];
+            house.observe(&Outputs {
+                log,
+                ..Outputs::default()
+            });
+            assert!(!house.continues_build());
+            let progress = state_machine::IndexBuildProgress::More;
+            let reply = Reply::Catalog(CatalogReply::IndexBuild(progress));
+            done(ProposeOutcome::Applied { index: 1, reply });
+            assert_eq!(house.continues_build(), continues);
+            assert!(!house.continues_build());
+        }
     }
 
     #[test]

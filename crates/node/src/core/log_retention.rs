@@ -367,18 +367,14 @@ impl Core {
     /// use only if the log continues where it ends.
     fn needed_by_members(&self) -> Vec<(Holder, LogIndex)> {
         let of_follower = |progress: PeerProgress| {
-            if progress.recently_active {
-                (
-                    Holder::ActiveMember,
-                    progress.match_index.unwrap_or(self.removed),
-                )
+            let holder = if progress.recently_active {
+                Holder::ActiveMember
             } else {
-                let inherited = self.retention.inherited;
-                (
-                    Holder::AbsentMember,
-                    progress.match_index.unwrap_or(inherited),
-                )
-            }
+                Holder::AbsentMember
+            };
+            // Rejected probes can show that the member is even further behind.
+            let assumed = self.retention.inherited.min(progress.next_index.previous());
+            (holder, progress.match_index.unwrap_or(assumed))
         };
         let mut followers = self.replica.progress();
         followers.remove(&self.replica.id());

@@ -147,6 +147,8 @@ pub struct SnapshotMeta {
     pub position: LogPosition,
     /// The members as of `position`.
     pub membership: Membership,
+    /// About how many keys it has, for the host's progress reports; 0 if unknown.
+    pub keys_estimated: u64,
 }
 
 /// Everything that can happen to a replica.
@@ -205,6 +207,9 @@ pub enum Input {
     SnapshotStaged(SnapshotMeta),
     /// Entries up to here are gone from the log on disk.
     LogCompacted(LogPosition),
+    /// Some member still needs the entries after this index. A leader's heartbeats repeat it, so that
+    /// a successor has kept those entries too. It has no effect on the protocol.
+    LogNeededAfter(LogIndex),
     /// Hand leadership to this voter, or to the most caught-up one.
     TransferLeadership {
         /// The successor.

@@ -115,6 +115,7 @@ fn a_snapshot_of_a_joint_membership_is_a_joint_membership() {
     let mut follower = replica_of(voters(3), 1, &[1]);
     let halves = membership(&[1, 2, 3, 4], &[1, 2, 4], Some(&[1, 2, 3]));
     let meta = SnapshotMeta {
+        keys_estimated: 0,
         leader: TWO,
         leader_term: Term(2),
         position: position(9, 2),
@@ -234,6 +235,7 @@ fn a_lower_priority_waits_longer() {
         let heartbeat = Message::Heartbeat {
             commit: LogIndex(0),
             read_round: 0,
+            needed_after: LogIndex(0),
         };
         let _ = receive(&mut replica, TWO, 1, heartbeat);
         for _ in 0..longest - 1 {
@@ -288,6 +290,7 @@ fn with_leases_who_heard_a_leader_grants_no_vote_whatever_came_after() {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 5,
+        needed_after: LogIndex(0),
     };
     let _ = receive(&mut voter, TWO, 1, heartbeat);
     // A stray answer of a newer term makes it forget its leader, but not its promise.
@@ -336,6 +339,7 @@ fn with_leases_nobody_campaigns_when_the_connection_is_reset() {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 5,
+        needed_after: LogIndex(0),
     };
     let _ = receive(&mut voter, TWO, 1, heartbeat);
     let _ = step(&mut voter, Input::PeerDisconnected(TWO));

@@ -113,6 +113,7 @@ fn request_ids_of_forwarded_reads_are_not_reused_after_a_restart() {
         let heartbeat = Message::Heartbeat {
             commit: LogIndex(0),
             read_round: 0,
+            needed_after: LogIndex(0),
         };
         let _ = receive(&mut follower, TWO, 1, heartbeat);
         let mut requests = BTreeSet::new();
@@ -138,6 +139,7 @@ fn forwarded_reads_are_asked_again_and_fail_late_or_with_their_leader() {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 0,
+        needed_after: LogIndex(0),
     };
     let _ = receive(&mut follower, TWO, 1, heartbeat.clone());
     let asked = step(&mut follower, Input::Read(vec![ReadTicket(1)])).send_now;
@@ -205,6 +207,7 @@ fn a_snapshot_replaces_an_uncommitted_membership() {
     let _ = append(&mut follower, 1, position(1, 1), vec![entry], 1);
     assert_eq!(follower.membership().voters.len(), 2);
     let meta = SnapshotMeta {
+        keys_estimated: 0,
         leader: THREE,
         leader_term: Term(3),
         position: position(9, 2),
@@ -235,6 +238,7 @@ fn a_stale_snapshot_is_ignored() {
     let mut follower = replica_of(voters(3), 1, &[1, 1]);
     let _ = append(&mut follower, 1, position(2, 1), vec![], 2);
     let meta = SnapshotMeta {
+        keys_estimated: 0,
         leader: TWO,
         leader_term: Term(1),
         position: position(1, 1),

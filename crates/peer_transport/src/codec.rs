@@ -76,6 +76,7 @@ pub fn encode_snapshot_meta(buffer: &mut Vec<u8>, meta: &SnapshotMeta) {
         leader_term: meta.leader_term.0,
         position: position_to_wire(meta.position),
         membership: membership_to_wire(&meta.membership),
+        keys_estimated: meta.keys_estimated,
     };
     encode_body(buffer, &message);
 }
@@ -84,6 +85,7 @@ pub fn encode_snapshot_meta(buffer: &mut Vec<u8>, meta: &SnapshotMeta) {
 pub fn decode_snapshot_meta(body: Bytes) -> Result<SnapshotMeta, FrameError> {
     let message: wire::SnapshotBegin = decode_body(Kind::SnapshotBegin, body)?;
     Ok(SnapshotMeta {
+        keys_estimated: message.keys_estimated,
         leader: NodeId(message.leader),
         leader_term: Term(message.leader_term),
         position: position_from_wire(message.position),
@@ -229,9 +231,14 @@ fn message_to_wire(message: Message) -> wire::Message {
             previous: previous.0,
             conflict: position_to_wire(conflict),
         }),
-        Message::Heartbeat { commit, read_round } => wire::Message::Heartbeat(wire::Heartbeat {
+        Message::Heartbeat {
+            commit,
+            read_round,
+            needed_after,
+        } => wire::Message::Heartbeat(wire::Heartbeat {
             commit: commit.0,
             read_round,
+            needed_after: Some(needed_after.0),
         }),
         Message::HeartbeatReply {
             read_round,
@@ -305,6 +312,8 @@ fn message_from_wire(message: wire::Message) -> Result<Message, FrameError> {
         wire::Message::Heartbeat(heartbeat) => Message::Heartbeat {
             commit: LogIndex(heartbeat.commit),
             read_round: heartbeat.read_round,
+            // Older leaders ask for no retention.
+            needed_after: LogIndex(heartbeat.needed_after.unwrap_or(heartbeat.commit)),
         },
         wire::Message::HeartbeatReply(reply) => Message::HeartbeatReply {
             read_round: reply.read_round,

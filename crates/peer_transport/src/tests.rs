@@ -281,6 +281,7 @@ fn heartbeat(from: u64, to: u64, read_round: u64) -> Envelope {
     let message = Message::Heartbeat {
         commit: LogIndex(1),
         read_round,
+        needed_after: LogIndex(0),
     };
     Envelope {
         from: NodeId(from),
@@ -319,6 +320,7 @@ fn append_of(from: u64, to: u64, payload: Vec<u8>) -> Envelope {
 
 fn snapshot_meta() -> SnapshotMeta {
     SnapshotMeta {
+        keys_estimated: 0,
         leader: NodeId(1),
         leader_term: Term(4),
         position: LogPosition {

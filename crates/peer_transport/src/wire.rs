@@ -241,6 +241,8 @@ pub struct Heartbeat {
     pub commit: u64,
     #[prost(uint64, tag = "2")]
     pub read_round: u64,
+    #[prost(uint64, optional, tag = "3")]
+    pub needed_after: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -280,6 +282,8 @@ pub struct SnapshotBegin {
     pub position: Position,
     #[prost(message, required, tag = "4")]
     pub membership: Membership,
+    #[prost(uint64, tag = "5")]
+    pub keys_estimated: u64,
 }
 
 /// The receiver's answer to `SnapshotBegin`.

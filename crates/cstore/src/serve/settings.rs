@@ -128,7 +128,7 @@ impl Settings {
         Ok(Settings {
             admin_listen: addresses.admin_listen,
             sockets: Sockets::default(),
-            worker_threads: options.worker_threads,
+            worker_threads: worker_threads(options),
             log_dir: options.log_dir.clone(),
             server: server::Settings {
                 data_dir: data_dir.clone(),
@@ -231,7 +231,8 @@ fn node_config(
             bytes: mib(options.change_history_mib),
             age: Duration::from_secs(3_600 * u64::from(options.change_history_hours)),
         },
-        log_retained_bytes: mib(options.log_retained_mib),
+        log_retained_bytes: options.log_retained_mib.map(mib),
+        log_held_segments_max: platform::DescriptorBudget::of_process().wal_segments as u64,
         log_retained_entries: options.log_retained_entries,
         log_segment_bytes: kib(options.log_segment_kib),
         notices,
@@ -266,6 +267,11 @@ fn memory(options: &ServeOptions) -> MemoryBudget {
         budget = budget.with_memtables(kib(memtable));
     }
     budget
+}
+
+fn worker_threads(options: &ServeOptions) -> usize {
+    let default = || memory(options).worker_threads(super::memory::cpus());
+    options.worker_threads.unwrap_or_else(default)
 }
 
 fn read_token(path: &Path) -> Result<String, SettingsError> {
@@ -305,7 +311,7 @@ fn check_limits(options: &ServeOptions) -> Result<(), SettingsError> {
     let election_timeout_ms_min = if options.leases { 50 } else { 20 };
     let memtable_kib = options.memtable_kib.unwrap_or(SIZE_KIB_MIN);
     for (flag, value, least) in [
-        ("worker-threads", options.worker_threads as u64, 1),
+        ("worker-threads", worker_threads(options) as u64, 1),
         ("connections-max", options.connections_max as u64, 1),
         (
             "election-timeout-ms",
@@ -375,11 +381,14 @@ mod tests {
             ..ServeOptions::default()
         };
         let config = Settings::resolve(&options).expect("valid").node;
-        let unsaid = NodeConfig::new(
+        let mut unsaid = NodeConfig::new(
             config.data_dir.clone(),
             config.peer_listen.clone(),
             config.advertise.clone(),
         );
+        // These follow the machine.
+        unsaid.set_memory(memory(&options));
+        unsaid.log_held_segments_max = platform::DescriptorBudget::of_process().wal_segments as u64;
         assert_eq!(format!("{config:?}"), format!("{unsaid:?}"));
     }
 

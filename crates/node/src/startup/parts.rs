@@ -25,7 +25,7 @@ use crate::cluster::peers::{GROUP, Peers};
 use crate::cluster::pins::Pins;
 use crate::cluster::staging::Staging;
 use crate::config::{INFLIGHT_MESSAGES_MAX, NodeConfig, StartMode};
-use crate::core::{Core, LogSizes};
+use crate::core::{Core, LogSizes, RetentionLimits};
 use crate::directory::feature_floor::FeatureFloor;
 use crate::directory::identity::Identity;
 use crate::directory::space::Space;
@@ -38,6 +38,7 @@ use crate::handle::{Node, NodeParts};
 use crate::monitoring::chronicle::Chronicle;
 use crate::monitoring::metrics::ReplicationClock;
 use crate::monitoring::status::{Gauges, NodeStatus, StatusBoard, feature_level_of};
+use crate::monitoring::transfers::Transfers;
 use crate::startup::opened_directory::{OpenedDirectory, OpenedState, open};
 use crate::startup::recovery::{engine_root, last_index, written_ms};
 use crate::startup::replay::Replay;
@@ -104,7 +105,6 @@ pub(crate) fn build<D: Disk, C: Clock>(
     state.machine.planned_before(written_ms.unwrap_or_default());
     let last = last_index(&recovered);
     let replay = Replay::new(recovered.applied, last, config.notices.clone());
-    let log_sizes = LogSizes::found(&log.reader());
     let consensus = consensus_config(config, &identity, machine.entropy.next_u64());
     let (replica, first_effects) = Replica::new(consensus, recovered);
     let is_alone = replica.membership().members.keys().eq([&identity.node_id]);
@@ -114,7 +114,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
     }
     let requires_initiation = invitation::requires_initiation(&machine.disk, config)?;
     let flushed = LogIndex(state.machine.applied().index);
-    let core = core(config, &identity, replica, flushed, log_sizes, &pins);
+    let core = core(config, &identity, replica, flushed, &log.reader(), &pins);
 
     let feature_floor = Arc::new(FeatureFloor::new(
         machine.disk.clone(),
@@ -135,7 +135,10 @@ pub(crate) fn build<D: Disk, C: Clock>(
         upkeep.clone(),
     );
     let requests = Arc::new(RwLock::new(None));
+    let clock = machine.clock.clone();
+    let transfers = Transfers::new(move || clock.monotonic(), config.notices.clone());
     let inbound = Inbound {
+        transfers: transfers.clone(),
         core: inboxes.core.clone(),
         requests: requests.clone(),
         staging: staging.clone(),
@@ -170,6 +173,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
         reader: Arc::new(RwLock::new(state.machine.reader())),
         waiters: Arc::new(AppliedWaiters::new(gauges.clone())),
         gauges,
+        transfers,
         exit: Arc::default(),
         upkeep,
         is_embedded: machine.is_embedded,
@@ -193,21 +197,21 @@ fn core<D: Disk>(
     identity: &Identity,
     replica: Replica,
     flushed: LogIndex,
-    log_sizes: LogSizes,
+    log: &WalReader,
     pins: &Pins<D>,
 ) -> Core {
     let mut core = Core::new(
         replica,
         identity.cluster_id,
         config.feature_level,
-        config.log_retained_entries,
+        RetentionLimits::of(config),
         flushed,
     );
     core.watch_disk_space(
         config.data_dir.display().to_string(),
         config.log_segment_bytes,
     );
-    core.bound_log(log_sizes, config.log_retained_bytes);
+    core.found_log(LogSizes::found(log), LogIndex(log.start(GROUP.0).index));
     core.bound_queues(config.queues);
     core.hold_log_for(pins.positions());
     if config.archive_dir.is_some() {
@@ -232,6 +236,7 @@ struct Wiring<'a, D, C> {
     waiters: Arc<AppliedWaiters>,
     board: Arc<StatusBoard>,
     gauges: Arc<Gauges>,
+    transfers: Arc<Transfers>,
     exit: Arc<Exit>,
     /// Set while the background worker has something to tidy up.
     upkeep: Arc<AtomicBool>,
@@ -269,8 +274,12 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             reader: self.reader.clone(),
             peers: self.peers.clone(),
             core: self.inboxes.core.clone(),
+            inbox: self.inboxes.background.clone(),
             disk: self.disk.clone(),
+            data_dir: data_dir.clone(),
+            notices: self.config.notices.clone(),
             staging,
+            transfers: self.transfers.clone(),
             pins,
             retired: Vec::new(),
             upkeep: self.upkeep.clone(),
@@ -394,6 +403,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             security: self.config.security.clone(),
             seeds: seeds(&self.config.join),
             incoming_bytes: Box::new(move || staging.received_bytes()),
+            transfers: self.transfers,
             throttle: Throttle::default(),
             history,
             archive: archiver.map(Archiver::status),

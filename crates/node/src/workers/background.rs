@@ -1,8 +1,9 @@
 //! The background thread's work: whatever may take long and must hold up neither consensus, log nor
 //! apply.
 //!
-//! Reads old log entries for followers that lag behind the leader's memory, starts snapshot
-//! streams, and removes from the engine's directory what nobody needs any more.
+//! Indexes the part of the WAL that the start did not read, reads old log entries for followers that
+//! lag behind the leader's memory, starts snapshot streams, and removes from the engine's directory
+//! what nobody needs any more.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use consensus::{Entry, LogIndex, LogPosition, NodeId, SnapshotMeta, Term};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use peer_transport::SnapshotSource;
 use platform::Disk;
 use state_machine::{Export, Progress, Reader};
@@ -23,6 +24,9 @@ use crate::cluster::staging::Staging;
 use crate::directory::entry_codec::{decode_entry, decode_membership};
 use crate::error::{Fault, StartError};
 use crate::events::{BackgroundWork, Event};
+use crate::monitoring::notices::{Notices, Part};
+use crate::monitoring::transfers::Transfers;
+use crate::startup::recovery::{log_dir, older_log};
 use crate::workers::mailbox::Mailbox;
 
 pub(crate) struct BackgroundWorker<D: Disk> {
@@ -31,8 +35,13 @@ pub(crate) struct BackgroundWorker<D: Disk> {
     pub reader: Arc<RwLock<Reader>>,
     pub peers: Arc<dyn Peers>,
     pub core: Arc<Mailbox<Event>>,
+    /// Its own, for work that is done in steps.
+    pub inbox: Arc<Mailbox<BackgroundWork>>,
     pub disk: D,
+    pub data_dir: PathBuf,
+    pub notices: Notices,
     pub staging: Arc<Staging<D>>,
+    pub transfers: Arc<Transfers>,
     pub pins: Pins<D>,
     pub retired: Vec<RetiredEngine>,
     /// Set while there is something to tidy up.
@@ -78,6 +87,19 @@ impl<D: Disk> BackgroundWorker<D> {
                 self.core.push(Event::Fetched { to, entries });
             }
             BackgroundWork::SendSnapshot { to, term } => self.send_snapshot(to, term)?,
+            BackgroundWork::ReportFailure(transfer) => {
+                let health = self.peers.health().remove(&transfer.peer());
+                let cause = health.and_then(|health| health.last_error);
+                transfer.finish(Err(
+                    cause.unwrap_or_else(|| "the member is unreachable".to_owned())
+                ));
+            }
+            BackgroundWork::PostponeSnapshot { to } => self.not_sent(to),
+            BackgroundWork::IndexOlderLog(through) => self.index_older_log(through),
+            BackgroundWork::MeasureLogDisk => {
+                let space = self.disk.space(&log_dir(&self.data_dir)).ok();
+                self.core.push(Event::LogDiskMeasured(space));
+            }
             BackgroundWork::Unpin { to } => {
                 let given_up = self.pins.give_up(to);
                 given_up.map_err(|error| error.to_string())?;
@@ -92,6 +114,27 @@ impl<D: Disk> BackgroundWorker<D> {
             BackgroundWork::RaiseFeatureFloor(level) => (self.raise_feature_floor)(level),
         }
         Ok(())
+    }
+
+    /// Indexes one segment, so that other work can run in between.
+    fn index_older_log(&self, through: LogIndex) {
+        let older = match self.log.index_older_segment() {
+            Ok(true) => return self.inbox.push(BackgroundWork::IndexOlderLog(through)),
+            Ok(false) => older_log(&self.data_dir, &self.log, through),
+            Err(error) => Err(error.into()),
+        };
+        // A snapshot that has replaced the log also makes these entries unreadable.
+        if let Err(error) = &older
+            && self.log.start(GROUP.0).index < through.0
+        {
+            let sentence = format!(
+                "{error}; the affected entries are already in the storage engine, so the WAL now \
+                 starts after entry {}",
+                through.0
+            );
+            self.notices.warn(Part::Storage, sentence);
+        }
+        self.core.push(Event::OlderLogIndexed(older.ok()));
     }
 
     /// Whether an empty member must copy the state instead. Statements that another program or
@@ -180,26 +223,43 @@ impl<D: Disk> BackgroundWorker<D> {
             term: Term(applied.term),
         };
         let meta = SnapshotMeta {
+            keys_estimated: export.keys_estimated(),
             leader: self.id,
             leader_term,
             position,
             membership,
         };
-        let core = self.core.clone();
+        let transfer = Arc::new(Mutex::new(Some(self.transfers.attempt(true, to, &meta))));
+        let (core, reported) = (self.core.clone(), transfer.clone());
         let source: SnapshotSource = Box::new(move |progress| {
             let progress = Progress::decode(position.index.0, progress)
                 .map_err(|error| format!("invalid progress report from the receiver: {error}"))?;
-            let chunks = export.after(progress).map(move |chunk| {
-                chunk.map_err(|fault| {
+            if let Some(transfer) = &mut *reported.lock() {
+                transfer.start(progress.entries);
+            }
+            let mut export = export.after(progress);
+            let chunks = std::iter::from_fn(move || {
+                let chunk = export.next()?;
+                if let (Ok(chunk), Some(transfer)) = (&chunk, &mut *reported.lock()) {
+                    transfer.advance(chunk.len() as u64, export.progress().entries);
+                }
+                Some(chunk.map_err(|fault| {
                     let said = fault.to_string();
                     core.push(Event::fault(fault));
                     said
-                })
+                }))
             });
             Ok(Box::new(chunks))
         });
-        let core = self.core.clone();
+        let (core, inbox) = (self.core.clone(), self.inbox.clone());
         let done = Box::new(move |delivered| {
+            let ended = transfer.lock().take();
+            match ended {
+                Some(transfer) if delivered => transfer.finish(Ok(())),
+                // The cause is looked up outside the transport's own callback.
+                Some(transfer) => inbox.push(BackgroundWork::ReportFailure(Box::new(transfer))),
+                None => {}
+            }
             streaming.store(false, Ordering::Release);
             core.push(Event::SnapshotSent {
                 to,

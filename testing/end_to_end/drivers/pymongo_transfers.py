@@ -74,8 +74,9 @@ def work_through_kills(client, workers, done, seconds):
             kills += 1
             interrupted = [(worker, worker.steps) for worker in workers]
             time.sleep(KILL_PERIOD_S)
-            # Drivers retry a write once, so an operation must not meet a second kill.
-            wait_for("the interrupted operations", lambda: all(it.steps > steps for it, steps in interrupted) or failed())
+            # Drivers retry a write once, so an operation must not meet a second kill. The first step that ends may have
+            # been answered before the kill.
+            wait_for("the interrupted operations", lambda: all(it.steps > steps + 1 for it, steps in interrupted) or failed())
     before = done()
     wait_for("work goes on", lambda: done() > before + 50 or failed())
     for worker in workers:

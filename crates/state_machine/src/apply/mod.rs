@@ -72,6 +72,8 @@ pub(crate) struct Effect {
 enum Stop {
     /// Part of the reply.
     Refused(CommandError),
+    /// The leader evaluated the entry on another state. Nothing of it stays.
+    Outdated,
     /// This machine cannot go on.
     Fault(StorageFault),
 }
@@ -139,6 +141,10 @@ pub(crate) fn run_on(
             // Nothing of a refused command stays.
             let untouched = Overlay::new(base, catalog.clone(), position, edition);
             Ok(untouched.finish(Reply::Failed(error)))
+        }
+        Err(Stop::Outdated) => {
+            let untouched = Overlay::new(base, catalog.clone(), position, edition);
+            Ok(untouched.finish(Reply::Results(Default::default())))
         }
         Err(Stop::Fault(fault)) => Err(fault),
     }

@@ -122,6 +122,15 @@ impl<'a> Overlay<'a> {
         collection.find_by_id(id, |key| self.get(key))
     }
 
+    /// The document as it was before this command.
+    pub(super) fn find_before(
+        &self,
+        collection: &CollectionEntry,
+        id: &IdKey,
+    ) -> Result<Option<StoredDocument>, StorageFault> {
+        collection.find_by_id(id, |key| self.below.get(key))
+    }
+
     /// Keys and values between the bounds *without* this command's own writes.
     pub(super) fn range_before(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {
         self.below.range(from, to)

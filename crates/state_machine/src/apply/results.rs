@@ -2,7 +2,8 @@
 //! its index entries. Evaluates no filter, update or validator.
 //!
 //! A failed precondition ends the entry. The steps before it remain in effect, and the leader
-//! evaluates the rest again.
+//! evaluates the rest again. A small batch of statements is instead discarded as a whole, so that a
+//! misprediction does not expose half of it.
 
 use std::sync::Arc;
 
@@ -17,6 +18,9 @@ use crate::changes::UpdateForm;
 use crate::command::{Digest, Ending, Image, MatchChange, WriteResults, WriteStep};
 use crate::error::CommandError;
 use crate::reply::{ResultsReply, StatementProgress, StatementResult};
+
+/// A larger entry keeps its progress, or contention could make it start again forever.
+const ATOMIC_STEPS_MAX: usize = 100;
 
 pub(super) fn run(
     overlay: &mut Overlay<'_>,
@@ -33,6 +37,8 @@ pub(super) fn run(
         None => None,
     };
     let mut steps_left: usize = entry.statements.iter().map(|it| it.steps.len()).sum();
+    // After a statement that did not run as predicted, the next evaluation would be the same.
+    let mut may_discard = steps_left <= ATOMIC_STEPS_MAX && entry.statements.len() > 1;
     reply.results.reserve(entry.statements.len());
     for statement in entry.statements {
         if overlay.has_done_enough() {
@@ -42,6 +48,7 @@ pub(super) fn run(
         if let Some(session) = &mut session
             && let Some(result) = session.recorded(overlay, id).or_fault()?
         {
+            may_discard = false;
             reply.results.push((id, result));
             continue;
         }
@@ -50,6 +57,7 @@ pub(super) fn run(
             collection: overlay.collection(&entry.namespace),
             now_ms: entry.now_ms,
             ending: statement.ending,
+            may_discard,
             progress: StatementProgress::default(),
             upserted: None,
             image: None,
@@ -71,6 +79,7 @@ pub(super) fn run(
             Err(fault) => return Err(fault),
         };
         let failed = matches!(result, StatementResult::Failed(_) | StatementResult::Stale);
+        may_discard &= !failed;
         if let Some(session) = session.as_mut().filter(|_| !failed) {
             session.record(id, &result);
         }
@@ -92,6 +101,7 @@ struct Execution<'e> {
     collection: Option<Arc<CollectionEntry>>,
     now_ms: i64,
     ending: Ending,
+    may_discard: bool,
     progress: StatementProgress,
     upserted: Option<Bson>,
     image: Option<RawDocumentBuf>,
@@ -134,13 +144,16 @@ impl Execution<'_> {
         match step {
             WriteStep::Insert(document) => self.insert(overlay, document).map(|()| true),
             WriteStep::Skip { id, digest } => {
-                Ok(self.find(overlay, &id)?.map(|(_, found)| found) == digest)
+                if self.find(overlay, &id)?.map(|(_, found)| found) == digest {
+                    return Ok(true);
+                }
+                self.mispredicted(overlay, &id)
             }
             WriteStep::Match { id, digest, change } => match self.find(overlay, &id)? {
                 Some((stored, found)) if found == digest => {
                     self.change(overlay, &stored, change).map(|()| true)
                 }
-                _ => Ok(false),
+                _ => self.mispredicted(overlay, &id),
             },
             WriteStep::Equivalent { id, found } => {
                 let Some(collection) = &self.collection else {
@@ -161,6 +174,21 @@ impl Execution<'_> {
                     _ => Ok(false),
                 }
             }
+        }
+    }
+
+    /// Discards the entry if an earlier one caused the difference. If this one did, by a capped
+    /// collection's eviction for example, only its progress lets the next evaluation differ.
+    fn mispredicted(&self, overlay: &Overlay<'_>, id: &IdKey) -> Result<bool, Stop> {
+        let collection = self.collection.as_ref().filter(|it| it.time_series().is_none());
+        let Some(collection) = collection.filter(|_| self.may_discard) else {
+            return Ok(false);
+        };
+        let now = overlay.find_by_id(collection, id).or_fault()?;
+        let before = overlay.find_before(collection, id).or_fault()?;
+        match (now, before) {
+            (Some(now), Some(before)) if now.bytes == before.bytes => Err(Stop::Outdated),
+            _ => Ok(false),
         }
     }
 

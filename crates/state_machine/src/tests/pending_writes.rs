@@ -188,6 +188,22 @@ fn an_outdated_version_from_the_search_is_never_applied() {
 }
 
 #[test]
+fn a_small_batch_is_not_split_by_a_lost_write_to_its_second_document() {
+    let documents = |n: i32| [1, 2].map(|id| doc! {"_id": id, "n": n});
+    let mut leader = Leader::with(documents(0));
+    let mut lost = Some(leader.propose(increment(2)));
+    for (results, n) in [(Vec::new(), 0), (vec![updated(1, 1); 2], 1)] {
+        let mut writer = leader.pending.writer();
+        let batch = write(vec![increment(1), increment(2)]);
+        let evaluated = ready(leader.evaluate(&mut writer, &batch, None));
+        let proposed = leader.submit(&mut writer, evaluated, None);
+        drop((writer, lost.take()));
+        assert_eq!(leader.apply(proposed.expect("it is current")), results);
+        assert_eq!(leader.host.documents(), documents(n));
+    }
+}
+
+#[test]
 fn nothing_rests_on_a_write_that_is_lost() {
     let mut leader = Leader::with([doc! {"_id": 1, "n": 0}]);
     let lost = leader.propose(update(

@@ -11,7 +11,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
@@ -102,6 +102,15 @@ pub trait DiskFile: Send + Sync + 'static {
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
+    /// Hands a written range to the disk and waits for it, so that a later sync is short. Makes nothing durable. A failure may
+    /// not be reported again by that sync.
+    fn write_back(&self, _offset: u64, _bytes: u64) -> io::Result<()> {
+        Ok(())
+    }
+    /// Whether the file is known to have no name left, in any directory.
+    fn is_unlinked(&self) -> bool {
+        false
+    }
     /// Whether the file holds no bytes.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
@@ -298,6 +307,19 @@ impl DiskFile for OsFile {
 
     fn len(&self) -> io::Result<u64> {
         Ok(self.file().metadata()?.len())
+    }
+
+    fn write_back(&self, offset: u64, bytes: u64) -> io::Result<()> {
+        use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+        match crate::write_back::write_back(&self.file(), offset, bytes) {
+            // Some kernels and sandboxes lack the call; the sync then does all the work.
+            Err(error) if matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    fn is_unlinked(&self) -> bool {
+        self.file().metadata().is_ok_and(|file| file.nlink() == 0)
     }
 }
 

@@ -7,7 +7,7 @@ use std::io;
 /// written, nor the disk's own cache flushed; so it costs no commit of the file system's journal, of which `fdatasync` takes one
 /// whenever a file has grown. What it is for: a sync that comes later finds little left to do. Where the system has no such call
 /// (`sync_file_range(2)` is Linux's), it is a plain `fsync`, which on macOS does not flush the disk's cache either.
-pub fn write_back(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
+pub(crate) fn write_back(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {
         use std::os::fd::AsRawFd;

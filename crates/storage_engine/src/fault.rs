@@ -69,15 +69,6 @@ impl StorageFault {
         matches!(self, Self::Io { source, .. } if platform::is_descriptor_shortage(source))
     }
 
-    /// Adds the file that `find` finds, if this is damage.
-    pub(crate) fn locate(&mut self, find: impl FnOnce() -> Option<String>) {
-        if let Self::Damaged { detail, .. } = self
-            && let Some(file) = find()
-        {
-            *detail = format!("{detail} ({file})");
-        }
-    }
-
     /// The same fault, for a second hearer.
     pub(crate) fn copy(&self) -> Self {
         match self {
@@ -131,17 +122,6 @@ impl FaultContext {
         }
     }
 
-    /// A failure on a named file: one that is missing or too short is damage.
-    pub fn file(&self, action: &'static str, path: &Path, source: io::Error) -> StorageFault {
-        use io::ErrorKind::{NotFound, UnexpectedEof};
-        match source.kind() {
-            NotFound | UnexpectedEof => {
-                self.damaged(action, format!("{}: {source}", path.display()))
-            }
-            _ => self.io(action, source),
-        }
-    }
-
     pub fn damaged(&self, action: &'static str, detail: impl Into<String>) -> StorageFault {
         StorageFault::Damaged {
             dir: self.dir.to_path_buf(),
@@ -150,57 +130,11 @@ impl FaultContext {
         }
     }
 
-    /// What `lsm-tree` reports: content that is not what was written is damage, all else the disk's
-    /// answer.
-    pub fn tree(&self, action: &'static str, error: lsm_tree::Error) -> StorageFault {
-        use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
-        match error {
-            lsm_tree::Error::Io(source)
-                if !matches!(source.kind(), InvalidData | NotFound | UnexpectedEof) =>
-            {
-                self.io(action, source)
-            }
-            other => self.damaged(action, plainly(&other)),
+    /// Corruption, or else the disk's answer.
+    pub fn fault(&self, action: &'static str, error: io::Error) -> StorageFault {
+        if crate::files::is_corruption(&error) {
+            return self.damaged(action, error.to_string());
         }
-    }
-}
-
-/// What `lsm-tree` found, to go on from "found".
-fn plainly(error: &lsm_tree::Error) -> String {
-    use lsm_tree::Error;
-    match error {
-        Error::Io(source) => source.to_string(),
-        Error::Decompress(_) => "a block that cannot be decompressed".to_owned(),
-        Error::InvalidVersion(version) => {
-            format!("unsupported format version {version}")
-        }
-        Error::Unrecoverable => "files that are missing or do not match the manifest".to_owned(),
-        Error::ChecksumMismatch { .. } => "content that does not match its checksum".to_owned(),
-        Error::InvalidTag((what, tag)) => format!("unknown {what} {tag}"),
-        Error::InvalidTrailer => "an invalid block trailer".to_owned(),
-        Error::InvalidHeader(what) => format!("an invalid header ({what})"),
-        Error::Utf8(source) => source.to_string(),
-        other => other.to_string(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn damage_is_named_without_the_words_of_a_library() {
-        let context = FaultContext::new(Path::new("data/engine"));
-        let checksum = |number| lsm_tree::Checksum::from_raw(number);
-        let error = lsm_tree::Error::ChecksumMismatch {
-            got: checksum(1),
-            expected: checksum(2),
-        };
-        let fault = context.tree("reading a document", error);
-        assert_eq!(
-            fault.to_string(),
-            "storage engine in data/engine is corrupt: reading a document found content that does not match its checksum"
-        );
-        assert!(fault.is_damage());
+        self.io(action, error)
     }
 }

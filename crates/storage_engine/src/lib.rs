@@ -1,4 +1,4 @@
-//! Ordered key-value with versions: memtables, merging and reads of our own on `lsm-tree`'s tables.
+//! An LSM tree of versioned keys.
 //!
 //! A version is the log index of the command that wrote the value. Reads name the version they read
 //! as of. Nothing here is durable when `write` returns: the log is. What was sealed by
@@ -16,10 +16,12 @@ mod bulk_loader;
 mod engine;
 mod engines;
 mod fault;
+mod files;
 mod integrity;
 mod lsm;
 mod memory;
 mod readers;
+mod slice;
 
 pub use bulk_loader::BulkLoader;
 pub use engine::{Batch, Engine, EngineStats, Lookup, RangeIterator, TableFormat, Version};
@@ -29,6 +31,6 @@ pub use engines::{
 pub use fault::StorageFault;
 pub use integrity::{VerifiedTables, verify};
 pub use lsm::{LsmEngine, Options};
-pub use lsm_tree::Slice;
 pub use memory::MemoryEngine;
 pub use readers::Readers;
+pub use slice::Slice;

@@ -1,71 +1,66 @@
-//! The engine on disk: memtables of our own over `lsm-tree`'s tables.
+//! The engine on disk: memtables over runs of SSTables (`docs/storage_engine.md`).
 //!
-//! `lsm-tree` writes tables and loads blocks. It holds its one lock while it
-//! syncs its list of tables ("version"), so its own memtables and read path would stall writer and
-//! readers at every flush; and it chooses merges by the first and last key of whole levels, so that
-//! where keys of several kinds stand in one tree a merge takes gigabytes. Therefore memtables,
-//! reads, the list and merging live here. Readers see an immutable [`view::View`] that is swapped
-//! whole: `get`, `range` and `write` never wait for a flush or a compaction.
+//! Readers see an immutable [`view::View`] that is swapped whole: `get`, `range` and `write` never
+//! wait for a flush or a compaction.
 //!
 //! Rules that make versions safe:
-//! - Flush and compaction drop a value only if a newer one of the same key is at or below the
-//!   oldest reader.
-//! - Compaction drops a deletion only if it is at or below the oldest reader and no older table can
-//!   hold its key.
+//! - Flush and compaction drop a version only if every reader that would see it sees a newer one.
+//! - Compaction drops a tombstone only if no older entry of its key can remain.
+//! - Keys of a deleted prefix are dropped only once the deletion is durable and no reader is older.
 //! - The engine's own key [`MARKER_KEY`] carries the durable version, so that it survives the
 //!   deletion and compaction of every other key.
 
+use std::io;
 use std::ops::Bound;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
-use lsm_tree::{InternalValue, TableId, ValueType};
 use parking_lot::Mutex;
-use platform::DescriptorBudget;
+use platform::{DescriptorBudget, Disk, OsDisk};
 
-use crate::engine::{Batch, Engine, EngineStats, Lookup, RangeIterator, Version};
+use crate::engine::{Batch, Engine, EngineStats, Lookup, RangeIterator, TableFormat, Version};
 use crate::fault::FaultContext;
-use crate::integrity;
-use crate::lsm::block_cache::BlockCache;
-use crate::lsm::compaction::CompactionControl;
+use crate::files::{Files, corrupt, is_disk_full};
+use crate::lsm::compaction::Compactor;
+use crate::lsm::compaction::picker::{CompactionOptions, Picker};
 use crate::lsm::dead_ranges::DeadRanges;
 use crate::lsm::deletion::Deletions;
-use crate::lsm::full_disk::TableFiles;
 use crate::lsm::garbage::Garbage;
-use crate::lsm::list::Lists;
+use crate::lsm::list::{Lists, TableList};
 use crate::lsm::maintenance::{FlushObstacle, Maintenance};
 use crate::lsm::order::{KeyRange, Versioned, successor};
 use crate::lsm::prefetch_cache::{PrefetchCache, PrefetchedEntry};
 use crate::lsm::scan::MergeScan;
+use crate::lsm::table::TableStore;
 use crate::lsm::tables::{TableLookups, Tables};
-use crate::lsm::view::{Memtables, Views};
+use crate::lsm::view::{Memtables, RetiredViews, SealedMemtable, View, Views};
 use crate::{OnFull, Readers, Slice, StorageFault};
 
 pub(crate) mod arena;
-pub(crate) mod block;
-pub(crate) mod block_cache;
 pub(crate) mod compaction;
-pub(crate) mod compaction_picker;
 pub(crate) mod dead_ranges;
+pub(crate) mod deleted_prefixes;
 pub(crate) mod deletion;
 pub(crate) mod directory;
 pub(crate) mod extent;
-pub(crate) mod full_disk;
+pub(crate) mod flush;
 pub(crate) mod garbage;
 pub(crate) mod key_limit;
 pub(crate) mod list;
 pub(crate) mod maintenance;
+pub(crate) mod manifest;
 pub(crate) mod memtable;
 pub(crate) mod order;
 pub(crate) mod pace;
 pub(crate) mod prefetch_cache;
+pub(crate) mod run_writer;
 pub(crate) mod scan;
 pub(crate) mod source;
-pub(crate) mod table_reader;
-pub(crate) mod table_writer;
+pub(crate) mod table;
 pub(crate) mod tables;
+pub(crate) mod verification;
 pub(crate) mod version_filter;
 pub(crate) mod view;
 
@@ -81,9 +76,9 @@ pub struct Options {
     pub memtable_bytes: u64,
     /// Most bytes of table blocks kept in memory; grows with use.
     pub cache_bytes: u64,
-    /// Tables in level 0 before they are merged into level 1.
+    /// Tables in level 0 before they are compacted.
     pub level_0_tables_max: u8,
-    /// Size of the tables that compaction writes.
+    /// Size of the tables that compaction writes in a small tree.
     pub table_bytes: u64,
     /// Only to be read: nothing is flushed, compacted or verified, and no file of the directory is
     /// touched.
@@ -117,6 +112,16 @@ impl Default for Options {
     }
 }
 
+impl Options {
+    pub(crate) fn compaction(&self, format: TableFormat) -> CompactionOptions {
+        CompactionOptions {
+            level_0_trigger: usize::from(self.level_0_tables_max).max(1),
+            table_bytes: self.table_bytes,
+            format,
+        }
+    }
+}
+
 /// An engine in a directory, with its own flush and compaction threads. Dropping it stops them
 /// without a flush: what was not durable must be replayed.
 pub struct LsmEngine {
@@ -126,36 +131,68 @@ pub struct LsmEngine {
 
 /// What the engine and its threads share.
 pub(crate) struct Shared {
-    pub dir: PathBuf,
+    pub store: Arc<TableStore>,
     pub lists: Lists,
-    pub blocks: Arc<BlockCache>,
     pub dead_ranges: DeadRanges,
     /// See [`EngineStats::entries_skipped`].
     pub entries_skipped: AtomicU64,
-    next_table_id: AtomicU64,
     pub views: Views,
     pub prefetched: PrefetchCache,
     pub maintenance: Maintenance,
-    pub compacting: CompactionControl,
+    pub compactor: Mutex<Compactor>,
     pub garbage: Mutex<Garbage>,
-    pub table_files: TableFiles,
-    pub deletions: Deletions,
     pub options: Options,
-    /// The damaged file, once looked for.
-    pub located: OnceLock<Option<String>>,
+    /// Otherwise the caller drives flushes and compactions, or there are none.
+    pub has_threads: bool,
+    /// The table that is being verified.
+    pub verification_cursor: AtomicU64,
+    is_upgraded: AtomicBool,
+    /// The active memtable has a deletion that frees whole tables.
+    frees_tables: AtomicBool,
     writer: Mutex<Writer>,
 }
 
 impl Shared {
-    /// Numbers of tables are not used twice in one life of the process, nor as long as a list names
-    /// them.
-    pub fn new_table_id(&self) -> TableId {
-        self.next_table_id.fetch_add(1, Ordering::Relaxed)
+    /// The format of new files. It never goes back.
+    pub fn format(&self) -> TableFormat {
+        if self.is_upgraded.load(Ordering::Acquire) {
+            TableFormat::Current
+        } else {
+            TableFormat::Legacy
+        }
     }
 
-    /// The number that the next table will get.
-    pub fn next_table_id(&self) -> TableId {
-        self.next_table_id.load(Ordering::Relaxed)
+    /// The readers whose versions new tables of this format must keep.
+    pub fn readers(&self, format: TableFormat) -> Readers {
+        let readers = self.maintenance.state.lock().readers.clone();
+        match format {
+            // After a rollback, the old release reads any version from its oldest reader on.
+            TableFormat::Legacy => Readers::new(readers.oldest(), []),
+            TableFormat::Current => readers,
+        }
+    }
+
+    pub fn picker<'a>(&self, list: &'a TableList) -> Picker<'a> {
+        let options = self.options.compaction(self.format());
+        Picker { list, options }
+    }
+
+    /// Changes the manifest and then the view; returns the view that was replaced.
+    pub fn change_list(
+        &self,
+        flushed: Option<&SealedMemtable>,
+        change: impl FnOnce(&mut TableList),
+    ) -> io::Result<Arc<View>> {
+        let change = |list: &mut TableList| {
+            list.format = self.format();
+            list.verification_cursor = self.verification_cursor.load(Ordering::Relaxed);
+            change(list);
+        };
+        self.lists.change(&self.store, change, |list| self.views.refresh(list, flushed))
+    }
+
+    pub fn stop_deletions(&self) {
+        self.store.deletions.iter().for_each(Deletions::stop);
     }
 }
 
@@ -165,63 +202,123 @@ struct Writer {
     memtables: Memtables,
 }
 
+impl Writer {
+    fn advance_to(&mut self, version: Version) {
+        assert!(version > 0, "log indexes start at 1");
+        assert!(
+            self.last_version.is_none_or(|last| last <= version),
+            "versions never go back: {version} after {:?}",
+            self.last_version
+        );
+        self.last_version = Some(version);
+    }
+}
+
 impl LsmEngine {
     /// Opens the engine; an absent or empty directory is a fresh one.
     pub fn open(dir: &Path, options: Options) -> Result<Arc<Self>, StorageFault> {
+        let has_threads = !options.read_only;
+        Self::open_in(Arc::new(OsDisk), dir, options, has_threads)
+    }
+
+    /// Opens an engine without threads, on any disk. It flushes and compacts only in
+    /// [`LsmEngine::flush_step`], [`LsmEngine::compaction_step`] and [`Engine::flush_all`], which
+    /// must not be called concurrently.
+    pub fn open_stepped(disk: impl Disk, dir: &Path, options: Options) -> Result<Arc<Self>, StorageFault> {
+        Self::open_in(Arc::new(disk), dir, options, false)
+    }
+
+    fn open_in(
+        files: Arc<dyn Files>,
+        dir: &Path,
+        options: Options,
+        has_threads: bool,
+    ) -> Result<Arc<Self>, StorageFault> {
         let context = FaultContext::new(dir);
-        let blocks = Arc::new(BlockCache::new(options.cache_bytes));
+        let gradual = if has_threads { DescriptorBudget::of_process().deleted_tables } else { 0 };
+        let deletions = (!options.read_only).then(|| Deletions::new(gradual));
+        let store = TableStore::new(files, dir, options.cache_bytes, deletions);
+        let found = directory::read(&store).map_err(|error| context.fault("open", error))?;
         let list = if options.read_only {
-            directory::read(dir, &blocks)?.unwrap_or_default()
+            found.unwrap_or_else(|| TableList::new(TableFormat::Legacy, Vec::new()))
         } else {
-            directory::open(dir, &blocks)?
+            let action = if found.is_some() { "remove obsolete files" } else { "create" };
+            directory::prepare(&store, found).map_err(|error| context.io(action, error))?
         };
-        let next_table_id = list.tables().map(|table| table.id() + 1).max().unwrap_or(0);
-        let lists = Lists::new(list);
+        let tables = Tables::default().next(&list);
+        let durable = durable_version(&tables).map_err(|error| context.fault("open", error))?;
         let mut memtables = Memtables::new(options.memtable_bytes);
-        let find_durable = |tables: &Tables| {
-            tables
-                .get(&MARKER_KEY, Version::MAX)
-                .map_err(|error| opening(dir, &context, error))?
-                .map(|marker| decode_marker(&marker.value.unwrap_or_default(), &context))
-                .transpose()
-        };
-        let active = memtables.fresh();
-        let views = Views::open(&lists.current(), Arc::clone(&blocks), active, find_durable)?;
-        let durable = views.current().durable;
         let shared = Arc::new(Shared {
-            dir: dir.to_path_buf(),
-            lists,
-            blocks,
+            store,
+            verification_cursor: AtomicU64::new(list.verification_cursor),
+            is_upgraded: AtomicBool::new(list.format == TableFormat::Current),
+            frees_tables: AtomicBool::new(false),
+            lists: Lists::new(list),
             dead_ranges: DeadRanges::default(),
             entries_skipped: AtomicU64::new(0),
-            next_table_id: AtomicU64::new(next_table_id),
-            views,
+            views: Views::new(tables, durable, memtables.fresh()),
             prefetched: PrefetchCache::default(),
             maintenance: Maintenance::default(),
-            compacting: CompactionControl::default(),
+            compactor: Mutex::default(),
             garbage: Mutex::default(),
-            table_files: TableFiles::default(),
-            deletions: Deletions::new(DescriptorBudget::of_process().deleted_tables),
             options,
-            located: OnceLock::new(),
+            has_threads,
             writer: Mutex::new(Writer {
                 last_version: durable,
                 memtables,
             }),
         });
-        full_disk::note_listed(&shared);
-        let threads = match shared.options.read_only {
-            true => Vec::new(),
-            false => maintenance::start(&shared).map_err(|e| context.io("start threads", e))?,
-        };
+        // Deleted prefixes of an earlier run may still take space.
+        if !shared.views.current().deleted.is_empty() {
+            shared.maintenance.want_compaction();
+        }
+        let threads = has_threads.then(|| maintenance::start(&shared)).transpose();
+        let threads = threads.map_err(|error| context.io("start threads", error))?;
         Ok(Arc::new(Self {
             shared,
-            threads: Mutex::new(threads),
+            threads: Mutex::new(threads.unwrap_or_default()),
         }))
     }
 
+    /// Flushes the oldest sealed memtable of a stepped engine; false if there is none.
+    pub fn flush_step(&self) -> Result<bool, StorageFault> {
+        let shared = &self.shared;
+        if !self.may_step() || shared.views.current().sealed.is_empty() {
+            return Ok(false);
+        }
+        let flushed = flush::flush_oldest(shared, &mut RetiredViews::default());
+        flushed.map(|()| true).map_err(|error| self.step_fault("flush", error))
+    }
+
+    /// Compacts about `bytes` of entries in a stepped engine; false if there is nothing to do.
+    pub fn compaction_step(&self, bytes: u64) -> Result<bool, StorageFault> {
+        let shared = &self.shared;
+        if !self.may_step() {
+            return Ok(false);
+        }
+        let worked = shared.compactor.lock().step(shared, bytes, &mut RetiredViews::default());
+        worked.map_err(|error| self.step_fault("compact", error))
+    }
+
+    fn may_step(&self) -> bool {
+        let maintenance = &self.shared.maintenance;
+        self.is_stepped() && !maintenance.has_ended() && !maintenance.state.lock().held
+    }
+
+    fn is_stepped(&self) -> bool {
+        !self.shared.has_threads && !self.shared.options.read_only
+    }
+
+    fn step_fault(&self, action: &'static str, error: io::Error) -> StorageFault {
+        if !is_disk_full(&error) {
+            return maintenance::report(&self.shared, action, error);
+        }
+        let what = self.context().io(action, error).to_string();
+        StorageFault::DiskFull { what }
+    }
+
     fn context(&self) -> FaultContext {
-        FaultContext::new(&self.shared.dir)
+        FaultContext::new(&self.shared.store.dir)
     }
 
     /// The value of `key` as of a version; `known` may tell, by the key's hash, what the tables
@@ -253,7 +350,8 @@ impl LsmEngine {
     /// Merges all tables into one sorted run, dropping what no reader needs. Blocks; for tools and
     /// tests.
     pub fn compact_all(&self) -> Result<(), StorageFault> {
-        compaction::compact_all(&self.shared).map_err(|error| self.context().tree("compact", error))
+        let done = self.shared.compactor.lock().compact_all(&self.shared);
+        done.map_err(|error| self.context().fault("compact", error))
     }
 }
 
@@ -263,32 +361,24 @@ impl Drop for LsmEngine {
     }
 }
 
-/// A fault at the opening; of damage, the file is looked for: the tree does not say which it was.
-fn opening(dir: &Path, context: &FaultContext, error: lsm_tree::Error) -> StorageFault {
-    let mut fault = context.tree("open", error);
-    fault.locate(|| integrity::locate(dir, maintenance::LOCATE_BUDGET));
-    fault
-}
-
 /// Whether a caller can have written this key.
 fn is_callers_key(key: &[u8]) -> bool {
     key != MARKER_KEY && !key.is_empty() && key_limit::can_be_stored(key)
 }
 
-fn decode_marker(bytes: &[u8], context: &FaultContext) -> Result<Version, StorageFault> {
-    <[u8; 8]>::try_from(bytes)
-        .map(Version::from_be_bytes)
-        .map_err(|_| context.damaged("open", "a durable-version marker that is not 8 bytes long"))
+fn durable_version(tables: &Tables) -> io::Result<Option<Version>> {
+    let Some(marker) = tables.get(&MARKER_KEY, Version::MAX)? else {
+        return Ok(None);
+    };
+    let bytes = <[u8; 8]>::try_from(&marker.value.unwrap_or_default()[..]);
+    let bytes = bytes.map_err(|_| corrupt("a durable-version marker that is not 8 bytes long"))?;
+    Ok(Some(Version::from_be_bytes(bytes)))
 }
 
-/// The marker's entry; it sorts before every other key.
-pub(crate) fn marker(version: Version, written_at: Version) -> InternalValue {
-    InternalValue::from_components(
-        MARKER_KEY,
-        version.to_be_bytes(),
-        written_at,
-        ValueType::Value,
-    )
+/// Makes `version` the durable one once the active memtable is flushed.
+fn write_marker(view: &View, version: Version) {
+    let marker = (&MARKER_KEY[..], Some(&version.to_be_bytes()[..]));
+    view.active.insert(version, [marker]);
 }
 
 impl Engine for LsmEngine {
@@ -298,7 +388,7 @@ impl Engine for LsmEngine {
 
     fn lookup(&self, as_of: Version) -> Option<Lookup> {
         let (shared, view) = (Arc::clone(&self.shared), self.shared.views.current());
-        let mut tables = TableLookups::new(shared.blocks.allowance());
+        let mut tables = TableLookups::new(shared.store.cache.allowance());
         Some(Box::new(move |key| {
             if !is_callers_key(key) {
                 return Ok(None);
@@ -376,13 +466,7 @@ impl Engine for LsmEngine {
 
     fn write(&self, version: Version, batch: &Batch) {
         let mut writer = self.shared.writer.lock();
-        assert!(version > 0, "log indexes start at 1");
-        assert!(
-            writer.last_version.is_none_or(|last| last <= version),
-            "versions never go back: {version} after {:?}",
-            writer.last_version
-        );
-        writer.last_version = Some(version);
+        writer.advance_to(version);
         // Only `rotate` replaces the active memtable, and it takes the same lock.
         let view = self.shared.views.current();
         for (key, _) in batch {
@@ -414,6 +498,7 @@ impl Engine for LsmEngine {
 
     fn wants_rotation(&self) -> bool {
         self.memtable_bytes() >= self.shared.options.memtable_bytes
+            || self.shared.frees_tables.load(Ordering::Relaxed)
     }
 
     fn rotate(&self) {
@@ -422,8 +507,8 @@ impl Engine for LsmEngine {
         let Some(version) = writer.last_version.filter(|_| !view.active.is_empty()) else {
             return;
         };
-        let marker = (&MARKER_KEY[..], Some(&version.to_be_bytes()[..]));
-        view.active.insert(version, [marker]);
+        write_marker(&view, version);
+        self.shared.frees_tables.store(false, Ordering::Relaxed);
         self.shared.views.seal(writer.memtables.fresh(), version);
         drop(writer);
         self.shared.maintenance.sealed();
@@ -431,6 +516,7 @@ impl Engine for LsmEngine {
 
     fn flush_all(&self) -> Result<(), StorageFault> {
         self.rotate();
+        while self.flush_step()? {}
         let views = &self.shared.views;
         match self
             .shared
@@ -439,7 +525,7 @@ impl Engine for LsmEngine {
         {
             None => Ok(()),
             Some(FlushObstacle::Fault(first)) => Err(StorageFault::Stopped {
-                dir: self.shared.dir.clone(),
+                dir: self.shared.store.dir.clone(),
                 first,
             }),
             Some(FlushObstacle::DiskFull(what)) => Err(StorageFault::DiskFull { what }),
@@ -447,27 +533,46 @@ impl Engine for LsmEngine {
     }
 
     fn delete_prefix(&self, version: Version, prefix: &[u8]) {
-        let entries = self.range(Bound::Included(prefix), Bound::Unbounded, Version::MAX);
-        let keys = entries.map_while(|entry| Some(entry.ok()?.0.to_vec()));
-        let keys = keys.take_while(|key| key.starts_with(prefix));
-        self.write(version, &keys.map(|key| (key, None)).collect::<Vec<_>>());
+        assert!(is_callers_key(prefix), "a prefix is a valid key");
+        self.upgrade_format();
+        let mut writer = self.shared.writer.lock();
+        writer.advance_to(version);
+        let view = self.shared.views.current();
+        // The memtable must not be empty, or it would not be sealed.
+        write_marker(&view, version);
+        let mut tables = view.tables.runs.iter().flat_map(|run| run.overlap_prefix(prefix));
+        if tables.any(|table| table.first().starts_with(prefix) && table.last().starts_with(prefix)) {
+            self.shared.frees_tables.store(true, Ordering::Relaxed);
+        }
+        // Without this reference, the view is usually changed in place.
+        drop(view);
+        self.shared.views.delete_prefix(prefix, version);
+    }
+
+    fn upgrade_format(&self) {
+        self.shared.is_upgraded.store(true, Ordering::Release);
     }
 
     fn set_readers(&self, readers: Readers) {
-        let version = readers.oldest();
-        self.shared.maintenance.raise_oldest_reader(version);
+        self.shared.maintenance.set_readers(readers);
     }
 
     fn close(&self) {
         self.shared.maintenance.stop();
-        self.shared.compacting.stop();
-        self.shared.deletions.stop();
+        if self.is_stepped() {
+            self.shared.compactor.lock().cancel();
+        }
         for thread in self.threads.lock().drain(..) {
+            // The other threads delete their last files first.
+            if thread.thread().name() == Some(maintenance::DELETION_THREAD) {
+                self.shared.stop_deletions();
+            }
             // A callback may hold the last reference: then this runs on the thread itself.
             if thread.thread().id() != std::thread::current().id() {
                 let _ = thread.join();
             }
         }
+        self.shared.stop_deletions();
     }
 
     fn hold_files(&self) {
@@ -489,7 +594,7 @@ impl Engine for LsmEngine {
 
     fn stats(&self) -> EngineStats {
         let view = self.shared.views.current();
-        let done = self.shared.maintenance.counters();
+        let (done, cache) = (self.shared.maintenance.counters(), &self.shared.store.cache);
         let garbage = self.shared.garbage.lock().entries(&view.tables);
         EngineStats {
             memtable_bytes: view.active.size(),
@@ -502,10 +607,10 @@ impl Engine for LsmEngine {
             tables: view.tables.tables as u64,
             level_0_runs: view.tables.level_0_runs as u64,
             disk_bytes: view.tables.disk_bytes,
-            cache_bytes: self.shared.blocks.cache.size(),
-            table_memory_bytes: view.tables.memory_bytes + self.shared.blocks.pinned_bytes(),
-            blocks_read: self.shared.blocks.blocks_read(),
-            file_reads: self.shared.blocks.file_reads(),
+            cache_bytes: cache.bytes(),
+            table_memory_bytes: cache.pinned_bytes(),
+            blocks_read: cache.blocks_read.load(Ordering::Relaxed),
+            file_reads: cache.file_reads.load(Ordering::Relaxed),
             entries_skipped: self.shared.entries_skipped.load(Ordering::Relaxed),
             entries: view.tables.entries,
             garbage_entries: garbage,

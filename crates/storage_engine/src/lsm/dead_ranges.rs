@@ -12,9 +12,9 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use lsm_tree::Slice;
 use parking_lot::RwLock;
 
+use crate::Slice;
 use crate::engine::Version;
 use crate::lsm::order::{Direction, compare};
 

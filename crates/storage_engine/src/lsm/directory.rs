@@ -1,82 +1,99 @@
-//! Opens an engine's directory: loads the tables that the manifest names, and removes the tables
-//! and manifests that an interrupted flush or compaction left behind.
+//! Opens an engine's directory: checks the manifest against the files, and removes the tables and
+//! manifests that an interrupted flush or compaction left behind.
 //!
 //! Only names that the engine itself would write are considered; all other files are left alone.
-//! `lsm-tree`'s own recovery fails on them, or deletes them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
-use platform::{Disk, OsDisk};
+use crate::engine::TableFormat;
+use crate::files::{corrupt, in_file};
+use crate::lsm::extent::Extent;
+use crate::lsm::list::{TableList, Tier};
+use crate::lsm::manifest::{self, CURRENT_NEW, ListedTable, number_in};
+use crate::lsm::table::{Table, TableId, TableStore};
 
-use crate::StorageFault;
-use crate::fault::FaultContext;
-use crate::integrity::{self, Manifest, number_in, table_numbers};
-use crate::lsm::block_cache::BlockCache;
-use crate::lsm::list::{CURRENT_NEW, TableList};
-use crate::lsm::opening;
-
-/// Changes nothing. An absent directory has no tables.
-pub(crate) fn read(dir: &Path, blocks: &BlockCache) -> Result<Option<TableList>, StorageFault> {
-    let context = FaultContext::new(dir);
-    let Some(Manifest { number, levels }) = integrity::read_checked(dir, &context)? else {
+/// Changes nothing. With a format 4 manifest, it opens only the tables of level 0.
+pub(crate) fn read(store: &Arc<TableStore>) -> io::Result<Option<TableList>> {
+    let Some(manifest) = manifest::read(store)? else {
         return Ok(None);
     };
-    let mut list = TableList {
-        number,
-        ..TableList::default()
+    let invalid = |what| in_file(&manifest::path(&store.dir, manifest.number), corrupt(what));
+    let mut lengths = match manifest.tables().next() {
+        Some(_) => table_lengths(store)?,
+        None => BTreeMap::new(),
     };
-    for (level, runs) in levels.iter().enumerate() {
-        for run in runs {
-            let mut tables = Vec::new();
-            for listed in run {
-                let table = blocks.open_table(listed, level == 0);
-                let table = table.map_err(|error| opening(dir, &context, error))?;
-                // From here on, a table is known by the number that it stores.
-                if !listed.path.ends_with(table.id().to_string()) {
-                    let path = listed.path.display();
-                    let what = format!("{path}: this file holds SSTable {}", table.id());
-                    return Err(context.damaged("open", what));
-                }
-                tables.push(table);
-            }
-            list.levels[level].push(Arc::new(tables));
+    let mut runs = Vec::new();
+    for (tier, listed) in &manifest.runs {
+        // Taking the length out rejects a table that is listed twice.
+        let tables = listed.iter().map(|it| open_table(store, it, lengths.remove(&it.id)));
+        let tables: Vec<Table> = tables.collect::<io::Result<_>>()?;
+        if !tables.is_sorted_by(|left, right| left.last() < right.first()) {
+            return Err(invalid("the tables of a run overlap"));
+        }
+        runs.push((*tier, tables));
+    }
+    let mut list = TableList::new(manifest.format, runs);
+    for run in list.runs.iter_mut().filter(|run| run.tier == Tier::Level0) {
+        // A table that cannot be read is reported by its verification.
+        if let [table] = &run.tables[..] {
+            run.extent = Extent::read(table).ok().map(Arc::new);
         }
     }
-    Ok(Some(list.with_one_run_per_level()))
+    let after_listed = list.tables().map(|table| table.id().saturating_add(1)).max();
+    store.reserve_ids_below(manifest.next_table_id.max(after_listed.unwrap_or(0)));
+    list.number = manifest.number;
+    list.verification_cursor = manifest.verification_cursor;
+    list.deleted = Arc::new(manifest.deleted);
+    Ok(Some(list))
 }
 
-/// Like [`read`], and makes the directory ready for writing. A new one gets an empty manifest.
-pub(crate) fn open(dir: &Path, blocks: &BlockCache) -> Result<TableList, StorageFault> {
-    let context = FaultContext::new(dir);
-    let found = read(dir, blocks)?;
-    let create = |error| context.io("create", error);
-    // Also syncs `dir`: the manifest must be durable before the files that it replaced are removed.
-    OsDisk.create_dir_all(dir).map_err(create)?;
-    OsDisk.create_dir_all(&dir.join("tables")).map_err(create)?;
+/// Makes the directory of a list, or a new one, ready for writing.
+pub(crate) fn prepare(store: &TableStore, found: Option<TableList>) -> io::Result<TableList> {
+    // Also syncs the directory: the manifest must be durable before the files that it replaced go.
+    store.files.create_directory(&store.dir)?;
+    store.files.create_directory(&store.tables_dir())?;
     let Some(list) = found else {
-        let list = TableList::default();
-        list.store(dir).map_err(create)?;
+        let list = TableList::new(TableFormat::Legacy, Vec::new());
+        manifest::prepare(store, &list)?;
+        manifest::commit(store)?;
         return Ok(list);
     };
-    remove_unlisted(dir, &list).map_err(|error| context.io("remove obsolete files", error))?;
+    let listed: BTreeSet<TableId> = list.tables().map(Table::id).collect();
+    for id in table_lengths(store)?.into_keys().filter(|id| !listed.contains(id)) {
+        store.files.remove(&store.path(id))?;
+    }
+    for entry in store.files.list_directory(&store.dir)? {
+        let manifest = entry.name.strip_prefix('v').and_then(number_in);
+        if manifest.is_some_and(|number| number != list.number) || entry.name == CURRENT_NEW {
+            store.files.remove(&store.dir.join(entry.name))?;
+        }
+    }
     Ok(list)
 }
 
-fn remove_unlisted(dir: &Path, list: &TableList) -> io::Result<()> {
-    let listed: BTreeSet<u64> = list.tables().map(|table| table.id()).collect();
-    for number in table_numbers(dir)? {
-        if !listed.contains(&number) {
-            OsDisk.remove_file(&dir.join("tables").join(number.to_string()))?;
+fn open_table(store: &Arc<TableStore>, listed: &ListedTable, length: Option<u64>) -> io::Result<Table> {
+    let problem = match (&listed.summary, length) {
+        (_, None) => "the file is missing".to_owned(),
+        (None, _) => return Table::open_legacy(store, listed.id, listed.checksum),
+        (Some(summary), Some(mut length)) => {
+            // The listing has the length of a symbolic link, not that of its target.
+            if length != summary.file_bytes {
+                length = store.open(listed.id)?.len()?;
+            }
+            if length == summary.file_bytes {
+                return Ok(Table::listed(store, listed.id, listed.checksum, summary.clone()));
+            }
+            format!("the file has {length} bytes instead of {}", summary.file_bytes)
         }
-    }
-    for entry in OsDisk.list(dir)? {
-        let manifest = entry.name.strip_prefix('v').and_then(number_in);
-        if manifest.is_some_and(|number| number != list.number) || entry.name == CURRENT_NEW {
-            OsDisk.remove_file(&dir.join(entry.name))?;
-        }
-    }
-    Ok(())
+    };
+    Err(in_file(&store.path(listed.id), corrupt(problem)))
+}
+
+/// The table files, listed or not.
+fn table_lengths(store: &TableStore) -> io::Result<BTreeMap<TableId, u64>> {
+    let dir = store.tables_dir();
+    let entries = store.files.list_directory(&dir).map_err(|error| in_file(&dir, error))?;
+    Ok(entries.iter().filter_map(|it| Some((number_in(&it.name)?, it.len))).collect())
 }

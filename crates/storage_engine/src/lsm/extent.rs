@@ -7,11 +7,11 @@
 //!
 //! Only in memory: a flush notes the keys that it writes, and a restart finds them by seeking.
 
-use lsm_tree::Slice;
+use std::io;
 
-use crate::lsm::block_cache::Allowance;
-use crate::lsm::order::{KeyRange, Target, compare, successor};
-use crate::lsm::table_reader::TableReader;
+use crate::Slice;
+use crate::lsm::order::{KeyRange, Target, compare, prefix_end, successor};
+use crate::lsm::table::{Allowance, Table};
 
 /// Keys that agree in so many bytes are of one kind.
 const KIND_BYTES: usize = 5;
@@ -26,10 +26,10 @@ pub(crate) struct Extent {
 
 impl Extent {
     /// Finds the extent of a table with two seeks for each kind.
-    pub fn read(table: &TableReader) -> lsm_tree::Result<Self> {
-        let (mut cursor, allowance) = (table.cursor()?, &mut Allowance::unlimited());
+    pub fn read(table: &Table) -> io::Result<Self> {
+        let (mut cursor, allowance) = (table.cursor()?, &mut Allowance::bypass());
         let (mut extent, mut key) = (Self::default(), Vec::new());
-        let mut next = Some(Slice::from(table.first_key()));
+        let mut next = Some(table.first().clone());
         while let Some(start) = next
             && cursor.seek(table, Target::start_of(&start), allowance)?
         {
@@ -85,8 +85,7 @@ fn end_of_kind(key: &[u8]) -> Option<Slice> {
     if key.len() < KIND_BYTES {
         return Some(successor(key));
     }
-    let last = kind(key).iter().rposition(|byte| *byte < u8::MAX)?;
-    Some([&key[..last], &[key[last] + 1]].concat().into())
+    prefix_end(kind(key))
 }
 
 #[cfg(test)]

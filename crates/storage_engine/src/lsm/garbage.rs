@@ -5,7 +5,7 @@
 //! supersedes a value. Tombstones are counted in the tables. What compaction drops is known
 //! exactly.
 
-use lsm_tree::Slice;
+use std::io;
 
 use crate::lsm::order::Versioned;
 use crate::lsm::tables::Tables;
@@ -21,37 +21,25 @@ const GARBAGE_PERCENT_MAX: u64 = 40;
 pub(crate) struct Sampler {
     keys: u64,
     hits: u64,
-    last: Option<Slice>,
-    failed: Option<lsm_tree::Error>,
 }
 
 impl Sampler {
-    /// `key` is flushed; keys come in order.
+    /// `key` is flushed, with however many versions.
     pub fn flushed(
         &mut self,
-        key: &Slice,
-        look_up: impl FnOnce(&[u8]) -> lsm_tree::Result<Option<Versioned>>,
-    ) {
-        if self.failed.is_some() || self.last.as_ref() == Some(key) {
-            return;
-        }
-        self.last = Some(key.clone());
+        key: &[u8],
+        look_up: impl FnOnce(&[u8]) -> io::Result<Option<Versioned>>,
+    ) -> io::Result<()> {
         self.keys += 1;
-        if !self.keys.is_multiple_of(SAMPLED_ONE_IN) {
-            return;
+        if self.keys.is_multiple_of(SAMPLED_ONE_IN) {
+            self.hits += u64::from(look_up(key)?.is_some_and(|entry| entry.value.is_some()));
         }
-        match look_up(key) {
-            Ok(found) => self.hits += u64::from(found.is_some_and(|entry| entry.value.is_some())),
-            Err(error) => self.failed = Some(error),
-        }
+        Ok(())
     }
 
     /// About how many values in tables have been superseded.
-    pub fn superseded(self) -> lsm_tree::Result<u64> {
-        match self.failed {
-            Some(error) => Err(error),
-            None => Ok(self.hits * SAMPLED_ONE_IN),
-        }
+    pub fn superseded(self) -> u64 {
+        self.hits * SAMPLED_ONE_IN
     }
 }
 
@@ -72,6 +60,12 @@ impl Garbage {
     /// A compaction wrote so many entries less than it read.
     pub fn dropped(&mut self, entries: u64) {
         self.hidden = self.hidden.saturating_sub(entries);
+    }
+
+    /// Whole tables are removed, with their share of the garbage.
+    pub fn removed(&mut self, entries: u64, of: u64) {
+        let share = entries as f64 / of.max(1) as f64;
+        self.dropped((self.hidden as f64 * share) as u64);
     }
 
     /// A major compaction has dropped all that can be dropped: the estimate was too high.
@@ -102,18 +96,16 @@ mod tests {
         let mut sampler = Sampler::default();
         let mut looked_up = 0;
         for number in 0..640_u64 {
-            for _version in 0..2 {
-                sampler.flushed(&Slice::from(number.to_be_bytes()), |key| {
+                sampler.flushed(&number.to_be_bytes(), |key| {
                     looked_up += 1;
                     let entry = Versioned {
                         version: 1,
                         value: Some(key.into()),
                     };
                     Ok((looked_up > 5).then_some(entry))
-                });
-            }
+                }).unwrap();
         }
         assert_eq!(looked_up, 10);
-        assert_eq!(sampler.superseded().unwrap(), 5 * SAMPLED_ONE_IN);
+        assert_eq!(sampler.superseded(), 5 * SAMPLED_ONE_IN);
     }
 }

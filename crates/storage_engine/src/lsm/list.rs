@@ -1,240 +1,247 @@
-//! Which tables there are, level by level, and the file that says so.
+//! The tables of one moment, as runs from the newest to the oldest.
 //!
-//! Level 0 has a run for each flush, or for some together, the newest first; every other level has
-//! one run, which is older than all of those above. The file is `lsm-tree`'s own (format version
-//! 3), so that earlier releases open the directory; but `lsm-tree` chooses merges by the first and last
-//! key of whole levels, and does not let others choose, so the list is changed here.
+//! Invariant: of two entries of one key, the one in the newer run does not have the lower version.
 
 use std::collections::BTreeSet;
-use std::io::{self, Cursor, Write};
-use std::path::Path;
+use std::io;
 use std::sync::Arc;
 
-use lsm_tree::{Slice, Table, TableId};
 use parking_lot::Mutex;
-use platform::{Disk, OsDisk};
 
-/// As many as `lsm-tree` has.
-pub(crate) const LEVELS: usize = 7;
-pub(crate) const LAST_LEVEL: usize = LEVELS - 1;
-/// Runs of level 0 are counted in a byte.
-pub(crate) const LEVEL_0_RUNS_MAX: usize = 250;
+use crate::engine::{TableFormat, Version};
+use crate::lsm::deleted_prefixes::DeletedPrefixes;
+use crate::lsm::extent::Extent;
+use crate::lsm::manifest;
+use crate::lsm::order::compare;
+use crate::lsm::table::{Table, TableId, TableStore};
 
-/// Becomes `current` by a rename.
-pub(crate) const CURRENT_NEW: &str = "current.new";
+/// Orders the runs of one open engine: a newer run has a greater id.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RunId(u64);
 
-/// Tables without a key in common, in the order of their keys.
-pub(crate) type Run = Arc<Vec<Table>>;
+impl RunId {
+    /// The last level.
+    pub const LAST: Self = Self(0);
+}
 
-/// The tables of one moment.
-#[derive(Clone, Default)]
+/// The runs of a list are in this order; the numbers are those in the manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Tier {
+    /// One flushed memtable.
+    Level0 = 0,
+    Upper = 1,
+    Last = 2,
+}
+
+/// At least one table; they have no key in common and are in key order.
+#[derive(Clone)]
+pub(crate) struct Run {
+    pub id: RunId,
+    pub tier: Tier,
+    pub tables: Arc<[Table]>,
+    pub bytes: u64,
+    /// Known only for a run of level 0 with one table.
+    pub extent: Option<Arc<Extent>>,
+}
+
+impl Run {
+    fn new(id: RunId, tier: Tier, tables: Vec<Table>) -> Self {
+        let are_disjoint = tables.is_sorted_by(|left, right| left.last() < right.first());
+        assert!(are_disjoint, "tables of a run overlap");
+        Self {
+            id,
+            tier,
+            bytes: tables.iter().map(|table| table.summary.bytes).sum(),
+            tables: tables.into(),
+            extent: None,
+        }
+    }
+
+    /// The position of the first table that ends at or after `key`.
+    #[inline]
+    pub fn first_reaching(&self, key: &[u8]) -> usize {
+        self.tables.partition_point(|table| compare(table.last(), key).is_lt())
+    }
+
+    /// The tables whose ranges overlap `first..=last`.
+    pub fn overlap(&self, first: &[u8], last: &[u8]) -> &[Table] {
+        let rest = &self.tables[self.first_reaching(first)..];
+        &rest[..rest.partition_point(|table| compare(table.first(), last).is_le())]
+    }
+
+    /// The tables whose ranges include keys with this prefix.
+    pub fn overlap_prefix(&self, prefix: &[u8]) -> &[Table] {
+        let rest = &self.tables[self.first_reaching(prefix)..];
+        let reaches = |first: &[u8]| first < prefix || first.starts_with(prefix);
+        &rest[..rest.partition_point(|table| reaches(table.first()))]
+    }
+}
+
+/// What a manifest says.
+#[derive(Clone)]
 pub(crate) struct TableList {
-    /// Of the file that names them.
+    /// Of the manifest's file.
     pub number: u64,
-    pub levels: [Vec<Run>; LEVELS],
+    pub format: TableFormat,
+    pub runs: Vec<Run>,
+    pub deleted: Arc<DeletedPrefixes>,
+    /// The table with which the next verification starts.
+    pub verification_cursor: TableId,
+    newest_run: RunId,
+}
+
+/// A change of the tables, other than a flush.
+#[derive(Default)]
+pub(crate) struct Edit {
+    pub removed: BTreeSet<TableId>,
+    /// They replace the tables of the same ids, even if those are also removed.
+    pub truncated: Vec<Table>,
+    /// A run, the tier that it then has, and the tables that join it.
+    pub added: Option<(RunId, Tier, Vec<Table>)>,
 }
 
 impl TableList {
-    /// Moves levels of several runs, which `lsm-tree`'s own compaction may have written, and all
-    /// levels above them to level 0.
-    pub fn with_one_run_per_level(mut self) -> Self {
-        let divided = self.levels.iter().skip(1).rposition(|runs| runs.len() > 1);
-        for level in 1..=divided.map_or(0, |before| before + 1) {
-            let runs = std::mem::take(&mut self.levels[level]);
-            self.levels[0].extend(runs);
+    /// A list of these runs, newest first.
+    pub fn new(format: TableFormat, runs: Vec<(Tier, Vec<Table>)>) -> Self {
+        let newest_run = RunId(runs.len() as u64);
+        let ids = (1..=newest_run.0).rev().map(RunId);
+        let runs = runs.into_iter().zip(ids).map(|((tier, tables), id)| match tier {
+            Tier::Last => Run::new(RunId::LAST, tier, tables),
+            Tier::Level0 | Tier::Upper => Run::new(id, tier, tables),
+        });
+        Self {
+            number: 0,
+            format,
+            runs: runs.filter(|run| !run.tables.is_empty()).collect(),
+            deleted: Arc::default(),
+            verification_cursor: 0,
+            newest_run,
         }
-        self
     }
 
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
-        self.runs().flat_map(|(_, run)| run.iter())
+        self.runs.iter().flat_map(|run| run.tables.iter())
     }
 
-    /// Newest first, with their levels.
-    pub fn runs(&self) -> impl Iterator<Item = (usize, &Run)> {
-        let levels = self.levels.iter().enumerate();
-        levels.flat_map(|(level, runs)| runs.iter().map(move |run| (level, run)))
+    /// The runs of a tier, newest first.
+    pub fn tier(&self, tier: Tier) -> &[Run] {
+        let rest = &self.runs[self.runs.partition_point(|run| run.tier < tier)..];
+        &rest[..rest.partition_point(|run| run.tier == tier)]
     }
 
-    /// The table of a run that may hold the key.
-    pub fn table_for<'a>(run: &'a [Table], key: &[u8]) -> Option<&'a Table> {
-        let at = run.partition_point(|table| table.metadata.key_range.max()[..] < *key);
-        run.get(at)
-            .filter(|table| table.metadata.key_range.min()[..] <= *key)
+    pub fn bytes(&self, tier: Tier) -> u64 {
+        self.tier(tier).iter().map(|run| run.bytes).sum()
     }
 
-    /// The runs that tables written to a level are put together with. In level 0 there are none:
-    /// runs lie over each other there, and what is written is one more.
-    pub fn joined_runs(&self, level: usize) -> &[Run] {
-        match level {
-            0 => &[],
-            _ => &self.levels[level],
-        }
+    pub fn run(&self, id: RunId) -> Option<&Run> {
+        self.runs.iter().find(|run| run.id == id)
     }
 
-    /// Whether nothing that stays below what is written to a level can hold the key. In level 0 that
-    /// is never so for a key of the inputs: their runs count, and may have older ones beside them.
-    pub fn is_absent_below(&self, level: usize, key: &[u8]) -> bool {
-        let beside = &self.levels[level][self.joined_runs(level).len()..];
-        let mut runs = beside
-            .iter()
-            .chain(self.levels[level + 1..].iter().flatten());
-        runs.all(|run| Self::table_for(run, key).is_none())
+    pub fn older_than(&self, id: RunId) -> &[Run] {
+        &self.runs[self.runs.partition_point(|run| run.id >= id)..]
     }
 
-    fn next(&self) -> Self {
-        Self {
-            number: self.number + 1,
-            levels: self.levels.clone(),
-        }
+    /// The tables that hold nothing but keys of prefixes that are deleted as of a version.
+    pub fn dead_tables(&self, as_of: Version) -> BTreeSet<TableId> {
+        let is_dead = |table: &&Table| {
+            let prefix = self.deleted.covering(table.first(), as_of);
+            prefix.is_some_and(|prefix| table.last().starts_with(prefix))
+        };
+        self.tables().filter(is_dead).map(Table::id).collect()
     }
 
-    /// With a run that is newer than all others.
-    pub fn with_flushed(&self, tables: &[Table]) -> Self {
-        let mut next = self.next();
-        next.levels[0].insert(0, Arc::new(tables.to_vec()));
-        next
+    /// Adds a run that is newer than all others.
+    pub fn push_flushed(&mut self, table: Table, extent: Option<Arc<Extent>>) {
+        self.newest_run.0 += 1;
+        let run = Run::new(self.newest_run, Tier::Level0, vec![table]);
+        self.runs.insert(0, Run { extent, ..run });
     }
 
-    /// With the outputs of a compaction instead of its inputs. In a level that they do not join a
-    /// run of, they take the place of the newest run that is gone.
-    pub fn compacted(&self, inputs: &BTreeSet<TableId>, outputs: &[Table], level: usize) -> Self {
-        let mut next = self.next();
-        let is_input = |run: &Run| run.iter().any(|table| inputs.contains(&table.id()));
-        let place = self.levels[level].iter().position(is_input);
-        for runs in &mut next.levels {
-            if runs.iter().any(is_input) {
-                *runs = runs.iter().map(|run| without(run, inputs)).collect();
-                runs.retain(|run| !run.is_empty());
+    pub fn apply(&mut self, edit: &Edit) {
+        let is_removed = |table: &Table| edit.removed.contains(&table.id());
+        let successor = |table: &Table| {
+            let truncated = edit.truncated.iter().find(|it| it.id() == table.id());
+            truncated.or((!is_removed(table)).then_some(table)).cloned()
+        };
+        for run in &mut self.runs {
+            if run.tables.iter().any(is_removed) {
+                *run = Run::new(run.id, run.tier, run.tables.iter().filter_map(successor).collect());
             }
         }
-        let joined = next.joined_runs(level).len();
-        let runs = &mut next.levels[level];
-        let mut tables = outputs.to_vec();
-        tables.extend(runs.drain(..joined).flat_map(|run| run.to_vec()));
-        tables.sort_by(|left, right| first(left).cmp(first(right)));
-        let apart = |pair: &[Table]| pair[0].metadata.key_range.max() < first(&pair[1]);
-        assert!(tables.windows(2).all(apart), "tables of a run overlap");
-        if !tables.is_empty() {
-            runs.insert(place.unwrap_or_default(), Arc::new(tables));
-        }
-        next
-    }
-
-    /// What [`crate::integrity`] and `lsm-tree` read.
-    fn encode(&self) -> io::Result<Vec<u8>> {
-        let mut writer = sfa::Writer::from_writer(Cursor::new(Vec::new()));
-        let sections: [(&str, &[u8]); 5] = [
-            ("format_version", &[3]),
-            ("crate_version", b"3.1.10"),
-            ("tree_type", &[0]),
-            ("level_count", &[LEVELS as u8]),
-            ("filter_hash_type", &[0]),
-        ];
-        for (name, bytes) in sections {
-            writer.start(name)?;
-            writer.write_all(bytes)?;
-        }
-        writer.start("tables")?;
-        writer.write_all(&[LEVELS as u8])?;
-        for runs in &self.levels {
-            let count = u8::try_from(runs.len()).map_err(io::Error::other)?;
-            writer.write_all(&[count])?;
-            for run in runs {
-                let count = u32::try_from(run.len()).map_err(io::Error::other)?;
-                writer.write_all(&count.to_le_bytes())?;
-                for table in run.iter() {
-                    writer.write_all(&table.id().to_le_bytes())?;
-                    // The kind of checksum: XXH3.
-                    writer.write_all(&[0])?;
-                    writer.write_all(&table.checksum().into_u128().to_le_bytes())?;
-                    writer.write_all(&table.global_seqno().to_le_bytes())?;
-                }
+        if let Some((id, tier, added)) = &edit.added {
+            let at = self.runs.partition_point(|run| run.id > *id);
+            let mut tables = added.clone();
+            if self.runs.get(at).is_some_and(|run| run.id == *id) {
+                tables.extend_from_slice(&self.runs.remove(at).tables);
             }
+            tables.sort_by(|left, right| left.first().cmp(right.first()));
+            self.runs.insert(at, Run::new(*id, *tier, tables));
         }
-        // Values do not stand in files of their own here.
-        for name in ["blob_files", "blob_gc_stats"] {
-            writer.start(name)?;
-            writer.write_all(&0_u32.to_le_bytes())?;
-        }
-        let bytes = writer.into_inner().map_err(io::Error::other)?;
-        Ok(bytes.into_inner())
-    }
-
-    /// Makes this list the current one, durably.
-    pub fn store(&self, dir: &Path) -> io::Result<()> {
-        let bytes = self.encode()?;
-        write_synced(&dir.join(format!("v{}", self.number)), &bytes)?;
-        let mut current = self.number.to_le_bytes().to_vec();
-        current.extend(xxhash_rust::xxh3::xxh3_128(&bytes).to_le_bytes());
-        current.push(0);
-        let new = dir.join(CURRENT_NEW);
-        write_synced(&new, &current)?;
-        OsDisk.sync_dir(dir)?;
-        OsDisk.rename(&new, &dir.join("current"))?;
-        OsDisk.sync_dir(dir)
+        self.runs.retain(|run| !run.tables.is_empty());
+        assert!(self.runs.is_sorted_by_key(|run| run.tier), "tiers are in order of age");
     }
 }
 
-fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = std::fs::File::create(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()
-}
-
-fn without(run: &Run, gone: &BTreeSet<TableId>) -> Run {
-    let left = run.iter().filter(|table| !gone.contains(&table.id()));
-    Arc::new(left.cloned().collect())
-}
-
-/// A table's first key.
-pub(crate) fn first(table: &Table) -> &Slice {
-    table.metadata.key_range.min()
-}
-
-/// A table's last key.
-pub(crate) fn last(table: &Table) -> &Slice {
-    table.metadata.key_range.max()
-}
-
-/// The list that is current, in memory and on disk.
+/// The current list, in memory and on disk.
 pub(crate) struct Lists {
-    current: Mutex<TableList>,
+    state: Mutex<State>,
+}
+
+struct State {
+    list: TableList,
+    /// A failed change may have reached the disk, so no other may follow.
+    is_uncertain: bool,
 }
 
 impl Lists {
     pub fn new(list: TableList) -> Self {
+        let is_uncertain = false;
         Self {
-            current: Mutex::new(list),
+            state: Mutex::new(State { list, is_uncertain }),
         }
     }
 
     pub fn current(&self) -> TableList {
-        self.current.lock().clone()
+        self.state.lock().list.clone()
     }
 
-    /// The number of the list that is current.
-    pub fn number(&self) -> u64 {
-        self.current.lock().number
-    }
-
-    /// Makes a changed list durable and current. `then` sees each list before the next one is made.
-    /// A failure changes nothing, except that the file may already be the new one if its directory
-    /// could not be synced.
+    /// Makes a changed list durable and current; `then` sees each list before the next is made.
+    /// Tables that leave the list are deleted after their last reader.
+    ///
+    /// After an error that says that the disk is full, nothing has changed.
     pub fn change<T>(
         &self,
-        dir: &Path,
-        change: impl FnOnce(&TableList) -> TableList,
+        store: &TableStore,
+        change: impl FnOnce(&mut TableList),
         then: impl FnOnce(&TableList) -> T,
     ) -> io::Result<T> {
-        let mut current = self.current.lock();
-        let next = change(&current);
-        next.store(dir)?;
-        let before = std::mem::replace(&mut *current, next);
-        let result = then(&current);
-        drop(current);
-        // What stays goes at the next start.
-        let _ = OsDisk.remove_file(&dir.join(format!("v{}", before.number)));
+        let mut state = self.state.lock();
+        if state.is_uncertain {
+            return Err(io::Error::other("an earlier change of the manifest failed"));
+        }
+        let mut next = state.list.clone();
+        next.number += 1;
+        change(&mut next);
+        manifest::prepare(store, &next)?;
+
+        if let Err(error) = manifest::commit(store) {
+            if manifest::current_number(store) == Some(state.list.number) {
+                return Err(error);
+            }
+            // A restart may find either list, so the tables of both must stay.
+            next.tables().for_each(|table| table.set_listed(true));
+            state.is_uncertain = true;
+            return Err(io::Error::other(error.to_string()));
+        }
+        let listed: BTreeSet<TableId> = next.tables().map(Table::id).collect();
+        let previous = std::mem::replace(&mut state.list, next);
+        for table in previous.tables().chain(state.list.tables()) {
+            table.set_listed(listed.contains(&table.id()));
+        }
+        let result = then(&state.list);
+        drop(state);
+        // What stays is removed by the next start.
+        let _ = store.files.remove(&manifest::path(&store.dir, previous.number));
         Ok(result)
     }
 }

@@ -1,5 +1,4 @@
-//! The engine's threads and what they tell each other; the flush of memtables, and the verification
-//! of tables.
+//! The engine's threads and the state through which they coordinate.
 //!
 //! Flush and compaction each have a thread of their own, so that a long compaction never holds back
 //! durability.
@@ -12,30 +11,18 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::StorageFault;
 use crate::engine::Version;
 use crate::fault::FaultContext;
-use crate::integrity::{self, ListedTable, TableFault};
-use crate::lsm::compaction::{COMPACTION_NICENESS, run_compactions};
+use crate::lsm::Shared;
+use crate::lsm::compaction::run_compactions;
 use crate::lsm::deletion::run_deletions;
-use crate::lsm::extent::Extent;
-use crate::lsm::garbage::Sampler;
-use crate::lsm::list::LEVEL_0_RUNS_MAX;
-use crate::lsm::pace::Pace;
-use crate::lsm::version_filter::VersionFilter;
-use crate::lsm::view::{FlushedMemtable, RetiredViews, SealedMemtable};
-use crate::lsm::{MARKER_KEY, Shared, full_disk, table_writer};
+use crate::lsm::flush::run_flushes;
+use crate::lsm::verification::run_verification;
+use crate::lsm::view::RetiredViews;
+use crate::{Readers, StorageFault};
 
-/// Pause after each MiB that is verified: 50 MiB/s at most.
-const VERIFY_PAUSE: Duration = Duration::from_millis(20);
-/// Pause before a table that could not be opened for lack of descriptors is tried again.
-const DESCRIPTOR_PAUSE: Duration = Duration::from_secs(1);
-/// How long a damaged file is looked for before the fault is told without its name.
-pub(crate) const LOCATE_BUDGET: Duration = Duration::from_secs(1);
-const FLUSH_NICENESS: i32 = 2;
-/// A flush rests so many times less than compaction: what it has not written yet is to be applied
-/// again after a crash.
-const FLUSH_HURRY: u32 = 2;
+/// The last thread to be started and joined.
+pub(crate) const DELETION_THREAD: &str = "engine-free";
 /// How soon a thread looks again whether what it replaced can be freed.
 const FREE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -53,14 +40,15 @@ pub(super) struct State {
     fault: Option<String>,
     /// The disk is full, in words: flushes are repeated until it is not.
     full: Option<String>,
-    flush_wanted: bool,
+    pub(super) flush_wanted: bool,
     pub(super) compaction_wanted: bool,
-    /// Compaction waits until readers have moved past this version.
-    pub(super) compaction_awaits: Option<Version>,
-    pub(super) oldest_reader: Version,
+    /// Compaction is woken when the readable window, or the oldest reader, reaches this version.
+    awaited_window: Option<Version>,
+    awaited_reader: Option<Version>,
+    pub(super) readers: Readers,
     pub(super) counters: WorkCounters,
     /// Somebody copies the files.
-    held: bool,
+    pub(super) held: bool,
     /// Threads that may change them.
     changing: usize,
     /// Compactions of all tables that were asked for.
@@ -98,21 +86,53 @@ impl Maintenance {
         self.changed.notify_all();
     }
 
-    pub fn raise_oldest_reader(&self, version: Version) {
+    pub fn set_readers(&self, readers: Readers) {
         let mut state = self.state.lock();
-        state.oldest_reader = state.oldest_reader.max(version);
-        if state
-            .compaction_awaits
-            .is_some_and(|awaited| awaited <= version)
-        {
-            state.compaction_awaits = None;
-            state.compaction_wanted = true;
-            self.changed.notify_all();
+        if readers.since() < state.readers.since() {
+            return;
+        }
+        let window = state.awaited_window.take_if(|it| *it <= readers.since());
+        let reader = state.awaited_reader.take_if(|it| *it <= readers.oldest());
+        state.readers = readers;
+        drop(state);
+        if window.or(reader).is_some() {
+            self.want_compaction();
         }
     }
 
-    pub fn oldest_reader(&self) -> Version {
-        self.state.lock().oldest_reader
+    /// Whether the readable window starts before `version`. Compaction is woken when it no longer does.
+    pub(super) fn awaits_window(&self, version: Version) -> bool {
+        let mut state = self.state.lock();
+        state.awaited_window = Some(version).filter(|it| *it > state.readers.since());
+        state.awaited_window.is_some()
+    }
+
+    /// Whether a reader is older than `version`. Compaction is woken when none is.
+    pub(super) fn awaits_readers(&self, version: Version) -> bool {
+        let mut state = self.state.lock();
+        let awaits = version > state.readers.oldest();
+        if awaits {
+            state.awaited_reader = Some(state.awaited_reader.map_or(version, |it| it.min(version)));
+        }
+        awaits
+    }
+
+    pub(super) fn want_compaction(&self) {
+        self.state.lock().compaction_wanted = true;
+        self.changed.notify_all();
+    }
+
+    pub(super) fn count_compaction(&self, written_bytes: u64, is_complete: bool) {
+        let counters = &mut self.state.lock().counters;
+        counters.compacted_bytes += written_bytes;
+        counters.compactions += u64::from(is_complete);
+        self.changed.notify_all();
+    }
+
+    /// Whether the engine is closing or has failed.
+    pub(super) fn has_ended(&self) -> bool {
+        let state = self.state.lock();
+        state.stopping || state.fault.is_some()
     }
 
     pub fn counters(&self) -> WorkCounters {
@@ -126,19 +146,6 @@ impl Maintenance {
             .wait_while(&mut state, |state| state.held && !state.stopping);
         state.changing += 1;
         FileChange(self)
-    }
-
-    /// Between two pieces of a long change: lets the files be held.
-    pub(super) fn pause_change(&self) {
-        let mut state = self.state.lock();
-        if !state.held {
-            return;
-        }
-        state.changing -= 1;
-        self.changed.notify_all();
-        self.changed
-            .wait_while(&mut state, |state| state.held && !state.stopping);
-        state.changing += 1;
     }
 
     /// Frees what was retired, which deletes files, unless those are held; whether nothing is left.
@@ -298,7 +305,7 @@ pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Vec<JoinHandle<()>>> {
                 // thread, or writers would wait for a flush forever.
                 if catch_unwind(AssertUnwindSafe(|| body(&shared))).is_err() {
                     let panicked = io::Error::other("a background thread panicked");
-                    let context = FaultContext::new(&shared.dir);
+                    let context = FaultContext::new(&shared.store.dir);
                     tell(&shared, context.io("maintenance", panicked));
                 }
             })
@@ -309,14 +316,14 @@ pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Vec<JoinHandle<()>>> {
         ("engine-flush", flush),
         ("engine-compact", run_compactions),
         ("engine-verify", run_verification),
-        ("engine-free", run_deletions),
+        (DELETION_THREAD, run_deletions),
     ];
     for (name, body) in bodies {
         match spawn(name, body) {
             Ok(thread) => threads.push(thread),
             Err(error) => {
                 shared.maintenance.stop();
-                shared.deletions.stop();
+                shared.stop_deletions();
                 for thread in threads {
                     let _ = thread.join();
                 }
@@ -327,19 +334,9 @@ pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Vec<JoinHandle<()>>> {
     Ok(threads)
 }
 
-/// Turns what `lsm-tree` reports into a fault, and tells of the first one. Of damage, the file is
-/// looked for: the tree does not say which it was.
-pub(crate) fn report(
-    shared: &Shared,
-    action: &'static str,
-    error: lsm_tree::Error,
-) -> StorageFault {
-    let mut fault = FaultContext::new(&shared.dir).tree(action, error);
-    fault.locate(|| {
-        let find = || integrity::locate(&shared.dir, LOCATE_BUDGET);
-        shared.located.get_or_init(find).clone()
-    });
-    tell(shared, fault)
+/// Turns an error into a fault, and passes the first one to the callback.
+pub(crate) fn report(shared: &Shared, action: &'static str, error: io::Error) -> StorageFault {
+    tell(shared, FaultContext::new(&shared.store.dir).fault(action, error))
 }
 
 fn tell(shared: &Shared, fault: StorageFault) -> StorageFault {
@@ -347,180 +344,4 @@ fn tell(shared: &Shared, fault: StorageFault) -> StorageFault {
         (shared.options.on_fault)(fault.copy());
     }
     fault
-}
-
-/// Reads every table there is at the start, at a pace that disturbs nobody, and compares it with
-/// its checksum: damage is to be found before the other members' copies are gone too.
-fn run_verification(shared: &Shared) {
-    // Where the system refuses, it competes as an equal.
-    let _ = platform::lower_thread_priority(COMPACTION_NICENESS);
-    // While they are held here, a compaction does not delete their files.
-    let mut tables: Vec<lsm_tree::Table> = shared.lists.current().tables().cloned().collect();
-    while let Some(table) = tables.pop() {
-        let listed = ListedTable {
-            path: table.path.to_path_buf(),
-            checksum: table.checksum().into_u128(),
-            global_seqno: table.global_seqno(),
-        };
-        let found = integrity::verify_table(&listed, || shared.maintenance.pace(VERIFY_PAUSE));
-        if shared.maintenance.state.lock().stopping {
-            return;
-        }
-        match found {
-            Ok(_) => {}
-            Err(TableFault::NotOpened(error)) if platform::is_descriptor_shortage(&error) => {
-                if !shared.maintenance.pause(DESCRIPTOR_PAUSE) {
-                    return;
-                }
-                tables.push(table);
-            }
-            Err(fault) => {
-                let context = FaultContext::new(&shared.dir);
-                tell(shared, fault.during("verification", &context));
-                return;
-            }
-        }
-    }
-}
-
-fn run_flushes(shared: &Shared) {
-    // Where the system refuses, it competes as an equal.
-    let _ = platform::lower_thread_priority(FLUSH_NICENESS);
-    let mut retired = RetiredViews::default();
-    let mut written = None;
-    let mut pause = full_disk::FLUSH_PAUSE_MIN;
-    while shared
-        .maintenance
-        .wait_for(&mut retired, |state| &mut state.flush_wanted)
-    {
-        loop {
-            let view = shared.views.current();
-            let Some(oldest) = view.sealed.last().cloned() else {
-                break;
-            };
-            let level_0_runs = view.tables.level_0_runs;
-            drop(view);
-            // A last write stall: writers are slowed down long before.
-            if level_0_runs >= LEVEL_0_RUNS_MAX {
-                if !shared.maintenance.pause(pause) {
-                    return;
-                }
-                continue;
-            }
-            let changing = shared.maintenance.change_files();
-            let flushed = flush(shared, &oldest, &mut written, &mut retired);
-            drop(changing);
-            match flushed {
-                Ok(()) => {}
-                Err(error) if full_disk::may_be_repeated(shared, &error) => {
-                    full_disk::flush_found_it_full(shared, error);
-                    shared.maintenance.free(&mut retired);
-                    if !shared.maintenance.pause(pause) {
-                        return;
-                    }
-                    pause = (pause * 2).min(full_disk::FLUSH_PAUSE_MAX);
-                    continue;
-                }
-                Err(error) => {
-                    report(shared, "flush", error);
-                    return;
-                }
-            }
-            pause = full_disk::FLUSH_PAUSE_MIN;
-            drop(oldest.memtable);
-            shared.maintenance.free(&mut retired);
-            let mut state = shared.maintenance.state.lock();
-            state.counters.flushes += 1;
-            state.compaction_wanted = true;
-            let stopping = state.stopping;
-            drop(state);
-            shared.maintenance.changed.notify_all();
-            if shared.maintenance.set_full(None) {
-                (shared.options.on_full)(None);
-            }
-            (shared.options.on_flushed)(oldest.version);
-            if stopping {
-                return;
-            }
-        }
-    }
-}
-
-/// A memtable's table that is not in the list yet, which keys it holds, and how many older values
-/// they supersede.
-struct UnlistedTable {
-    table: lsm_tree::Table,
-    extent: Arc<Extent>,
-    superseded: u64,
-}
-
-/// Writes the memtable's table, unless an earlier try has left it `written`, and puts it into the
-/// list.
-fn flush(
-    shared: &Shared,
-    sealed: &SealedMemtable,
-    written: &mut Option<UnlistedTable>,
-    retired: &mut RetiredViews,
-) -> lsm_tree::Result<()> {
-    let made = match written.take() {
-        Some(made) => made,
-        None => write_table(shared, sealed)?,
-    };
-    let made = &*written.insert(made);
-    let tables = std::slice::from_ref(&made.table);
-    let flushed = FlushedMemtable {
-        sealed,
-        tables,
-        extent: &made.extent,
-    };
-    (shared.options.on_flushing)(sealed.version);
-    let replaced = shared.lists.change(
-        &shared.dir,
-        |list| list.with_flushed(tables),
-        |list| shared.views.refresh(list, Some(flushed)),
-    )?;
-    shared.garbage.lock().superseded(made.superseded);
-    *written = None;
-    retired.add(replaced, Some(Arc::clone(&sealed.memtable)));
-    Ok(())
-}
-
-fn write_table(shared: &Shared, sealed: &SealedMemtable) -> lsm_tree::Result<UnlistedTable> {
-    let _flushing = shared.table_files.flushing.lock();
-    let mut versions = VersionFilter::new(shared.maintenance.state.lock().oldest_reader);
-    let mut pace = Pace::new(&shared.dir, shared.next_table_id());
-    let mut sampler = Sampler::default();
-    let mut extent = Extent::default();
-    let tables = shared.views.current().tables.clone();
-    let entries = sealed.memtable.iter().filter(|entry| versions.keeps(entry));
-    let entries = entries.map(|entry| {
-        let key = &entry.key.user_key;
-        let bytes = key.len() + entry.value.len();
-        if let Some(rest) = pace.entry(bytes as u64, || shared.next_table_id()) {
-            // More memtables wait: they hold memory, and replay after a crash would take longer.
-            let in_a_hurry = shared.views.current().sealed.len() > 1;
-            if !in_a_hurry {
-                shared.maintenance.pace(rest / FLUSH_HURRY);
-            }
-            pace.go_on(in_a_hurry);
-        }
-        extent.push(key);
-        if key[..] != MARKER_KEY {
-            sampler.flushed(key, |key| tables.get(key, Version::MAX));
-        }
-        Ok(entry)
-    });
-    let (id, place) = (shared.new_table_id(), table_writer::Place::FLUSHED);
-    let Some(table) = table_writer::write_one(&shared.dir, id, place, &shared.blocks, entries)?
-    else {
-        return Err(lsm_tree::Error::Unrecoverable);
-    };
-    full_disk::note_tables(shared, [&table]);
-    let superseded = sampler.superseded()?;
-    shared.maintenance.state.lock().counters.flushed_bytes += table.metadata.file_size;
-    Ok(UnlistedTable {
-        table,
-        extent: Arc::new(extent),
-        superseded,
-    })
 }

@@ -12,10 +12,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
-use lsm_tree::table::filter::standard_bloom::Builder as BloomHash;
-use lsm_tree::{InternalValue, Slice, ValueType};
 use parking_lot::Mutex;
 
+use crate::Slice;
 use crate::engine::Version;
 use crate::lsm::arena::Arena;
 use crate::lsm::extent::kind;
@@ -38,7 +37,7 @@ const ORIGINAL: u32 = 0;
 
 /// The hash of a key, for memtables and the filters of tables alike.
 pub(crate) fn hash(key: &[u8]) -> u64 {
-    BloomHash::get_hash(key)
+    xxhash_rust::xxh3::xxh3_64(key)
 }
 
 /// Entries in memory, by key and version.
@@ -204,18 +203,17 @@ impl Memtable {
         (original, newest != ORIGINAL || original.is_none())
     }
 
-    /// All entries in the order of a table. Of two writes at one version, the later one counts.
-    pub fn iter(&self) -> impl Iterator<Item = InternalValue> {
+    /// All keys in order, each with its entries, newest first. Of two writes at one version, the later one counts.
+    pub fn iter(&self) -> impl Iterator<Item = (&Slice, impl Iterator<Item = &Versioned>)> {
         let next = |at: &Position| self.step(*at, Direction::Forward);
-        std::iter::successors(next(&Position(HEAD)), next).flat_map(|at| {
+        std::iter::successors(next(&Position(HEAD)), next).map(|at| {
             let node = self.node(at.0);
             let newest = self.overwrite_at(node.newest.load(Acquire));
             let overwrites = std::iter::successors(newest, |it| self.overwrite_at(it.older));
             let entries = overwrites.map(|it| &it.entry).chain([&node.original]);
             let mut previous = None;
-            entries
-                .filter(move |entry| previous.replace(entry.version) != Some(entry.version))
-                .map(|entry| table_entry(&node.key, entry))
+            let is_latest = move |entry: &&Versioned| previous.replace(entry.version) != Some(entry.version);
+            (&node.key, entries.filter(is_latest))
         })
     }
 
@@ -444,14 +442,6 @@ impl WriterState {
 
 fn position(node: u32) -> Option<Position> {
     (node != HEAD).then_some(Position(node))
-}
-
-fn table_entry(key: &Slice, entry: &Versioned) -> InternalValue {
-    let (value, value_type) = match &entry.value {
-        Some(value) => (value.clone(), ValueType::Value),
-        None => (Slice::empty(), ValueType::Tombstone),
-    };
-    InternalValue::from_components(key.clone(), value, entry.version, value_type)
 }
 
 #[cfg(test)]

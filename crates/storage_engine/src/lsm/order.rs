@@ -2,8 +2,7 @@
 
 use std::cmp::Ordering;
 
-use lsm_tree::Slice;
-
+use crate::Slice;
 use crate::engine::Version;
 
 /// What one version of a key holds.
@@ -68,6 +67,12 @@ impl KeyRange {
 /// The smallest key above `key`.
 pub(crate) fn successor(key: &[u8]) -> Slice {
     [key, &[0]].concat().into()
+}
+
+/// The smallest key above all keys with this prefix, if there is one.
+pub(crate) fn prefix_end(prefix: &[u8]) -> Option<Slice> {
+    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
+    Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
 }
 
 /// The target of a seek: the first entry of `key` with a version under `below`, or else the first

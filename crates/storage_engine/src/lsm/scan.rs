@@ -5,19 +5,18 @@
 //! [`crate::lsm::dead_ranges`], and later scans jump over them. A scan holds its view, and so
 //! memtables and files, until it is dropped.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use lsm_tree::{KvPair, Slice};
-
-use crate::StorageFault;
 use crate::engine::Version;
 use crate::lsm::dead_ranges::Trail;
 use crate::lsm::memtable::Mark;
-use crate::lsm::order::{Direction, KeyRange, Versioned, successor};
+use crate::lsm::order::{Direction, KeyRange, Versioned, prefix_end, successor};
 use crate::lsm::source::{ScanContext, Source};
 use crate::lsm::view::View;
 use crate::lsm::{Shared, maintenance};
+use crate::{Slice, StorageFault};
 
 /// Recording a run holds up the writer while the entries written since the scan began are checked.
 /// It is given up if they are more than this, plus one for each tombstone of the run.
@@ -41,6 +40,7 @@ struct Origin {
     mark: Mark,
     /// The size of the scan that this one is a part of; 0 if there is none.
     scan_bytes: u64,
+    may_meet_deleted_prefix: bool,
 }
 
 impl MergeScan {
@@ -49,6 +49,7 @@ impl MergeScan {
         let mark = view.active.mark();
         Self {
             origin: Origin {
+                may_meet_deleted_prefix: !view.deleted.is_empty() && view.deleted.may_overlap(&range),
                 shared,
                 view,
                 mark,
@@ -63,7 +64,7 @@ impl MergeScan {
     }
 
     #[inline]
-    fn take(&mut self, direction: Direction) -> Option<Result<KvPair, StorageFault>> {
+    fn take(&mut self, direction: Direction) -> Option<Result<(Slice, Slice), StorageFault>> {
         if self.has_ended {
             return None;
         }
@@ -75,7 +76,7 @@ impl MergeScan {
         let own = own.get_or_insert_with(|| Merge::new(origin, &self.range, direction, self.as_of));
         let is_before =
             |own: &Merge, other: &Merge| direction.compare(own.key(), other.key()).is_lt();
-        let fault = match own.next_live(origin) {
+        let fault = match own.next_visible(origin) {
             Ok(Some(value)) if other.as_ref().is_none_or(|other| is_before(own, other)) => {
                 return Some(Ok((Slice::from(own.key()), value)));
             }
@@ -88,7 +89,7 @@ impl MergeScan {
 }
 
 impl Iterator for MergeScan {
-    type Item = Result<KvPair, StorageFault>;
+    type Item = Result<(Slice, Slice), StorageFault>;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.take(Direction::Forward)
@@ -128,7 +129,7 @@ impl Merge {
             range: range.clone(),
             direction,
             as_of,
-            allowance: origin.shared.blocks.allowance_within(origin.scan_bytes),
+            allowance: origin.shared.store.cache.allowance_within(origin.scan_bytes),
             skipped: 0,
         };
         let view = &origin.view;
@@ -148,9 +149,31 @@ impl Merge {
         &self.sources[0].1.key
     }
 
+    /// [`Merge::next_live`] outside deleted prefixes.
+    #[inline]
+    fn next_visible(&mut self, origin: &Origin) -> io::Result<Option<Slice>> {
+        loop {
+            let value = self.next_live(origin)?;
+            if !origin.may_meet_deleted_prefix || value.is_none() {
+                return Ok(value);
+            }
+            let Some(prefix) = origin.view.deleted.covering(self.key(), self.context.as_of) else {
+                return Ok(value);
+            };
+            let bound = match self.context.direction {
+                Direction::Forward => prefix_end(prefix),
+                Direction::Backward => Some(prefix.into()),
+            };
+            let Some(bound) = bound else {
+                return Ok(None);
+            };
+            self.narrow(&origin.view, bound);
+        }
+    }
+
     /// Moves to the next key that has a value, and returns the value.
     #[inline]
-    fn next_live(&mut self, origin: &Origin) -> lsm_tree::Result<Option<Slice>> {
+    fn next_live(&mut self, origin: &Origin) -> io::Result<Option<Slice>> {
         if !self.next_key(&origin.view)? {
             return Ok(None);
         }
@@ -165,7 +188,7 @@ impl Merge {
         &mut self,
         origin: &Origin,
         mut current: Resolved,
-    ) -> lsm_tree::Result<Option<Slice>> {
+    ) -> io::Result<Option<Slice>> {
         let (direction, as_of) = (self.context.direction, self.context.as_of);
         let mut trail = Trail::default();
         loop {
@@ -213,7 +236,7 @@ impl Merge {
 
     /// Moves to the next key of any source; false at the end of the range.
     #[inline]
-    fn next_key(&mut self, view: &View) -> lsm_tree::Result<bool> {
+    fn next_key(&mut self, view: &View) -> io::Result<bool> {
         let mut is_alone = false;
         for at in (0..self.on_key).rev() {
             is_alone = self.advance(view, at)?;
@@ -241,7 +264,7 @@ impl Merge {
     /// Advances a source and restores the order of those from `at` on. True if it stays in its
     /// place and its key precedes that of the next source.
     #[inline]
-    fn advance(&mut self, view: &View, at: usize) -> lsm_tree::Result<bool> {
+    fn advance(&mut self, view: &View, at: usize) -> io::Result<bool> {
         if !self.sources[at].1.advance(view, &mut self.context)? {
             self.sources.remove(at);
             return Ok(false);
@@ -260,13 +283,21 @@ impl Merge {
 
     /// Moves every source beyond `key`.
     fn jump_past(&mut self, view: &View, key: &Slice) {
+        match self.context.direction {
+            Direction::Forward => self.narrow(view, successor(key)),
+            Direction::Backward => self.narrow(view, key.clone()),
+        }
+    }
+
+    /// Replaces the bound of the range that the scan moves away from, and moves every source into it.
+    fn narrow(&mut self, view: &View, bound: Slice) {
         let context = &mut self.context;
         match context.direction {
-            Direction::Forward => context.range.low = successor(key),
-            Direction::Backward => context.range.high = Some(key.clone()),
+            Direction::Forward => context.range.low = bound.clone(),
+            Direction::Backward => context.range.high = Some(bound.clone()),
         }
         self.sources.retain_mut(|(number, source)| {
-            if context.direction.compare(&source.key, key).is_gt() {
+            if (source.key[..] >= bound[..]) == (context.direction == Direction::Forward) {
                 return true;
             }
             let moved = Source::new(view, *number, context);
@@ -312,8 +343,8 @@ impl Origin {
         {
             return;
         }
-        // Compaction may have dropped keys that were live before the oldest reader.
-        let floor = self.shared.maintenance.oldest_reader();
+        // Compaction may have dropped keys that were live before the readable window.
+        let floor = self.shared.maintenance.state.lock().readers.since();
         let puts = active.puts_since(self.mark);
         self.shared.dead_ranges.add(trail, direction, floor, puts);
     }

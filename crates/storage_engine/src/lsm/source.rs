@@ -3,11 +3,12 @@
 //! A source reads nothing until the scan reaches the first key that it may have. Passing a key
 //! costs a bounded number of steps and seeks, however many versions it has.
 
+use std::io;
+
 use crate::engine::Version;
-use crate::lsm::block_cache::Allowance;
 use crate::lsm::memtable::Position;
 use crate::lsm::order::{Direction, KeyRange, Target, Versioned};
-use crate::lsm::table_reader::{TableCursor, TableReader};
+use crate::lsm::table::{Allowance, Table, TableCursor};
 use crate::lsm::view::View;
 
 /// After stepping over this many versions of a key, a seek is cheaper.
@@ -90,7 +91,7 @@ impl Source {
     /// Opens the source, or moves it to its next key; false if there is none. The source is closed
     /// again between two tables.
     #[inline]
-    pub fn advance(&mut self, view: &View, context: &mut ScanContext) -> lsm_tree::Result<bool> {
+    pub fn advance(&mut self, view: &View, context: &mut ScanContext) -> io::Result<bool> {
         let (run, table, keys) = match &mut self.place {
             Place::Memtable { number, position } => {
                 let memtable = view.memtable(*number);
@@ -109,7 +110,7 @@ impl Source {
                 keys,
             } => (&view.tables.runs[*number].tables, table, keys),
         };
-        let reader = &*run[*table];
+        let reader = &run[*table];
         let open = match keys {
             Some(open) => open,
             None => keys.insert(Box::new(TableKeys::open(reader, context)?)),
@@ -126,10 +127,10 @@ impl Source {
         };
         (*table, *keys) = (next, None);
         let nearest = match context.direction {
-            Direction::Forward => run[next].first_key(),
-            Direction::Backward => run[next].last_key(),
+            Direction::Forward => run[next].first(),
+            Direction::Backward => run[next].last(),
         };
-        nearest.clone_into(&mut self.key);
+        nearest[..].clone_into(&mut self.key);
         Ok(true)
     }
 }
@@ -160,7 +161,7 @@ enum CursorState {
 }
 
 impl TableKeys {
-    fn open(table: &TableReader, context: &mut ScanContext) -> lsm_tree::Result<Self> {
+    fn open(table: &Table, context: &mut ScanContext) -> io::Result<Self> {
         let (mut cursor, allowance) = (table.cursor()?, &mut context.allowance);
         let KeyRange { low, high } = &context.range;
         let is_found = match context.direction {
@@ -180,10 +181,10 @@ impl TableKeys {
     #[inline]
     fn next_key(
         &mut self,
-        table: &TableReader,
+        table: &Table,
         key: &mut Vec<u8>,
         context: &mut ScanContext,
-    ) -> lsm_tree::Result<bool> {
+    ) -> io::Result<bool> {
         let mut steps = 0;
         while self.state == CursorState::OnKey {
             context.skipped += u64::from(steps > 0);
@@ -202,10 +203,10 @@ impl TableKeys {
     #[inline]
     fn newest_first(
         &mut self,
-        table: &TableReader,
+        table: &Table,
         key: &[u8],
         context: &mut ScanContext,
-    ) -> lsm_tree::Result<(Option<Versioned>, bool)> {
+    ) -> io::Result<(Option<Versioned>, bool)> {
         let mut steps = 0;
         while self.state == CursorState::OnKey {
             if self.cursor.entry.version() <= context.as_of {
@@ -221,10 +222,10 @@ impl TableKeys {
     /// The same from the oldest version. Leaves the cursor on the next key.
     fn oldest_first(
         &mut self,
-        table: &TableReader,
+        table: &Table,
         key: &[u8],
         context: &mut ScanContext,
-    ) -> lsm_tree::Result<(Option<Versioned>, bool)> {
+    ) -> io::Result<(Option<Versioned>, bool)> {
         let (mut visible, mut has_newer) = (None, false);
         for _ in 0..VERSION_STEPS_MAX {
             if self.cursor.entry.version() <= context.as_of {
@@ -252,11 +253,11 @@ impl TableKeys {
     #[inline]
     fn step_or_seek(
         &mut self,
-        table: &TableReader,
+        table: &Table,
         target: Target<'_>,
         steps: usize,
         context: &mut ScanContext,
-    ) -> lsm_tree::Result<()> {
+    ) -> io::Result<()> {
         let allowance = &mut context.allowance;
         let is_found = if steps < VERSION_STEPS_MAX {
             self.cursor.step(table, Direction::Forward, allowance)?

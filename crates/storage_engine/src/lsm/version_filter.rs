@@ -1,70 +1,45 @@
-//! Which versions of a key somebody may still read.
+//! Which versions of a key a reader can still see.
 
-use lsm_tree::{InternalValue, Slice};
-
+use crate::Readers;
 use crate::engine::Version;
 
-/// Looks at entries sorted by key, the newest version first, and tells which are needed: those
-/// above the oldest reader, and of the others the newest.
+/// Is shown the versions of each key, newest first, and keeps the newest for each reader.
 pub(crate) struct VersionFilter {
-    oldest_reader: Version,
-    /// The key whose newest version at or below the oldest reader has passed.
-    seen_by_all: Option<Slice>,
+    readers: Readers,
+    /// The oldest reader of the version that was kept last.
+    served: Option<Version>,
 }
 
 impl VersionFilter {
-    pub fn new(oldest_reader: Version) -> Self {
-        Self {
-            oldest_reader,
-            seen_by_all: None,
-        }
+    pub fn new(readers: Readers) -> Self {
+        Self { readers, served: None }
     }
 
-    /// Whether a reader may see the entry.
-    pub fn keeps(&mut self, entry: &InternalValue) -> bool {
-        let key = &entry.key.user_key;
-        if self.seen_by_all.as_ref() == Some(key) {
-            return false;
-        }
-        if self.is_seen_by_all(entry) {
-            self.seen_by_all = Some(key.clone());
-        }
-        true
+    #[inline]
+    pub fn next_key(&mut self) {
+        self.served = None;
     }
 
-    /// Whether every reader sees this entry or a newer one: a tombstone hides
-    /// nothing then, if there is nothing older.
-    pub fn is_seen_by_all(&self, entry: &InternalValue) -> bool {
-        entry.key.seqno <= self.oldest_reader
+    #[inline]
+    pub fn keeps(&mut self, version: Version) -> bool {
+        let reader = self.readers.first_from(version);
+        self.served.replace(reader) != Some(reader)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lsm_tree::ValueType;
 
     #[test]
-    fn of_what_the_oldest_reader_has_passed_only_the_newest_is_needed() {
-        let mut versions = VersionFilter::new(5);
-        let mut kept = Vec::new();
-        for (key, version) in [
-            (b"a", 9),
-            (b"a", 6),
-            (b"a", 5),
-            (b"a", 4),
-            (b"b", 3),
-            (b"b", 1),
-            (b"c", 7),
-        ] {
-            let entry = InternalValue::from_components(key, b"", version, ValueType::Value);
-            if versions.keeps(&entry) {
-                kept.push((key, version));
-            }
-        }
-        assert_eq!(
-            kept,
-            [(b"a", 9), (b"a", 6), (b"a", 5), (b"b", 3), (b"c", 7)]
-        );
+    fn each_older_snapshot_keeps_one_version() {
+        let mut versions = VersionFilter::new(Readers::new(20, [5, 12]));
+        let mut kept = |all: &[Version]| -> Vec<Version> {
+            versions.next_key();
+            all.iter().copied().filter(|it| versions.keeps(*it)).collect()
+        };
+        assert_eq!(kept(&[22, 21, 19, 13, 12, 6, 4, 3]), [22, 21, 19, 12, 4]);
+        assert_eq!(kept(&[3, 1]), [3]);
+        assert_eq!(kept(&[21, 21, 20, 19]), [21, 20]);
     }
 }

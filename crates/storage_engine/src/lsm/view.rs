@@ -1,19 +1,16 @@
 //! What a read sees: the memtables and tables of one moment, immutable but for inserts into the
 //! active memtable, which carry versions that no reader names yet.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use lsm_tree::{Slice, Table, TableId};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 
+use crate::Slice;
 use crate::engine::Version;
-use crate::lsm::block_cache::BlockCache;
-use crate::lsm::extent::Extent;
+use crate::lsm::deleted_prefixes::DeletedPrefixes;
 use crate::lsm::list::TableList;
 use crate::lsm::memtable::Memtable;
 use crate::lsm::order::Versioned;
-use crate::lsm::table_reader::TableReader;
 use crate::lsm::tables::Tables;
 
 /// A memtable that takes no more writes.
@@ -22,15 +19,8 @@ pub(crate) struct SealedMemtable {
     pub memtable: Arc<Memtable>,
     /// The highest version in it: durable once it is flushed.
     pub version: Version,
-}
-
-/// A memtable that the tree has as tables now.
-#[derive(Clone, Copy)]
-pub(crate) struct FlushedMemtable<'a> {
-    pub sealed: &'a SealedMemtable,
-    pub tables: &'a [Table],
-    /// Of all keys of these tables.
-    pub extent: &'a Arc<Extent>,
+    /// The prefixes that were deleted while it was active.
+    pub deleted: Arc<[(Slice, Version)]>,
 }
 
 /// Everything a read needs.
@@ -41,6 +31,9 @@ pub(crate) struct View {
     pub sealed: Vec<SealedMemtable>,
     pub tables: Tables,
     pub durable: Option<Version>,
+    /// Those of the tables and of all memtables.
+    pub deleted: Arc<DeletedPrefixes>,
+    deleted_in_active: Vec<(Slice, Version)>,
 }
 
 impl View {
@@ -58,8 +51,12 @@ impl View {
     }
 
     /// The newest entry that a memtable holds, tombstones included, at or below `as_of`; `hash` is
-    /// that of the key.
+    /// that of the key. A deleted prefix counts as a tombstone.
     pub fn find_in_memory(&self, key: &[u8], hash: u64, as_of: Version) -> Option<Versioned> {
+        if !self.deleted.is_empty() && self.deleted.covering(key, as_of).is_some() {
+            let (version, value) = (as_of, None);
+            return Some(Versioned { version, value });
+        }
         (0..self.memtable_count())
             .find_map(|number| self.memtable(number).get(key, hash, as_of))
             .cloned()
@@ -69,60 +66,22 @@ impl View {
 /// The current view and the ways it changes.
 pub(crate) struct Views {
     current: RwLock<Arc<View>>,
-    /// Of the flushed tables of level 0.
-    extents: Mutex<Extents>,
-    blocks: Arc<BlockCache>,
-}
-
-/// What is known of tables, by their numbers.
-#[derive(Default)]
-struct Extents(BTreeMap<TableId, Arc<Extent>>);
-
-impl Extents {
-    /// Of the tables that are runs of level 0 on their own. A table that cannot be read is left
-    /// out; its verification reports it.
-    fn read(list: &TableList, blocks: &Arc<BlockCache>) -> Self {
-        let single = list.levels[0].iter().filter(|run| run.len() == 1);
-        let extents = single.filter_map(|run| {
-            let table = TableReader::new(run[0].clone(), Arc::clone(blocks));
-            Some((run[0].id(), Arc::new(Extent::read(&table).ok()?)))
-        });
-        Self(extents.collect())
-    }
-
-    fn of(&self, table: &Table) -> Option<Arc<Extent>> {
-        self.0.get(&table.id()).map(Arc::clone)
-    }
-
-    /// Forgets tables that are merged into others.
-    fn keep_level_0(&mut self, list: &TableList) {
-        let tables = list.levels[0].iter().flat_map(|run| run.iter());
-        let level_0: BTreeSet<TableId> = tables.map(Table::id).collect();
-        self.0.retain(|table, _| level_0.contains(table));
-    }
 }
 
 impl Views {
-    /// The views of an engine that is opened; `durable` finds its durable version in its tables.
-    pub fn open<E>(
-        list: &TableList,
-        blocks: Arc<BlockCache>,
-        active: Arc<Memtable>,
-        durable: impl FnOnce(&Tables) -> Result<Option<Version>, E>,
-    ) -> Result<Self, E> {
-        let extents = Extents::read(list, &blocks);
-        let tables = Tables::default().next(list, &blocks, |table| extents.of(table));
+    /// The views of an engine that is opened.
+    pub fn new(tables: Tables, durable: Option<Version>, active: Arc<Memtable>) -> Self {
         let view = View {
             active,
             sealed: Vec::new(),
-            durable: durable(&tables)?,
+            durable,
+            deleted: Arc::clone(&tables.deleted),
+            deleted_in_active: Vec::new(),
             tables,
         };
-        Ok(Self {
+        Self {
             current: RwLock::new(Arc::new(view)),
-            extents: Mutex::new(extents),
-            blocks,
-        })
+        }
     }
 
     pub fn current(&self) -> Arc<View> {
@@ -132,39 +91,28 @@ impl Views {
     /// Seals the active memtable, whose highest version is `version`.
     pub fn seal(&self, fresh: Arc<Memtable>, version: Version) {
         let mut current = self.current.write();
+        let view = Arc::make_mut(&mut current);
         let sealed = SealedMemtable {
-            memtable: Arc::clone(&current.active),
+            memtable: std::mem::replace(&mut view.active, fresh),
             version,
+            deleted: std::mem::take(&mut view.deleted_in_active).into(),
         };
-        *current = Arc::new(View {
-            active: fresh,
-            sealed: std::iter::once(sealed)
-                .chain(current.sealed.iter().cloned())
-                .collect(),
-            tables: current.tables.clone(),
-            durable: current.durable,
-        });
+        view.sealed.insert(0, sealed);
     }
 
-    /// Between which keys those of a table lie, kind by kind; empty if that is not known.
-    pub fn kinds_of(&self, table: TableId) -> Vec<(Slice, Slice)> {
-        let extents = self.extents.lock();
-        let known = extents.0.get(&table).map(|extent| extent.kinds().to_vec());
-        known.unwrap_or_default()
+    pub fn delete_prefix(&self, prefix: &[u8], version: Version) {
+        let mut current = self.current.write();
+        let view = Arc::make_mut(&mut current);
+        Arc::make_mut(&mut view.deleted).extend([(prefix.into(), version)]);
+        view.deleted_in_active.push((prefix.into(), version));
     }
 
     /// Takes a list's tables into the view, each list before the next one is made; `flushed` is the
     /// oldest sealed memtable, now among them. Returns the view that was replaced.
-    pub fn refresh(&self, list: &TableList, flushed: Option<FlushedMemtable<'_>>) -> Arc<View> {
-        let mut extents = self.extents.lock();
-        if let Some(FlushedMemtable { tables, extent, .. }) = flushed {
-            let known = tables.iter().map(|table| (table.id(), Arc::clone(extent)));
-            extents.0.extend(known);
-        }
+    pub fn refresh(&self, list: &TableList, flushed: Option<&SealedMemtable>) -> Arc<View> {
         // Only lists change it, and they wait for each other.
-        let previous = self.current.read().tables.clone();
-        let tables = previous.next(list, &self.blocks, |table| extents.of(table));
-        extents.keep_level_0(list);
+        let previous = self.current().tables.clone();
+        let tables = previous.next(list);
         let mut current = self.current.write();
         let mut next = View {
             tables,
@@ -172,12 +120,12 @@ impl Views {
         };
         if let Some(flushed) = flushed {
             let oldest = next.sealed.pop().expect("only a flush takes memtables out");
-            assert_eq!(
-                oldest.memtable.id(),
-                flushed.sealed.memtable.id(),
-                "flushed in order"
-            );
-            next.durable = Some(flushed.sealed.version);
+            assert_eq!(oldest.memtable.id(), flushed.memtable.id(), "flushed in order");
+            next.durable = Some(flushed.version);
+        } else if !Arc::ptr_eq(&previous.deleted, &list.deleted) {
+            let sealed = next.sealed.iter().flat_map(|sealed| sealed.deleted.iter());
+            let unflushed = sealed.chain(&next.deleted_in_active).cloned();
+            next.deleted = Arc::new(list.deleted.iter().chain(unflushed).collect());
         }
         std::mem::replace(&mut *current, Arc::new(next))
     }

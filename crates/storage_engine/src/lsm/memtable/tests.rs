@@ -35,9 +35,8 @@ proptest! {
             memtable.insert(version, [(&key[..], value.as_deref())]);
             model.insert((key, Reverse(version)), value);
         }
-        let entries = memtable.iter().map(|entry| {
-            let value = (!entry.is_tombstone()).then(|| entry.value.to_vec());
-            ((entry.key.user_key.to_vec(), Reverse(entry.key.seqno)), value)
+        let entries = memtable.iter().flat_map(|(key, entries)| {
+            entries.map(|it| ((key.to_vec(), Reverse(it.version)), it.value.as_deref().map(Vec::from)))
         });
         prop_assert_eq!(entries.collect::<Vec<_>>(), Vec::from_iter(model.clone()));
         let all: BTreeSet<&[u8]> = model.keys().map(|(key, _)| &key[..]).collect();

@@ -1,4 +1,4 @@
-//! Searches the index and data blocks of `lsm-tree`'s format 3 in place, without allocating.
+//! Searches index and data blocks in place, without allocating.
 //!
 //! ```text
 //! block         entries, 0xff, restart offsets (u16 or u32), optional hash index, trailer
@@ -7,20 +7,21 @@
 //! ```
 //!
 //! Numbers in entries are LEB128. A data entry at a restart offset has its whole key; the others
-//! share a prefix with that key. Every index entry is a restart. Assumes that the block's checksum
-//! was verified.
+//! share a prefix with that key. Every index entry is a restart. A block must be validated
+//! before it is searched.
 
 use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
-use lsm_tree::table::{BlockHandle, BlockOffset};
-use lsm_tree::{Builder, Slice};
-
+use super::Handle;
+use crate::Slice;
+use crate::files::Fields;
 use crate::engine::Version;
 use crate::lsm::order::{Direction, Target, Versioned, compare};
 
-const TRAILER_BYTES: usize = 31;
+pub(super) const TRAILER_BYTES: usize = 31;
+pub(super) const END_OF_ENTRIES: u8 = 0xff;
 const CACHE_LINE_BYTES: usize = 64;
 /// A block of the usual size; a larger one consists mostly of one value.
 const PREFETCHED_LINES_MAX: usize = 72;
@@ -60,23 +61,66 @@ impl Block {
             usize::from(u16::from_le_bytes([bytes[at], bytes[at + 1]]))
         }
     }
+}
 
-    /// A part that shares the block's allocation. `Slice` keeps this operation private, but
-    /// converts to and from the type that its builder returns, which offers it.
-    fn share(&mut self, range: Range<usize>) -> Slice {
-        fn convert<View: From<Slice>>(bytes: Slice, _: fn(Builder) -> View) -> View {
-            bytes.into()
+/// Whether a cursor can walk the block without leaving it. The order of its keys is not checked.
+pub(super) fn is_valid_data(bytes: &Slice) -> bool {
+    all_restarts(bytes, |mut fields| {
+        let mut restart_key_bytes = None;
+        loop {
+            let is_tombstone = TOMBSTONE_TYPES.contains(&fields.u8()?);
+            let _version = fields.varint()?;
+            if let Some(available) = restart_key_bytes {
+                fields.varint().filter(|shared| *shared <= available)?;
+            }
+            restart_key_bytes.get_or_insert(skip_counted(&mut fields)?);
+            if !is_tombstone {
+                skip_counted(&mut fields)?;
+            }
+            if fields.0.is_empty() {
+                return Some(());
+            }
         }
-        let view = convert(std::mem::take(&mut self.bytes), Builder::freeze);
-        let part = view.slice(range).into();
-        self.bytes = view.into();
-        part
-    }
+    })
+}
+
+/// Like [`is_valid_data`].
+pub(super) fn is_valid_index(bytes: &Slice) -> bool {
+    all_restarts(bytes, |mut fields| {
+        let (_type, _offset) = (fields.u8()?, fields.varint()?);
+        let (_size, _version) = (fields.varint()?, fields.varint()?);
+        skip_counted(&mut fields).map(drop)
+    })
+}
+
+/// Checks the trailer, and the bytes from each restart to the next.
+#[inline]
+fn all_restarts(bytes: &Slice, check: impl Fn(Fields<'_>) -> Option<()>) -> bool {
+    let Some(trailer_at) = bytes.len().checked_sub(TRAILER_BYTES) else {
+        return false;
+    };
+    let block = Block::new(bytes.clone());
+    let width = if block.has_wide_offsets { 4 } else { 2 };
+    let has_restarts = block.restarts > 0
+        && block.restarts_at > 0
+        && block.restarts_at + block.restarts * width <= trailer_at;
+    has_restarts
+        && (0..block.restarts).all(|number| {
+            let entries = bytes.get(block.restart(number)..block.restart(number + 1));
+            entries.and_then(|entries| check(Fields(entries))).is_some()
+        })
+}
+
+/// Passes a length and that many bytes; returns the length.
+#[inline]
+fn skip_counted(fields: &mut Fields<'_>) -> Option<u64> {
+    let length = fields.varint()?;
+    fields.bytes(usize::try_from(length).ok()?).map(|_| length)
 }
 
 /// The last entries and the locations of consecutive blocks.
 #[derive(Clone, Default)]
-pub(crate) struct IndexBlock {
+pub(super) struct IndexBlock {
     block: Block,
     abbreviations: Option<Arc<Abbreviations>>,
 }
@@ -96,11 +140,17 @@ impl IndexBlock {
         }
     }
 
-    /// The same, prepared for many searches.
-    pub fn abbreviated(mut self) -> Self {
+    /// An index that is prepared for many searches if it stays in memory.
+    pub fn searchable(bytes: Slice, is_pinned: bool) -> Self {
+        let index = Self::new(bytes);
+        if is_pinned { index.abbreviated() } else { index }
+    }
+
+    fn abbreviated(mut self) -> Self {
         let (first, last) = (self.entry(0).0, self.entry(self.len() - 1).0);
         let shared = first.iter().zip(last).take_while(|(a, b)| a == b).count();
-        let words = (0..self.len()).map(|number| abbreviate(&self.entry(number).0[shared..]));
+        let rest = |number| self.entry(number).0.get(shared..).unwrap_or_default();
+        let words = (0..self.len()).map(|number| abbreviate(rest(number)));
         self.abbreviations = Some(Arc::new(Abbreviations {
             prefix: first[..shared].into(),
             words: words.collect(),
@@ -131,10 +181,11 @@ impl IndexBlock {
         number > 0 && !precedes(number) && precedes(number - 1)
     }
 
-    pub fn handle(&self, number: usize) -> BlockHandle {
+    pub fn handle(&self, number: usize) -> Handle {
         let (bytes, mut at) = (&self.block.bytes[..], self.block.restart(number) + 1);
-        let offset = BlockOffset(read_varint(bytes, &mut at));
-        BlockHandle::new(offset, read_varint(bytes, &mut at) as u32)
+        let offset = read_varint(bytes, &mut at);
+        let bytes = read_varint(bytes, &mut at) as u32;
+        Handle { offset, bytes }
     }
 
     /// The entries that only a comparison of whole keys can order relative to `key`.
@@ -293,12 +344,18 @@ impl DataCursor {
 
     /// The current entry, whose value keeps the block in memory.
     #[inline]
-    pub fn versioned(&mut self) -> Versioned {
+    pub fn versioned(&self) -> Versioned {
         let value = self.entry.value.clone();
         Versioned {
             version: self.entry.version,
-            value: (!self.entry.is_tombstone).then(|| self.block.share(value)),
+            value: (!self.entry.is_tombstone).then(|| self.block.bytes.share(value)),
         }
+    }
+
+    /// `None` for a tombstone.
+    #[inline]
+    pub fn value(&self) -> Option<&[u8]> {
+        (!self.entry.is_tombstone).then(|| &self.block.bytes[self.entry.value.clone()])
     }
 
     #[inline]
@@ -326,7 +383,7 @@ impl DataCursor {
     }
 
     #[inline]
-    fn compare_key(&self, key: &[u8]) -> Ordering {
+    pub fn compare_key(&self, key: &[u8]) -> Ordering {
         let (prefix, suffix) = self.key_parts();
         let (start, rest) = key.split_at(prefix.len().min(key.len()));
         compare(prefix, start).then_with(|| compare(suffix, rest))

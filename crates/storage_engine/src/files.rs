@@ -1,0 +1,168 @@
+//! A [`Disk`] as a trait object, so that the engine is compiled once for all disks, and the helpers
+//! that its decoders share.
+//!
+//! Inside this crate, corruption is an [`io::Error`] for which [`is_corruption`] holds.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+
+use platform::{DirEntry, Disk, DiskFile, OpenOptions};
+
+use crate::Slice;
+
+/// An open file.
+pub(crate) type File = Arc<dyn DiskFile>;
+
+/// The operations of [`Disk`] that the engine uses.
+pub(crate) trait Files: Send + Sync {
+    fn open_file(&self, path: &Path, options: OpenOptions) -> io::Result<File>;
+    fn create_directory(&self, path: &Path) -> io::Result<()>;
+    fn list_directory(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
+    fn sync_directory(&self, path: &Path) -> io::Result<()>;
+    fn replace(&self, from: &Path, to: &Path) -> io::Result<()>;
+    fn remove(&self, path: &Path) -> io::Result<()>;
+
+    /// The whole contents of a file.
+    fn read(&self, path: &Path) -> io::Result<Slice> {
+        let file = self.open_file(path, OpenOptions::default())?;
+        read_exact(&*file, 0, file.len()?)
+    }
+
+    /// Replaces the contents of a file and syncs them, but not its name.
+    fn write_synced(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        let options = OpenOptions {
+            create: true,
+            ..OpenOptions::default()
+        };
+        let file = self.open_file(path, options)?;
+        if !file.is_empty()? {
+            file.set_len(0)?;
+        }
+        file.write_all_at(bytes, 0)?;
+        file.sync_all()
+    }
+}
+
+impl<D: Disk> Files for D {
+    fn open_file(&self, path: &Path, options: OpenOptions) -> io::Result<File> {
+        Ok(Arc::new(self.open(path, options)?))
+    }
+
+    fn create_directory(&self, path: &Path) -> io::Result<()> {
+        self.create_dir_all(path)
+    }
+
+    fn list_directory(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.list(path)
+    }
+
+    fn sync_directory(&self, path: &Path) -> io::Result<()> {
+        self.sync_dir(path)
+    }
+
+    fn replace(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.remove_file(path)
+    }
+}
+
+/// Reads a range that the caller has checked against the expected length of the file.
+pub(crate) fn read_exact(file: &dyn DiskFile, offset: u64, length: u64) -> io::Result<Slice> {
+    let length = u32::try_from(length).map_err(|_| corrupt("a length of 4 GiB or more"))?;
+    Slice::build(length as usize, |bytes| {
+        if file.read_at(bytes, offset)? < bytes.len() {
+            return Err(corrupt("the file is truncated"));
+        }
+        Ok(())
+    })
+}
+
+pub(crate) fn corrupt(what: impl Into<String>) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, what.into())
+}
+
+/// Whether a file that must exist is missing or has the wrong contents.
+pub(crate) fn is_corruption(error: &io::Error) -> bool {
+    use ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+    matches!(error.kind(), InvalidData | NotFound | UnexpectedEof)
+}
+
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
+    use ErrorKind::{QuotaExceeded, StorageFull};
+    matches!(error.kind(), StorageFull | QuotaExceeded)
+}
+
+/// Names the file in a report of corruption. Other errors keep their system error code.
+pub(crate) fn in_file(path: &Path, error: io::Error) -> io::Error {
+    if !is_corruption(&error) {
+        return error;
+    }
+    corrupt(format!("{}: {error}", path.display()))
+}
+
+/// Reads little-endian fields; `None` if the bytes end first.
+pub(crate) struct Fields<'a>(pub &'a [u8]);
+
+impl<'a> Fields<'a> {
+    #[inline]
+    pub fn bytes(&mut self, count: usize) -> Option<&'a [u8]> {
+        self.0.split_off(..count)
+    }
+
+    #[inline]
+    pub fn u8(&mut self) -> Option<u8> {
+        self.0.split_off_first().copied()
+    }
+
+    pub fn u16(&mut self) -> Option<u16> {
+        self.array().map(u16::from_le_bytes)
+    }
+
+    pub fn u32(&mut self) -> Option<u32> {
+        self.array().map(u32::from_le_bytes)
+    }
+
+    pub fn u64(&mut self) -> Option<u64> {
+        self.array().map(u64::from_le_bytes)
+    }
+
+    pub fn u128(&mut self) -> Option<u128> {
+        self.array().map(u128::from_le_bytes)
+    }
+
+    /// Bytes after their length as a u16.
+    pub fn key(&mut self) -> Option<&'a [u8]> {
+        let length = self.u16()?;
+        self.bytes(usize::from(length))
+    }
+
+    /// A LEB128 number.
+    #[inline]
+    pub fn varint(&mut self) -> Option<u64> {
+        let (mut number, mut shift) = (0, 0);
+        while shift < u64::BITS {
+            let byte = self.u8()?;
+            number |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Some(number);
+            }
+            shift += 7;
+        }
+        None
+    }
+
+    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        self.bytes(N)?.try_into().ok()
+    }
+}
+
+/// Writes what [`Fields::key`] reads.
+pub(crate) fn put_key(out: &mut Vec<u8>, key: &[u8]) {
+    let length = u16::try_from(key.len()).expect("the engine accepts no longer key");
+    out.extend(length.to_le_bytes());
+    out.extend(key);
+}

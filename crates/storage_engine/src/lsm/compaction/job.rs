@@ -1,0 +1,271 @@
+//! One compaction in progress: merges its inputs piece by piece, and drops what no reader sees.
+//!
+//! In format 4, a long compaction installs its outputs after every few tables. Inputs that it has
+//! passed leave the list, and those that it is in the middle of are *truncated*. It therefore needs
+//! little extra space, and a crash loses little work.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io;
+use std::sync::Arc;
+
+use super::picker::{Compaction, Picker, Reason};
+use crate::Slice;
+use crate::engine::{TableFormat, Version};
+use crate::lsm::Shared;
+use crate::lsm::deleted_prefixes::DeletedPrefixes;
+use crate::lsm::list::{Edit, Run, RunId, Tier};
+use crate::lsm::order::{Direction, Target, compare};
+use crate::lsm::run_writer::{Fences, RunWriter, bytes_of};
+use crate::lsm::table::{Allowance, Codec, Table, TableCursor, TableId, TableStyle};
+use crate::lsm::version_filter::VersionFilter;
+
+/// Tables' worth of output between two changes of the list.
+const CHECKPOINT_TABLES: u64 = 8;
+/// Format 3 partitions the indexes and filters of a last level with this many tables' worth of bytes.
+const LEGACY_PARTITIONED_TABLES: u64 = 120;
+/// What an entry counts as in a piece, beside its bytes.
+const ENTRY_OVERHEAD_BYTES: u64 = 8;
+
+/// The merge up to the next change of the list. Dropping it deletes its outputs.
+pub(super) struct Job {
+    pub plan: Compaction,
+    /// Those that have not ended: by key, then newest run first.
+    sources: Vec<Box<Source>>,
+    writer: RunWriter,
+    versions: VersionFilter,
+    purged: DeletedPrefixes,
+    older: Arc<KeyRanges>,
+    checkpoint_bytes: u64,
+    /// The key that is being merged.
+    key: Vec<u8>,
+    is_key_purged: bool,
+    /// The oldest tombstone of the key so far, unless a value has followed it.
+    tombstone: Option<Version>,
+    /// Entries that were read and not written, without those of deleted prefixes.
+    dropped: u64,
+}
+
+/// What a job has achieved.
+pub(super) struct Outcome {
+    pub edit: Edit,
+    pub dropped_entries: u64,
+    pub written_bytes: u64,
+    /// What remains of the compaction after the edit.
+    pub rest: Option<Compaction>,
+}
+
+/// The inputs from one run.
+struct Source {
+    run: RunId,
+    /// The cursor is in the first, after `passed` of its entries.
+    tables: VecDeque<Table>,
+    passed: u64,
+    cursor: TableCursor,
+    key: Vec<u8>,
+}
+
+/// The first and last keys of the tables of some runs. It does not keep their files.
+struct KeyRanges(Vec<Vec<(Slice, Slice)>>);
+
+impl Job {
+    pub fn new(shared: &Shared, picker: &Picker<'_>, plan: Compaction) -> io::Result<Self> {
+        let (list, format) = (picker.list, picker.options.format);
+        let is_input = |table: &&Table| plan.inputs.contains(&table.id());
+        let mut sources = Vec::new();
+        for run in &list.runs {
+            let tables = run.tables.iter().filter(is_input).cloned();
+            sources.extend(Source::open(run.id, tables.collect())?.map(Box::new));
+        }
+        sources.sort_by(|left, right| left.order(right));
+
+        let older = Arc::new(KeyRanges::of(list.older_than(plan.target())));
+        let target = list.run(plan.target());
+        let staying = target.iter().flat_map(|run| run.tables.iter()).filter(|it| !is_input(it));
+        let mut fences = Fences {
+            same_run: staying.map(|table| table.first().clone()).collect(),
+            older: older.0.iter().flatten().map(|(first, _)| first.clone()).collect(),
+        };
+        fences.older.sort();
+
+        // Zstandard is for tables that will stay. A small tree rewrites its last level with every
+        // compaction of level 0, except where keys are appended.
+        let is_rewritten_soon = plan.reason == Reason::Level0 && plan.tier == Tier::Last;
+        let rewritten = KeyRanges::of(target.filter(|_| is_rewritten_soon));
+        let table_bytes = picker.table_bytes();
+        let is_large = list.bytes(Tier::Last) / LEGACY_PARTITIONED_TABLES > table_bytes;
+        let is_partitioned = format == TableFormat::Current || is_large && plan.tier == Tier::Last;
+        let below = Arc::clone(&older);
+        let style_of = Box::new(move |key: &[u8]| {
+            let stays = !below.contains(key) && !rewritten.contains(key);
+            TableStyle {
+                format,
+                codec: if stays { Codec::Zstd } else { Codec::Lz4 },
+                is_partitioned,
+            }
+        });
+
+        let readers = shared.readers(format);
+        let may_checkpoint = format == TableFormat::Current
+            && matches!(plan.reason, Reason::TooManyRuns | Reason::Sweep);
+        let checkpoint_bytes = may_checkpoint.then(|| table_bytes.saturating_mul(CHECKPOINT_TABLES));
+        Ok(Self {
+            sources,
+            writer: RunWriter::new(&shared.store, table_bytes, fences, style_of),
+            purged: list.deleted.through(readers.oldest()),
+            versions: VersionFilter::new(readers),
+            older,
+            checkpoint_bytes: checkpoint_bytes.unwrap_or(u64::MAX),
+            key: Vec::new(),
+            is_key_purged: false,
+            tombstone: None,
+            dropped: 0,
+            plan,
+        })
+    }
+
+    /// Merges about `bytes` of entries; true if the job is ready for [`Job::finish`].
+    pub fn advance(&mut self, mut bytes: u64) -> io::Result<bool> {
+        while bytes > 0 {
+            if self.sources.first().is_none_or(|source| source.key != self.key) {
+                self.end_key()?;
+                let Some(next) = self.sources.first().filter(|_| !self.is_checkpoint_due()) else {
+                    return Ok(true);
+                };
+                self.key.clone_from(&next.key);
+                self.is_key_purged = self.purged.covering(&self.key, Version::MAX).is_some();
+                self.versions.next_key();
+            }
+            bytes = bytes.saturating_sub(self.merge_entry()? + ENTRY_OVERHEAD_BYTES);
+            self.advance_first_source()?;
+        }
+        self.writer.write_back().map(|()| false)
+    }
+
+    /// Syncs the outputs.
+    pub fn finish(self) -> io::Result<Outcome> {
+        let outputs = self.writer.finish()?;
+        let left = self.sources.iter().flat_map(|source| &source.tables);
+        let left: BTreeSet<TableId> = left.map(Table::id).collect();
+        let begun = self.sources.iter().filter(|source| source.passed > 0);
+        let truncated: Vec<_> = begun.map(|it| it.tables[0].truncated(&it.key, it.passed)).collect();
+        let mut removed = &self.plan.inputs - &left;
+        removed.extend(truncated.iter().map(Table::id));
+        Ok(Outcome {
+            dropped_entries: self.dropped,
+            written_bytes: outputs.iter().map(|table| table.summary.bytes).sum(),
+            edit: Edit {
+                removed,
+                truncated,
+                added: Some((self.plan.target(), self.plan.tier, outputs)),
+            },
+            rest: (!left.is_empty()).then_some(Compaction {
+                inputs: left,
+                ..self.plan
+            }),
+        })
+    }
+
+    /// Preferably where a table ends anyway.
+    fn is_checkpoint_due(&self) -> bool {
+        let bytes = self.writer.finished_bytes();
+        bytes >= self.checkpoint_bytes
+            && (self.writer.is_table_full() || bytes / 2 >= self.checkpoint_bytes)
+    }
+
+    /// Writes or drops the first source's entry; returns its size.
+    #[inline]
+    fn merge_entry(&mut self) -> io::Result<u64> {
+        let entry = &self.sources[0].cursor.entry;
+        let (key, version, value) = (&self.key, entry.version(), entry.value());
+        if self.is_key_purged {
+            return Ok(bytes_of(key, value));
+        }
+        if !self.versions.keeps(version) {
+            self.dropped += 1;
+        } else if value.is_none() {
+            // Of two tombstones in a row, the older serves the readers of both.
+            self.dropped += u64::from(self.tombstone.replace(version).is_some());
+        } else {
+            if let Some(deleted) = self.tombstone.take() {
+                self.writer.write(key, deleted, None)?;
+            }
+            self.writer.write(key, version, value)?;
+        }
+        Ok(bytes_of(key, value))
+    }
+
+    /// A tombstone that is the key's oldest entry is needed only if an older run may have the key.
+    #[inline]
+    fn end_key(&mut self) -> io::Result<()> {
+        match self.tombstone.take() {
+            Some(deleted) if self.older.contains(&self.key) => self.writer.write(&self.key, deleted, None),
+            tombstone => {
+                self.dropped += u64::from(tombstone.is_some());
+                Ok(())
+            }
+        }
+    }
+
+    #[inline]
+    fn advance_first_source(&mut self) -> io::Result<()> {
+        if !self.sources[0].advance()? {
+            self.sources.remove(0);
+            return Ok(());
+        }
+        let mut place = 0;
+        while let [own, next, ..] = &self.sources[place..]
+            && own.order(next).is_gt()
+        {
+            self.sources.swap(place, place + 1);
+            place += 1;
+        }
+        Ok(())
+    }
+}
+
+impl Source {
+    fn open(run: RunId, tables: VecDeque<Table>) -> io::Result<Option<Self>> {
+        let Some(table) = tables.front() else {
+            return Ok(None);
+        };
+        let (mut cursor, mut key) = (table.cursor()?, Vec::new());
+        if !cursor.seek(table, Target::start_of(&[]), &mut Allowance::bypass())? {
+            let empty = crate::files::corrupt("a table without the keys that the manifest lists");
+            return Err(crate::files::in_file(&table.path(), empty));
+        }
+        cursor.entry.copy_key(&mut key);
+        Ok(Some(Self { run, tables, passed: 0, cursor, key }))
+    }
+
+    /// False at the end.
+    #[inline]
+    fn advance(&mut self) -> io::Result<bool> {
+        if self.cursor.step(&self.tables[0], Direction::Forward, &mut Allowance::bypass())? {
+            self.passed += 1;
+            self.cursor.entry.copy_key(&mut self.key);
+            return Ok(true);
+        }
+        self.tables.pop_front();
+        let next = Self::open(self.run, std::mem::take(&mut self.tables))?;
+        Ok(next.map(|next| *self = next).is_some())
+    }
+
+    #[inline]
+    fn order(&self, other: &Self) -> std::cmp::Ordering {
+        compare(&self.key, &other.key).then(other.run.cmp(&self.run))
+    }
+}
+
+impl KeyRanges {
+    fn of<'a>(runs: impl IntoIterator<Item = &'a Run>) -> Self {
+        let range = |table: &Table| (table.first().clone(), table.last().clone());
+        Self(runs.into_iter().map(|run| run.tables.iter().map(range).collect()).collect())
+    }
+
+    fn contains(&self, key: &[u8]) -> bool {
+        self.0.iter().any(|ranges| {
+            let at = ranges.partition_point(|(_, last)| compare(last, key).is_lt());
+            ranges.get(at).is_some_and(|(first, _)| compare(first, key).is_le())
+        })
+    }
+}

@@ -1,0 +1,144 @@
+//! Writes sealed memtables to level 0, oldest first.
+//!
+//! A flush that finds the disk full changes nothing and deletes its table, so it is repeated.
+//! Memtables gather meanwhile: the writer is told ([`crate::OnFull`]) and must stop.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::engine::Version;
+use crate::fault::FaultContext;
+use crate::files::is_disk_full;
+use crate::lsm::extent::Extent;
+use crate::lsm::garbage::Sampler;
+use crate::lsm::maintenance::report;
+use crate::lsm::manifest::format_3::RUNS_MAX;
+use crate::lsm::pace::Piece;
+use crate::lsm::table::{Codec, Table, TableBuilder, TableStyle};
+use crate::lsm::version_filter::VersionFilter;
+use crate::lsm::view::{RetiredViews, SealedMemtable};
+use crate::lsm::{MARKER_KEY, Shared};
+
+const FLUSH_NICENESS: i32 = 2;
+/// A flush rests so many times less than compaction: what it has not written yet must be applied
+/// again after a crash.
+const FLUSH_HURRY: u32 = 2;
+/// Pauses before a flush that found the disk full is repeated.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+
+/// The body of the flush thread.
+pub(crate) fn run_flushes(shared: &Shared) {
+    // Where the system refuses, it competes as an equal.
+    let _ = platform::lower_thread_priority(FLUSH_NICENESS);
+    let maintenance = &shared.maintenance;
+    let (mut retired, mut pause) = (RetiredViews::default(), PAUSE_MIN);
+    while maintenance.wait_for(&mut retired, |state| &mut state.flush_wanted) {
+        while !shared.views.current().sealed.is_empty() {
+            // A last write stall: writers are slowed down long before.
+            let is_stalled = shared.views.current().tables.runs.len() >= RUNS_MAX;
+            let flushed = (!is_stalled).then(|| flush_oldest(shared, &mut retired));
+            maintenance.free(&mut retired);
+            let goes_on = match flushed {
+                Some(Ok(())) => {
+                    pause = PAUSE_MIN;
+                    !maintenance.state.lock().stopping
+                }
+                Some(Err(error)) if !is_disk_full(&error) => {
+                    report(shared, "flush", error);
+                    false
+                }
+                _ => {
+ let goes_on = maintenance.pause(pause);
+ pause = PAUSE_MAX.min(pause * 2);
+ goes_on
+ }
+            };
+            if !goes_on {
+                return;
+            }
+        }
+    }
+}
+
+/// Flushes the oldest sealed memtable, which must exist, and calls the callbacks.
+pub(crate) fn flush_oldest(shared: &Shared, retired: &mut RetiredViews) -> io::Result<()> {
+    let sealed = shared.views.current().sealed.last().cloned();
+    let sealed = sealed.expect("a memtable is sealed");
+    let (maintenance, options) = (&shared.maintenance, &shared.options);
+    if let Err(error) = flush(shared, &sealed, retired) {
+        if is_disk_full(&error) {
+            let copy = io::Error::new(error.kind(), error.to_string());
+            let full = FaultContext::new(&shared.store.dir).io("flush", copy).to_string();
+            if maintenance.set_full(Some(full.clone())) {
+                (options.on_full)(Some(&full));
+            }
+        }
+        return Err(error);
+    }
+    let mut state = maintenance.state.lock();
+    state.counters.flushes += 1;
+    state.compaction_wanted = true;
+    drop(state);
+    if maintenance.set_full(None) {
+        (options.on_full)(None);
+    }
+    (options.on_flushed)(sealed.version);
+    Ok(())
+}
+
+fn flush(shared: &Shared, sealed: &SealedMemtable, retired: &mut RetiredViews) -> io::Result<()> {
+    let _changing = shared.maintenance.change_files();
+    let (table, extent, superseded) = write_table(shared, sealed)?;
+    let bytes = table.summary.bytes;
+    (shared.options.on_flushing)(sealed.version);
+    let replaced = shared.change_list(Some(sealed), |list| {
+        list.push_flushed(table, Some(Arc::new(extent)));
+        if !sealed.deleted.is_empty() {
+            Arc::make_mut(&mut list.deleted).extend(sealed.deleted.iter().cloned());
+        }
+    })?;
+    shared.garbage.lock().superseded(superseded);
+    shared.maintenance.state.lock().counters.flushed_bytes += bytes;
+    retired.add(replaced, Some(Arc::clone(&sealed.memtable)));
+    Ok(())
+}
+
+/// The durable table, which keys it holds, and about how many older values they supersede.
+fn write_table(shared: &Shared, sealed: &SealedMemtable) -> io::Result<(Table, Extent, u64)> {
+    let format = shared.format();
+    let style = TableStyle {
+        format,
+        codec: Codec::None,
+        is_partitioned: false,
+    };
+    let mut builder = TableBuilder::create(&shared.store, style)?;
+    let mut versions = VersionFilter::new(shared.readers(format));
+    let (mut sampler, mut extent) = (Sampler::default(), Extent::default());
+    let tables = shared.views.current().tables.clone();
+    let (mut piece, mut bytes) = (Piece::begin(false), 0);
+    for (key, entries) in sealed.memtable.iter() {
+        extent.push(key);
+        if key[..] != MARKER_KEY {
+            sampler.flushed(key, |key| tables.get(key, Version::MAX))?;
+        }
+        versions.next_key();
+        for entry in entries.filter(|entry| versions.keeps(entry.version)) {
+            builder.add(key, entry.version, entry.value.as_deref())?;
+            bytes += (key.len() + entry.value.as_deref().map_or(0, <[u8]>::len)) as u64;
+            if bytes >= piece.bytes {
+                builder.write_back()?;
+                // More memtables wait: they hold memory, and replay after a crash would take longer.
+                let in_a_hurry = !shared.has_threads || shared.views.current().sealed.len() > 1;
+                if !in_a_hurry {
+                    shared.maintenance.pace(piece.rest() / FLUSH_HURRY);
+                }
+                (piece, bytes) = (Piece::begin(in_a_hurry), 0);
+            }
+        }
+    }
+    let table = builder.finish()?;
+    shared.store.sync_names()?;
+    Ok((table, extent, sampler.superseded()))
+}

@@ -1,0 +1,183 @@
+//! Writes sorted entries as tables, and decides where one table ends and the next begins.
+//!
+//! A table that reached from the end of one [`kind`] of keys to the beginning of the next would
+//! overlap everything that is later appended to the first. So a table ends where a kind ends, unless
+//! there is so little of both kinds that tables would become too many.
+
+use std::io;
+use std::sync::Arc;
+
+use crate::Slice;
+use crate::engine::Version;
+use crate::lsm::extent::kind;
+use crate::lsm::table::{Table, TableBuilder, TableStore, TableStyle};
+
+/// A kind shares a table with others if it has less than this fraction of a table's bytes.
+const SHARED_DIVISOR: u64 = 16;
+/// Such a kind is held in memory until its size is known.
+const SHARED_BYTES_MAX: u64 = 1 << 20;
+/// A table ends at the latest when its uncompressed entries take this many times its size.
+const COMPRESSION_MAX: u64 = 4;
+/// Bounds the filter, which is in memory until the table ends.
+const ENTRIES_MAX: u64 = 4 << 20;
+
+/// Chooses the style of a table from its first key.
+pub(crate) type StyleOf = Box<dyn Fn(&[u8]) -> TableStyle + Send>;
+
+/// Keys across which a table must not reach; both lists are sorted.
+#[derive(Default)]
+pub(crate) struct Fences {
+    /// The first keys of the tables that stay in the run that is written to.
+    pub same_run: Vec<Slice>,
+    /// The first keys of the tables of older runs. They matter only between two kinds.
+    pub older: Vec<Slice>,
+}
+
+/// Whether a table begins between the keys.
+#[inline]
+fn one_begins_between(firsts: &[Slice], from: &[u8], to: &[u8]) -> bool {
+    let at = firsts.partition_point(|first| first[..] <= *from);
+    firsts.get(at).is_some_and(|first| first[..] < *to)
+}
+
+/// See the module. Dropping it deletes its tables.
+pub(crate) struct RunWriter {
+    store: Arc<TableStore>,
+    style_of: StyleOf,
+    pub table_bytes: u64,
+    fences: Fences,
+    open: Option<TableBuilder>,
+    /// Uncompressed bytes in the open table.
+    bytes: u64,
+    /// Of the newest kind, in this table and the ones before.
+    kind_bytes: u64,
+    last_key: Vec<u8>,
+    /// The entries of the newest kind, while it may still share the open table.
+    held: Option<Vec<(Slice, Version, Option<Slice>)>>,
+    finished: Vec<Table>,
+    finished_bytes: u64,
+}
+
+impl RunWriter {
+    pub fn new(store: &Arc<TableStore>, table_bytes: u64, fences: Fences, style_of: StyleOf) -> Self {
+        Self {
+            store: Arc::clone(store),
+            style_of,
+            table_bytes,
+            fences,
+            open: None,
+            bytes: 0,
+            kind_bytes: 0,
+            last_key: Vec::new(),
+            held: None,
+            finished: Vec::new(),
+            finished_bytes: 0,
+        }
+    }
+
+    /// Adds the next entry; `None` is a tombstone.
+    #[inline]
+    pub fn write(&mut self, key: &[u8], version: Version, value: Option<&[u8]>) -> io::Result<()> {
+        if self.last_key != key {
+            self.begin_key(key)?;
+            key.clone_into(&mut self.last_key);
+        }
+        self.kind_bytes += bytes_of(key, value);
+        let Some(held) = &mut self.held else {
+            return self.append(key, version, value);
+        };
+        held.push((key.into(), version, value.map(Slice::from)));
+        if !self.is_kind_small() {
+            self.end_table()?;
+            self.append_held()?;
+        }
+        Ok(())
+    }
+
+    /// The bytes of the tables that are complete.
+    pub fn finished_bytes(&self) -> u64 {
+        self.finished_bytes
+    }
+
+    /// Whether the next key would begin a table because of the size of the open one.
+    #[inline]
+    pub fn is_table_full(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| {
+            open.file_bytes() >= self.table_bytes
+                || self.bytes >= self.table_bytes.saturating_mul(COMPRESSION_MAX)
+                || open.entries() >= ENTRIES_MAX
+        })
+    }
+
+    /// See [`TableBuilder::write_back`].
+    pub fn write_back(&mut self) -> io::Result<()> {
+        self.open.as_mut().map_or(Ok(()), TableBuilder::write_back)
+    }
+
+    /// The tables in key order, durable with their names.
+    pub fn finish(mut self) -> io::Result<Vec<Table>> {
+        self.append_held()?;
+        self.end_table()?;
+        if !self.finished.is_empty() {
+            self.store.sync_names()?;
+        }
+        Ok(self.finished)
+    }
+
+    fn is_kind_small(&self) -> bool {
+        self.kind_bytes < (self.table_bytes / SHARED_DIVISOR).min(SHARED_BYTES_MAX)
+    }
+
+    /// Ends the open table if it must not reach from the last key to `next`.
+    #[inline]
+    fn begin_key(&mut self, next: &[u8]) -> io::Result<()> {
+        let is_fenced = one_begins_between(&self.fences.same_run, &self.last_key, next);
+        let is_new_kind = kind(&self.last_key) != kind(next);
+        if is_fenced || is_new_kind {
+            self.append_held()?;
+        }
+        let ends_kind = is_new_kind
+            && (!self.is_kind_small() || one_begins_between(&self.fences.older, &self.last_key, next));
+        if is_fenced || ends_kind || self.held.is_none() && self.is_table_full() {
+            self.end_table()?;
+        }
+        if is_new_kind {
+            self.kind_bytes = 0;
+            self.held = self.open.is_some().then(Vec::new);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn append(&mut self, key: &[u8], version: Version, value: Option<&[u8]>) -> io::Result<()> {
+        let open = match &mut self.open {
+            Some(open) => open,
+            none => none.insert(TableBuilder::create(&self.store, (self.style_of)(key))?),
+        };
+        self.bytes += bytes_of(key, value);
+        open.add(key, version, value)
+    }
+
+    fn append_held(&mut self) -> io::Result<()> {
+        let mut held = self.held.take().into_iter().flatten();
+        held.try_for_each(|(key, version, value)| self.append(&key, version, value.as_deref()))
+    }
+
+    fn end_table(&mut self) -> io::Result<()> {
+        self.bytes = 0;
+        if let Some(open) = self.open.take() {
+            let table = open.finish()?;
+            self.finished_bytes += table.summary.bytes;
+            self.finished.push(table);
+        }
+        Ok(())
+    }
+}
+
+#[inline]
+pub(crate) fn bytes_of(key: &[u8], value: Option<&[u8]>) -> u64 {
+    (key.len() + value.map_or(0, <[u8]>::len)) as u64
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,113 @@
+//! Writes the index and data blocks that [`super::block`] describes.
+
+use super::Handle;
+use super::block::{END_OF_ENTRIES, TRAILER_BYTES};
+use crate::engine::Version;
+use crate::slice::COPY_BYTES;
+
+/// The entries of one block, which are added in order.
+pub(super) struct BlockBuilder {
+    restart_interval: u8,
+    bytes: Vec<u8>,
+    restarts: Vec<u32>,
+    restart_key: Vec<u8>,
+    entries: u32,
+}
+
+impl BlockBuilder {
+    /// Every entry of an index must be a restart.
+    pub fn new(restart_interval: u8) -> Self {
+        Self {
+            restart_interval,
+            bytes: Vec::new(),
+            restarts: Vec::new(),
+            restart_key: Vec::new(),
+            entries: 0,
+        }
+    }
+
+    /// The bytes of the entries so far.
+    pub fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Adds a data entry; `None` is a tombstone.
+    #[inline]
+    pub fn add(&mut self, key: &[u8], version: Version, value: Option<&[u8]>) {
+        let is_restart = self.begin_entry();
+        self.bytes.push(u8::from(value.is_none()));
+        self.put(version);
+        let mut shared = 0;
+        if is_restart {
+            key.clone_into(&mut self.restart_key);
+        } else {
+            let pairs = key.iter().zip(&self.restart_key);
+            shared = pairs.take_while(|(own, other)| own == other).count();
+            self.put(shared as u64);
+        }
+        self.put_bytes(&key[shared..]);
+        if let Some(value) = value {
+            self.put_bytes(value);
+        }
+    }
+
+    /// Adds an index entry for the block that ends with this key and version.
+    pub fn add_handle(&mut self, key: &[u8], version: Version, handle: Handle) {
+        assert!(self.begin_entry(), "index entries are restarts");
+        self.bytes.push(0);
+        self.put(handle.offset);
+        self.put(u64::from(handle.bytes));
+        self.put(version);
+        self.put_bytes(key);
+    }
+
+    /// Returns the block, which must have an entry, and starts the next one.
+    pub fn finish(&mut self) -> Vec<u8> {
+        let last_restart = *self.restarts.last().expect("a block has an entry");
+        let width = if last_restart <= u32::from(u16::MAX) { 2 } else { 4 };
+        let next = Vec::with_capacity(self.bytes.capacity().min(16 << 10));
+        let mut block = std::mem::replace(&mut self.bytes, next);
+        block.push(END_OF_ENTRIES);
+        let restarts_at = block.len() as u32;
+        for restart in &self.restarts {
+            block.extend(&restart.to_le_bytes()[..width]);
+        }
+        let mut trailer = [0; TRAILER_BYTES];
+        trailer[..2].copy_from_slice(&[self.restart_interval, width as u8]);
+        trailer[2..6].copy_from_slice(&(self.restarts.len() as u32).to_le_bytes());
+        trailer[6..10].copy_from_slice(&restarts_at.to_le_bytes());
+        // Keys share prefixes.
+        trailer[18] = 1;
+        trailer[27..].copy_from_slice(&self.entries.to_le_bytes());
+        block.extend(trailer);
+        self.restarts.clear();
+        self.entries = 0;
+        block
+    }
+
+    #[inline]
+    fn begin_entry(&mut self) -> bool {
+        let is_restart = self.entries.is_multiple_of(u32::from(self.restart_interval));
+        if is_restart {
+            self.restarts.push(self.bytes.len() as u32);
+        }
+        self.entries += 1;
+        is_restart
+    }
+
+    #[inline]
+    fn put(&mut self, mut number: u64) {
+        while number >= 0x80 {
+            self.bytes.push(number as u8 | 0x80);
+            number >>= 7;
+        }
+        self.bytes.push(number as u8);
+    }
+
+    #[inline]
+    fn put_bytes(&mut self, bytes: &[u8]) {
+        self.put(bytes.len() as u64);
+        self.bytes.reserve(bytes.len() + TRAILER_BYTES * 2);
+        bytes.chunks(COPY_BYTES).for_each(|piece| self.bytes.extend_from_slice(piece));
+    }
+}

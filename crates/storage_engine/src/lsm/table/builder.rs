@@ -1,0 +1,362 @@
+//! Writes one table: its data blocks as they fill, then its index, filter and footer.
+
+use std::io;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::Xxh3Default;
+
+use super::block_builder::BlockBuilder;
+use super::compression::{Codec, Compressor, TRAINING_BYTES};
+use super::format_3::{self, Statistics};
+use super::sections::Sections;
+use super::{BlockKind, Handle, Layout, Root, Summary, Table, TableFile, TableStore};
+use super::{bloom, format_4};
+use crate::Slice;
+use crate::engine::{TableFormat, Version};
+use crate::files::File;
+use crate::lsm::memtable;
+
+/// Bytes of keys and values that end a data block.
+const BLOCK_BYTES: usize = 4 << 10;
+const PARTITION_BYTES: usize = 4 << 10;
+const KEYS_PER_FILTER_PARTITION: usize = PARTITION_BYTES * 8 / bloom::BITS_PER_KEY;
+const RESTART_INTERVAL: u8 = 16;
+const WRITE_BYTES: usize = 128 << 10;
+/// A format 4 block is stored uncompressed unless compression saves this fraction.
+const SAVING_DIVISOR: usize = 16;
+
+/// How a table is written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TableStyle {
+    pub format: TableFormat,
+    /// Format 3 has no Zstandard, and uses LZ4 in its place.
+    pub codec: Codec,
+    /// Whether the index and the filter are split into blocks that are read on demand.
+    pub is_partitioned: bool,
+}
+
+/// A table that is being written. Dropping it deletes the file.
+pub(crate) struct TableBuilder {
+    style: TableStyle,
+    out: Output,
+    compressor: Compressor,
+    block: BlockBuilder,
+    block_bytes: usize,
+    /// Data blocks that wait until the dictionary is trained on them; `None` afterwards.
+    training: Option<Vec<Finished>>,
+    dictionary: Option<Vec<u8>>,
+    index: BlockBuilder,
+    /// The last entry of the last data block that was written.
+    index_end: (Slice, Version),
+    index_blocks: Vec<Finished>,
+    hashes: Vec<u64>,
+    filter_blocks: Vec<Finished>,
+    last_key: Vec<u8>,
+    last_version: Version,
+    summary: Summary,
+    statistics: Statistics,
+}
+
+/// A block that is not written yet, and its last entry.
+struct Finished {
+    bytes: Vec<u8>,
+    end: (Slice, Version),
+}
+
+/// The file, behind a buffer.
+struct Output {
+    format: TableFormat,
+    file: File,
+    table: TableFile,
+    buffer: Vec<u8>,
+    written: u64,
+    written_back: u64,
+    hasher: Box<Xxh3Default>,
+    /// Used by format 3.
+    sections: Sections,
+}
+
+impl TableBuilder {
+    pub fn create(store: &Arc<TableStore>, mut style: TableStyle) -> io::Result<Self> {
+        if (style.format, style.codec) == (TableFormat::Legacy, Codec::Zstd) {
+            style.codec = Codec::Lz4;
+        }
+        let (id, file) = store.create()?;
+        Ok(Self {
+            style,
+            out: Output {
+                format: style.format,
+                file,
+                table: TableFile::new(store, id, false),
+                buffer: Vec::new(),
+                written: 0,
+                written_back: 0,
+                hasher: Box::default(),
+                sections: Sections::default(),
+            },
+            compressor: Compressor::default(),
+            block: BlockBuilder::new(RESTART_INTERVAL),
+            block_bytes: 0,
+            training: (style.codec == Codec::Zstd).then(Vec::new),
+            dictionary: None,
+            index: BlockBuilder::new(1),
+            index_end: Default::default(),
+            index_blocks: Vec::new(),
+            hashes: Vec::new(),
+            filter_blocks: Vec::new(),
+            last_key: Vec::new(),
+            last_version: 0,
+            summary: Summary {
+                format: style.format,
+                file_bytes: 0,
+                first: Slice::empty(),
+                last: Slice::empty(),
+                is_truncated: false,
+                bytes: 0,
+                entries: 0,
+                tombstones: 0,
+            },
+            statistics: Statistics {
+                data_blocks: 0,
+                index_blocks: 0,
+                filter_blocks: 0,
+                keys: 0,
+                plain_bytes: 0,
+                oldest: Version::MAX,
+                newest: 0,
+            },
+        })
+    }
+
+    /// The length of the file so far.
+    pub fn file_bytes(&self) -> u64 {
+        self.out.offset()
+    }
+
+    pub fn entries(&self) -> u64 {
+        self.summary.entries
+    }
+
+    /// Adds the next entry; `None` is a tombstone.
+    #[inline]
+    pub fn add(&mut self, key: &[u8], version: Version, value: Option<&[u8]>) -> io::Result<()> {
+        let order = crate::lsm::order::compare(&self.last_key, key);
+        let is_in_order = order.then(version.cmp(&self.last_version)).is_lt();
+        assert!(is_in_order, "keys ascend, and their versions descend");
+        if order.is_lt() {
+            self.add_key(key);
+        }
+        self.last_version = version;
+        self.summary.entries += 1;
+        self.summary.tombstones += u64::from(value.is_none());
+        self.statistics.oldest = self.statistics.oldest.min(version);
+        self.statistics.newest = self.statistics.newest.max(version);
+        self.block.add(key, version, value);
+        self.block_bytes += key.len() + value.map_or(0, <[u8]>::len);
+        if self.block_bytes >= BLOCK_BYTES {
+            self.end_block()?;
+        }
+        Ok(())
+    }
+
+    /// Hands what was written so far to the disk, so that the final sync is short.
+    pub fn write_back(&mut self) -> io::Result<()> {
+        let out = &mut self.out;
+        out.flush()?;
+        if out.written > out.written_back {
+            out.file.write_back(out.written_back, out.written - out.written_back)?;
+            out.written_back = out.written;
+        }
+        Ok(())
+    }
+
+    /// Syncs the table, which must have an entry. Its name is not synced, and it is not listed.
+    pub fn finish(mut self) -> io::Result<Table> {
+        if self.block_bytes > 0 {
+            self.end_block()?;
+        }
+        self.end_training()?;
+        if self.index.len() > 0 {
+            self.end_index_block();
+        }
+        self.end_filter_block();
+        self.summary.last = Slice::from(&self.last_key);
+        self.statistics.index_blocks = self.index_blocks.len() as u64;
+        self.statistics.filter_blocks = self.filter_blocks.len() as u64;
+
+        let out = &mut self.out;
+        out.end_section("data");
+        let layout = Layout {
+            id: out.table.id,
+            data_bytes: out.offset(),
+            index: out.root(&self.index_blocks, BlockKind::Index, ["tli", "index", "tli"])?,
+            filter: Some(out.root(&self.filter_blocks, BlockKind::Filter, ["filter", "filter", "filter_tli"])?),
+            dictionary: self.dictionary.map(|it| out.plain_block(&it, BlockKind::Other)).transpose()?,
+            data_codec: self.style.codec,
+            index_codec: Codec::None,
+        };
+        if self.style.format == TableFormat::Current {
+            out.buffer.extend(format_4::footer(&layout));
+        } else {
+            out.buffer.push(format_3::VERSION);
+            out.end_section("table_version");
+            let (summary, statistics) = (&self.summary, &self.statistics);
+            let properties = format_3::properties(&layout, summary, statistics, RESTART_INTERVAL);
+            out.plain_block(&properties, BlockKind::Other)?;
+            out.end_section("meta");
+            out.buffer.extend(out.sections.finish());
+        }
+        out.flush()?;
+        out.file.sync_all()?;
+        out.table.layout.get_or_init(|| layout);
+        Ok(Table {
+            summary: Summary {
+                file_bytes: out.written,
+                bytes: out.written,
+                ..self.summary
+            },
+            checksum: out.hasher.digest128(),
+            file: Arc::new(self.out.table),
+        })
+    }
+
+    fn add_key(&mut self, key: &[u8]) {
+        if self.statistics.keys == 0 {
+            self.summary.first = key.into();
+        }
+        if self.style.is_partitioned && self.hashes.len() >= KEYS_PER_FILTER_PARTITION {
+            self.end_filter_block();
+        }
+        self.statistics.keys += 1;
+        self.hashes.push(memtable::hash(key));
+        key.clone_into(&mut self.last_key);
+    }
+
+    fn end_block(&mut self) -> io::Result<()> {
+        let block = Finished {
+            bytes: self.block.finish(),
+            end: (Slice::from(&self.last_key), self.last_version),
+        };
+        self.block_bytes = 0;
+        self.statistics.data_blocks += 1;
+        self.statistics.plain_bytes += block.bytes.len() as u64;
+        let Some(training) = &mut self.training else {
+            return self.write_data(block);
+        };
+        training.push(block);
+        if self.statistics.plain_bytes < TRAINING_BYTES as u64 {
+            return Ok(());
+        }
+        self.dictionary = self.compressor.train(training.iter().map(|it| &it.bytes[..]));
+        self.end_training()
+    }
+
+    fn end_training(&mut self) -> io::Result<()> {
+        let mut blocks = self.training.take().into_iter().flatten();
+        blocks.try_for_each(|block| self.write_data(block))
+    }
+
+    fn write_data(&mut self, block: Finished) -> io::Result<()> {
+        let plain = &block.bytes[..];
+        let mut stored = self.compressor.compress(self.style.codec, plain);
+        let saves_little = stored.1.len() > plain.len() - plain.len() / SAVING_DIVISOR;
+        if saves_little && self.style.format == TableFormat::Current {
+            stored = (Codec::None, plain);
+        }
+        let handle = self.out.block(stored, plain.len(), BlockKind::Data)?;
+        self.index.add_handle(&block.end.0, block.end.1, handle);
+        self.index_end = block.end;
+        // With long keys, partitions of one entry would make the top level as large as the index.
+        let partition_bytes = PARTITION_BYTES.max(self.index_end.0.len() * 32);
+        if self.style.is_partitioned && self.index.len() >= partition_bytes {
+            self.end_index_block();
+        }
+        Ok(())
+    }
+
+    fn end_index_block(&mut self) {
+        self.index_blocks.push(Finished {
+            bytes: self.index.finish(),
+            end: self.index_end.clone(),
+        });
+    }
+
+    fn end_filter_block(&mut self) {
+        self.filter_blocks.push(Finished {
+            bytes: bloom::build(&self.hashes),
+            end: (Slice::from(&self.last_key), 0),
+        });
+        self.hashes.clear();
+    }
+}
+
+impl Output {
+    fn offset(&self) -> u64 {
+        self.written + self.buffer.len() as u64
+    }
+
+    fn end_section(&mut self, name: &str) {
+        self.sections.push(name, self.offset());
+    }
+
+    /// Writes a single block, or partitions and their index, as the section or sections so named.
+    fn root(
+        &mut self,
+        blocks: &[Finished],
+        kind: BlockKind,
+        [single, partitions, top]: [&str; 3],
+    ) -> io::Result<Root> {
+        let is_partitioned = blocks.len() > 1;
+        let handle = if is_partitioned {
+            let mut index = BlockBuilder::new(1);
+            for Finished { bytes, end } in blocks {
+                index.add_handle(&end.0, end.1, self.plain_block(bytes, kind)?);
+            }
+            self.end_section(partitions);
+            self.plain_block(&index.finish(), BlockKind::Index)?
+        } else {
+            self.plain_block(&blocks[0].bytes, kind)?
+        };
+        self.end_section(if is_partitioned { top } else { single });
+        Ok(Root {
+            handle,
+            is_partitioned,
+        })
+    }
+
+    fn plain_block(&mut self, bytes: &[u8], kind: BlockKind) -> io::Result<Handle> {
+        self.block((Codec::None, bytes), bytes.len(), kind)
+    }
+
+    fn block(
+        &mut self,
+        stored: (Codec, &[u8]),
+        plain_bytes: usize,
+        kind: BlockKind,
+    ) -> io::Result<Handle> {
+        let length = |bytes: u64| u32::try_from(bytes).expect("values are far smaller than 4 GiB");
+        let (offset, plain_bytes) = (self.offset(), length(plain_bytes as u64));
+        let out = &mut self.buffer;
+        match self.format {
+            TableFormat::Legacy => format_3::write_frame(out, stored.1, plain_bytes, kind),
+            TableFormat::Current => {
+                format_4::write_frame(out, stored, plain_bytes, kind, self.table.id, offset);
+            }
+        }
+        let bytes = length(self.offset() - offset);
+        if self.buffer.len() >= WRITE_BYTES {
+            self.flush()?;
+        }
+        Ok(Handle { offset, bytes })
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if !self.buffer.is_empty() {
+            self.file.write_all_at(&self.buffer, self.written)?;
+            self.hasher.update(&self.buffer);
+            self.written += self.buffer.len() as u64;
+            self.buffer.clear();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,205 @@
+//! The block cache, and the policy that keeps long scans from filling it.
+//!
+//! The cache evicts blocks that were used once before those that were used again. In addition, a
+//! scan adds only its first blocks unless there is free space, so that large scans do not displace
+//! a working set even when they repeat or run concurrently.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use quick_cache::sync::Cache;
+use quick_cache::{OptionsBuilder, Weighter};
+use rustc_hash::FxBuildHasher;
+
+use super::compression::Dictionary;
+use super::{BlockKind, TableId};
+use crate::Slice;
+
+/// The share of the capacity for blocks that were used again.
+const HOT_SHARE: f64 = 0.8;
+/// A scan adds blocks until it has visited this fraction of the capacity: less than the fifth that
+/// the cache sets aside for blocks that were used once.
+const SCAN_DIVISOR: u64 = 8;
+/// This fraction of the capacity never counts as free, because the cache's shards fill unevenly.
+const RESERVE_DIVISOR: u64 = 4;
+/// Free space is claimed in parts of this fraction, because other scans may see it too.
+const CLAIM_DIVISOR: u64 = 64;
+/// A scan that has used up its allowance looks for free space once in this many misses.
+const FREE_SPACE_INTERVAL: u32 = 64;
+/// Indexes and filters may take this fraction of the cache's capacity outside the cache.
+const PINNED_DIVISOR: u64 = 8;
+const PINNED_BYTES_MIN: u64 = 4 << 20;
+/// A shard rejects a block that is larger than itself, and a format 3 filter can have 2.4 MB.
+const SHARD_BYTES_MIN: u64 = 8 << 20;
+const SHARDS_PER_CPU: usize = 4;
+/// The cache's own memory for each block.
+const BLOCK_OVERHEAD_BYTES: usize = 96;
+const USUAL_BLOCK_BYTES: u64 = 4 << 10;
+
+/// Decompressed and validated blocks, by table and offset.
+pub(crate) struct BlockCache {
+    blocks: Cache<(TableId, u64), Cached, Weight, FxBuildHasher>,
+    capacity: u64,
+    pinned_bytes: AtomicU64,
+    /// Cache misses since the start, without those of compaction.
+    pub blocks_read: AtomicU64,
+    /// The system calls that served them.
+    pub file_reads: AtomicU64,
+}
+
+#[derive(Clone)]
+pub(super) enum Cached {
+    Block(BlockKind, Slice),
+    Dictionary(Arc<Dictionary>),
+}
+
+#[derive(Clone)]
+struct Weight;
+
+impl Weighter<(TableId, u64), Cached> for Weight {
+    fn weight(&self, _: &(TableId, u64), cached: &Cached) -> u64 {
+        let bytes = match cached {
+            Cached::Block(_, bytes) => bytes.len(),
+            Cached::Dictionary(dictionary) => dictionary.memory_bytes(),
+        };
+        (bytes + BLOCK_OVERHEAD_BYTES) as u64
+    }
+}
+
+/// How many more bytes a reader may visit and still add data blocks to the cache.
+pub(crate) struct Allowance {
+    bytes: u64,
+    refusals: u32,
+    pub(super) bypasses_cache: bool,
+}
+
+impl Allowance {
+    /// For a single lookup.
+    pub fn unlimited() -> Self {
+        Self::of(u64::MAX)
+    }
+
+    /// For maintenance, which says nothing about the working set.
+    pub fn bypass() -> Self {
+        Self {
+            bypasses_cache: true,
+            ..Self::of(0)
+        }
+    }
+
+    fn of(bytes: u64) -> Self {
+        Self {
+            bytes,
+            refusals: 0,
+            bypasses_cache: false,
+        }
+    }
+
+    #[inline]
+    pub(super) fn spend(&mut self, bytes: usize) {
+        self.bytes = self.bytes.saturating_sub(bytes as u64);
+    }
+}
+
+impl BlockCache {
+    pub fn new(capacity: u64) -> Self {
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        Self::for_cpus(capacity, cpus)
+    }
+
+    fn for_cpus(capacity: u64, cpus: usize) -> Self {
+        let shards = ((capacity / SHARD_BYTES_MIN) as usize).clamp(1, cpus * SHARDS_PER_CPU);
+        let options = OptionsBuilder::new()
+            .weight_capacity(capacity)
+            .hot_allocation(HOT_SHARE)
+            .estimated_items_capacity((capacity / USUAL_BLOCK_BYTES).max(10_000) as usize)
+            // The cache would round up.
+            .shards(1 << shards.ilog2())
+            .build()
+            .expect("both capacities are given");
+        Self {
+            blocks: Cache::with_options(options, Weight, FxBuildHasher, Default::default()),
+            capacity,
+            pinned_bytes: AtomicU64::new(0),
+            blocks_read: AtomicU64::new(0),
+            file_reads: AtomicU64::new(0),
+        }
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.blocks.weight()
+    }
+
+    /// The allowance of one scan or one series of lookups.
+    pub fn allowance(&self) -> Allowance {
+        Allowance::of(self.capacity / SCAN_DIVISOR)
+    }
+
+    /// The allowance of one part of a scan of `scan_bytes`: only free space, if the scan is large.
+    pub fn allowance_within(&self, scan_bytes: u64) -> Allowance {
+        let mut allowance = self.allowance();
+        if scan_bytes > allowance.bytes {
+            allowance.bytes = 0;
+        }
+        allowance
+    }
+
+    pub fn pinned_bytes(&self) -> u64 {
+        self.pinned_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Reserves memory for an index or a filter outside the cache; false if there is not enough.
+    pub(super) fn pin(&self, bytes: u64) -> bool {
+        let limit = (self.capacity / PINNED_DIVISOR).max(PINNED_BYTES_MIN);
+        if self.pinned_bytes() + bytes > limit {
+            return false;
+        }
+        self.pinned_bytes.fetch_add(bytes, Ordering::Relaxed);
+        true
+    }
+
+    pub(super) fn unpin(&self, bytes: u64) {
+        self.pinned_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn get(&self, table: TableId, offset: u64) -> Option<Cached> {
+        self.blocks.get(&(table, offset))
+    }
+
+    pub(super) fn insert(&self, table: TableId, offset: u64, cached: Cached) {
+        self.blocks.insert((table, offset), cached);
+    }
+
+    /// Whether a data block that a reader has loaded is to be cached.
+    pub(super) fn admits(&self, allowance: &mut Allowance, bytes: usize) -> bool {
+        if allowance.bytes == 0 && allowance.refusals.is_multiple_of(FREE_SPACE_INTERVAL) {
+            let usable = self.capacity - self.capacity / RESERVE_DIVISOR;
+            let free = usable.saturating_sub(self.bytes());
+            allowance.bytes = free.min(self.capacity / CLAIM_DIVISOR);
+        }
+        if allowance.bytes == 0 {
+            allowance.refusals = allowance.refusals.wrapping_add(1);
+            return false;
+        }
+        allowance.spend(bytes);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_filter_stays_cached_on_any_number_of_cpus() {
+        let filter = Slice::from(vec![0; 2_400_000]);
+        for cpus in [1, 2, 64, 256] {
+            for mib in [8, 30, 245, 4_000] {
+                let cache = BlockCache::for_cpus(mib << 20, cpus);
+                cache.insert(1, 0, Cached::Block(BlockKind::Filter, filter.clone()));
+                assert!(cache.get(1, 0).is_some(), "{cpus} CPUs, {mib} MiB");
+            }
+        }
+    }
+}

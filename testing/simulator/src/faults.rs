@@ -555,7 +555,9 @@ impl Injector {
         let learners = learners.filter(|id| !status.membership.voters.contains(id));
         let learners: Vec<NodeId> = learners.copied().take(VOTERS_MAX).collect();
         let change = match act {
-            Act::Configure => crate::configuration::draw(&mut self.random, &status),
+            Act::Configure => {
+                crate::configuration::draw(&mut self.random, &status, |id| is_intact(world, id))
+            }
             Act::Remove => MembershipChange::Remove(member),
             Act::Demote => status.demotion(member).expect("it is a member"),
             Act::Promote => {
@@ -630,12 +632,21 @@ fn may_lose(world: &World) -> bool {
     let membership = node.replica().committed_membership();
     let settled = node.replica().membership() == membership && membership.outgoing.is_none();
     let damaged = |id: &NodeId| world.hosts.iter().any(|host| host.damaged == Some(*id));
-    let running = |id: &NodeId| world.machines.iter().any(|it| it.member() == Some(*id));
-    let whole = |id: &NodeId| running(id) && !damaged(id);
+    let electable = membership
+        .voters
+        .iter()
+        .filter(|id| membership.priority(**id) > 0);
     settled
         && membership.voters.len() >= 3
-        && membership.voters.iter().all(whole)
+        && electable.count() >= 2
+        && membership.voters.iter().all(|id| is_intact(world, *id))
         && !membership.members.keys().any(damaged)
+}
+
+/// Whether the member runs, with all that it has acknowledged.
+fn is_intact(world: &World, id: NodeId) -> bool {
+    world.machines.iter().any(|it| it.member() == Some(id))
+        && !world.hosts.iter().any(|host| host.damaged == Some(id))
 }
 
 /// Machines whose processes run.

@@ -7,14 +7,11 @@ use crate::{Engine, LsmEngine, Options};
 fn a_loaded_directory_opens_with_its_version_and_takes_writes() {
     let dir = tempfile::tempdir().unwrap();
     let target = dir.path().join("staged");
-    let mut loader = BulkLoader::create(&target, crate::TableFormat::Legacy).unwrap();
+    let mut loader = BulkLoader::create(&target, TableFormat::Current).unwrap();
     for number in 0..5000_u32 {
         loader
             .add(format!("key{number:06}").as_bytes(), &[b'x'; 100])
             .unwrap();
-        if number == 2500 {
-            loader.write_table().unwrap();
-        }
     }
     loader.finish(77).unwrap();
     let engine = LsmEngine::open(&target, Options::default()).unwrap();
@@ -46,7 +43,7 @@ fn a_loaded_directory_opens_with_its_version_and_takes_writes() {
 fn an_empty_load_still_has_its_version() {
     let dir = tempfile::tempdir().unwrap();
     let target = dir.path().join("staged");
-    BulkLoader::create(&target, crate::TableFormat::Legacy)
+    BulkLoader::create(&target, TableFormat::Legacy)
         .unwrap()
         .finish(5)
         .unwrap();
@@ -61,7 +58,7 @@ fn an_empty_load_still_has_its_version() {
 #[test]
 fn keys_must_ascend_and_the_directory_be_empty() {
     let dir = tempfile::tempdir().unwrap();
-    let mut loader = BulkLoader::create(dir.path(), crate::TableFormat::Legacy).unwrap();
+    let mut loader = BulkLoader::create(dir.path(), TableFormat::Legacy).unwrap();
     loader.add(b"b", b"").unwrap();
     assert!(matches!(
         loader.add(b"b", b""),
@@ -72,7 +69,7 @@ fn keys_must_ascend_and_the_directory_be_empty() {
         Err(StorageFault::BulkLoad { .. })
     ));
     assert!(matches!(
-        BulkLoader::create(dir.path(), crate::TableFormat::Legacy),
+        BulkLoader::create(dir.path(), TableFormat::Legacy),
         Err(StorageFault::BulkLoad { .. })
     ));
 }

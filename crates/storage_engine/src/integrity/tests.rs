@@ -1,8 +1,9 @@
 use std::ops::Bound;
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::time::Duration;
 
 use super::*;
-use crate::{Engine, LsmEngine, Options};
+use crate::{Engine, LsmEngine, Options, TableFormat};
 
 fn options() -> Options {
     Options {
@@ -15,7 +16,14 @@ fn options() -> Options {
 
 /// An engine of several tables, closed.
 fn filled(dir: &Path) {
+    filled_in(dir, TableFormat::Legacy);
+}
+
+fn filled_in(dir: &Path, format: TableFormat) {
     let engine = LsmEngine::open(dir, options()).unwrap();
+    if format == TableFormat::Current {
+        engine.upgrade_format();
+    }
     for version in 1..=200_u64 {
         let key = format!("key {:03}", version % 120).into_bytes();
         engine.write(version, &[(key, Some(vec![version as u8; 40]))]);
@@ -80,11 +88,20 @@ fn an_engine_as_it_was_written_verifies_and_a_fresh_one_too() {
     assert!(verified.tables > 0 && verified.bytes > 1000, "{verified:?}");
 }
 
-/// Never a panic, never wrong data: each byte of each file in turn.
 #[test]
 fn a_flipped_byte_is_found_wherever_it_is() {
+    flip_bytes(TableFormat::Current);
+}
+
+#[test]
+fn a_flipped_byte_is_found_in_format_3() {
+    flip_bytes(TableFormat::Legacy);
+}
+
+/// Never a panic, never wrong data: bytes of each file in turn.
+fn flip_bytes(format: TableFormat) {
     let source = tempfile::tempdir().unwrap();
-    filled(source.path());
+    filled_in(source.path(), format);
     let expected = {
         let dir = tempfile::tempdir().unwrap();
         copy(source.path(), dir.path());
@@ -132,9 +149,10 @@ fn a_refused_open_changes_nothing() {
 
 #[test]
 fn a_cut_or_missing_table_is_named() {
-    for remove in [false, true] {
+    let formats = [TableFormat::Legacy, TableFormat::Current];
+    for (format, remove) in formats.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let dir = tempfile::tempdir().unwrap();
-        filled(dir.path());
+        filled_in(dir.path(), format);
         let table = files(&dir.path().join("tables")).remove(0);
         if remove {
             std::fs::remove_file(&table).unwrap();
@@ -221,16 +239,15 @@ fn a_table_that_cannot_be_opened_is_not_called_corrupt() {
     std::os::unix::fs::symlink(&table, &table).unwrap();
     let fault = verify(dir.path()).unwrap_err();
     assert!(matches!(fault, StorageFault::Io { .. }), "{fault}");
-    assert_eq!(locate(dir.path(), Duration::from_secs(60)), None);
 }
 
 #[test]
 fn a_table_under_the_name_of_another_is_reported_and_nothing_is_removed() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path());
-    let manifest = read_list(dir.path(), &FaultContext::new(dir.path()));
-    let manifest = manifest.unwrap().unwrap();
-    let listed = &manifest.tables().next().unwrap().path;
+    let store = TableStore::new(Arc::new(OsDisk), dir.path(), 0, None);
+    let manifest = manifest::read(&store).unwrap().unwrap();
+    let listed = &store.path(manifest.tables().next().unwrap().id);
     let other = tempfile::tempdir().unwrap();
     with_a_bad_block(other.path());
     let foreign = files(&other.path().join("tables")).remove(0);

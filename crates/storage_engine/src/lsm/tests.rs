@@ -9,8 +9,11 @@ use proptest::test_runner::Config as ProptestConfig;
 use super::*;
 use crate::MemoryEngine;
 
+mod crashes;
 mod files;
 mod merging;
+mod rollback;
+mod space;
 mod tombstones;
 mod work;
 
@@ -25,7 +28,9 @@ fn small_options() -> Options {
 }
 
 fn open(dir: &Path) -> Arc<LsmEngine> {
-    LsmEngine::open(dir, small_options()).unwrap()
+    let engine = LsmEngine::open(dir, small_options()).unwrap();
+    engine.upgrade_format();
+    engine
 }
 
 fn put(engine: &dyn Engine, version: Version, key: &[u8], value: &[u8]) {
@@ -88,8 +93,6 @@ enum Step {
     Rotate,
     Flush,
     Compact,
-    /// So many runs of level 0 become one.
-    Gather(usize),
     Reopen,
     LookAhead(u8),
     /// What the writer reads, whether it was looked up ahead or not, and however long ago.
@@ -113,7 +116,6 @@ fn step() -> impl Strategy<Value = Step> {
         2 => Just(Step::Rotate),
         2 => Just(Step::Flush),
         1 => Just(Step::Compact),
-        2 => (1..5_usize).prop_map(Step::Gather),
         1 => Just(Step::Reopen),
         2 => any::<u8>().prop_map(Step::Advance),
         4 => (0..45_u8).prop_map(Step::LookAhead),
@@ -229,9 +231,6 @@ impl Pair {
                 assert_eq!(self.engine().durable_version().unwrap_or(0), self.newest());
             }
             Step::Compact => self.engine().compact_all().unwrap(),
-            Step::Gather(runs) => {
-                compaction::compact_newest_of_level_0(&self.engine().shared, *runs).unwrap();
-            }
             Step::Reopen => {
                 self.engine = None;
                 let engine = open(self.dir.path());

@@ -1,48 +1,39 @@
 use std::collections::BTreeSet;
 
-use lsm_tree::ValueType;
 use proptest::prelude::*;
 
 use super::*;
-use crate::lsm::list::last;
-use crate::lsm::{LsmEngine, Options};
+use crate::TableFormat;
+use crate::lsm::table::Codec;
 
-const PLACE: Place = Place { level: 6, depth: 1 };
+type Entry = (Vec<u8>, Version, Vec<u8>);
 
-fn entry(key: &[u8], version: u64, bytes: usize) -> InternalValue {
-    InternalValue::from_components(key, vec![7; bytes], version, ValueType::Value)
+fn entry(key: &[u8], version: u64, bytes: usize) -> Entry {
+    (key.to_vec(), version, vec![7; bytes])
 }
 
-/// Writes the entries of an engine that is otherwise empty, whose tables have 4 KiB.
-fn write(fences: Fences, entries: &[InternalValue]) -> Vec<Table> {
-    let directory = tempfile::tempdir().unwrap();
-    let options = Options {
-        table_bytes: 4 << 10,
-        ..Options::default()
+/// Writes tables of 4 KiB.
+fn write(fences: Fences, entries: &[Entry]) -> Vec<Table> {
+    let store = TableStore::new(Arc::new(platform::SimulatedDisk::new(0)), "/engine".as_ref(), 0, None);
+    store.files.create_directory(&store.tables_dir()).unwrap();
+    let style = TableStyle {
+        format: TableFormat::Current,
+        codec: Codec::Lz4,
+        is_partitioned: true,
     };
-    let engine = LsmEngine::open(directory.path(), options).unwrap();
-    let mut writer = TablesWriter::new(&engine.shared, PLACE, fences);
-    for entry in entries {
-        writer.write(entry.clone()).unwrap();
+    let mut writer = RunWriter::new(&store, 4 << 10, fences, Box::new(move |_| style));
+    for (key, version, value) in entries {
+        writer.write(key, *version, Some(value)).unwrap();
     }
     let tables = writer.finish().unwrap();
-    let read = tables.iter().flat_map(|table| table.iter());
-    let read: Vec<_> = read.map(|entry| entry.unwrap()).collect();
-    assert!(
-        read.iter()
-            .map(|it| &it.key)
-            .eq(entries.iter().map(|it| &it.key))
-    );
-    assert!(
-        tables
-            .windows(2)
-            .all(|pair| last(&pair[0]) < first(&pair[1]))
-    );
+    let read = tables.iter().flat_map(|table| table.all_entries().unwrap());
+    assert!(read.map(|(key, it)| (key, it.version, it.value.unwrap().to_vec())).eq(entries.iter().cloned()));
+    assert!(tables.is_sorted_by(|left, right| left.last() < right.first()));
     tables
 }
 
 fn reaches(tables: &[Table]) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let reach = |table: &Table| (first(table).to_vec(), last(table).to_vec());
+    let reach = |table: &Table| (table.first().to_vec(), table.last().to_vec());
     tables.iter().map(reach).collect()
 }
 
@@ -69,7 +60,7 @@ fn little_of_two_kinds_does_not_span_what_lies_between_them_below() {
     let entries = [entry(b"kind1-a", 1, 10), entry(b"kind3-a", 1, 10)];
     let between = Slice::from(b"kind2-a");
     let fences = Fences {
-        below: vec![between],
+        older: vec![between],
         ..Fences::default()
     };
     assert_eq!(write(fences, &entries).len(), 2);
@@ -89,7 +80,7 @@ proptest! {
             entries.extend((1..=versions).rev().map(|version| entry(&name(key), version, bytes)));
         }
         let fences = Fences {
-            level: staying.iter().map(|key| Slice::from(&key[..])).collect(),
+            same_run: staying.iter().map(|key| Slice::from(&key[..])).collect(),
             ..Fences::default()
         };
         for (first, last) in reaches(&write(fences, &entries)) {

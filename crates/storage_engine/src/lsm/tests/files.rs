@@ -1,6 +1,7 @@
 //! What operators do with the files: they hold them, and have them made smaller.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::*;

@@ -1,25 +1,14 @@
 //! What merging leaves, and what it was left.
 
-use lsm_tree::AbstractTree;
+use lsm_tree::{AbstractTree, InternalValue, ValueType};
 
 use super::*;
 
 /// Waits until nothing is left to merge.
 fn wait_merged(engine: &LsmEngine) {
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    let sizes = compaction_picker::CompactionOptions {
-        level_0_trigger: usize::from(engine.shared.options.level_0_tables_max),
-        table_bytes: engine.shared.options.table_bytes,
-    };
-    loop {
-        let _under_way = engine.shared.compacting.under_way.lock();
-        let kinds_of = |table| engine.shared.views.kinds_of(table);
-        let shape = compaction_picker::TreeShape::of(&engine.shared.lists.current(), kinds_of);
-        if compaction_picker::pick_compaction(&shape, sizes).is_none() {
-            break;
-        }
-        assert!(std::time::Instant::now() < deadline, "{shape:?}");
-        drop(_under_way);
+    while engine.shared.picker(&engine.shared.lists.current()).pick(&[]).is_some() {
+        assert!(std::time::Instant::now() < deadline, "{:?}", engine.stats());
         std::thread::yield_now();
     }
 }
@@ -64,16 +53,13 @@ fn new_keys_in_order_are_written_twice_and_stand_in_tables_of_their_own() {
     engine.set_oldest_reader(version);
     wait_merged(&engine);
     let list = engine.shared.lists.current();
-    let kinds = |table: &lsm_tree::Table| {
+    let kinds = |table: &table::Table| {
         (
-            extent::kind(list::first(table)).to_vec(),
-            extent::kind(list::last(table)).to_vec(),
+            extent::kind(table.first()).to_vec(),
+            extent::kind(table.last()).to_vec(),
         )
     };
-    let below: Vec<_> = list.levels[1..]
-        .iter()
-        .flatten()
-        .flat_map(|run| run.iter())
+    let below: Vec<_> = list.runs.iter().filter(|run| run.tier != list::Tier::Level0).flat_map(|run| run.tables.iter())
         .map(kinds)
         .collect();
     let of_documents = below
@@ -111,6 +97,7 @@ fn keys_overwritten_and_deleted_at_random_are_read_as_written_while_levels_are_m
         ..small_options()
     };
     let engine = LsmEngine::open(directory.path(), options()).unwrap();
+    engine.upgrade_format();
     let mut expected = std::collections::BTreeMap::new();
     let mut random = 7_u64;
     let mut next = || {
@@ -147,9 +134,7 @@ fn keys_overwritten_and_deleted_at_random_are_read_as_written_while_levels_are_m
     let expected: Pairs = expected.into_iter().collect();
     assert_eq!(all(&*engine, WRITES), expected);
     wait_merged(&engine);
-    let used = engine.shared.lists.current();
-    let used = used.levels.iter().filter(|level| !level.is_empty()).count();
-    assert!(used > 1, "{used}");
+    assert!(!engine.shared.picker(&engine.shared.lists.current()).is_small());
     assert_eq!(all(&*engine, WRITES), expected);
     drop(engine);
     let engine = LsmEngine::open(directory.path(), options()).unwrap();
@@ -173,9 +158,9 @@ fn what_lsm_tree_has_written_and_merged_is_read_and_merged_on() {
             ValueType::Value,
         )
     };
-    for version in 1..=3 {
+    for version in 1..=3_u64 {
         let mut entries: Vec<_> = (0..30).map(|number| entry(number, version)).collect();
-        entries.push(marker(version, version));
+        entries.push(InternalValue::from_components(MARKER_KEY, version.to_be_bytes(), version, ValueType::Value));
         entries.sort_by(|left, right| left.key.cmp(&right.key));
         let (tables, _) = tree
             .flush_to_tables(entries.into_iter().map(Ok))
@@ -186,7 +171,7 @@ fn what_lsm_tree_has_written_and_merged_is_read_and_merged_on() {
             tree.major_compact(1 << 10, 1).unwrap();
         }
     }
-    assert!(tree.current_version().level_count() == list::LEVELS && tree.l0_run_count() == 1);
+    assert!(tree.current_version().level_count() == 7 && tree.l0_run_count() == 1);
     drop(tree);
     let engine = open(directory.path());
     let expected = |version| -> Pairs {

@@ -221,9 +221,7 @@ fn a_restart_finds_the_extents_that_flushes_had_noted() {
     }
     let extents = |engine: &LsmEngine| -> Vec<_> {
         let list = engine.shared.lists.current();
-        let kinds = list
-            .tables()
-            .map(|it| engine.shared.views.kinds_of(it.id()));
+        let kinds = list.runs.iter().map(|run| run.extent.as_ref().unwrap().kinds().to_vec());
         kinds.collect()
     };
     let noted = extents(&engine);
@@ -235,6 +233,6 @@ fn a_restart_finds_the_extents_that_flushes_had_noted() {
         let range = engine.range(Bound::Included(&from), Bound::Excluded(&to), 4);
         assert_eq!(range.count(), 1);
     };
-    // The index and a data block of one table.
-    assert_eq!(blocks_read(&engine, scan), 2);
+    // A data block of one table.
+    assert_eq!(blocks_read(&engine, scan), 1);
 }

@@ -1,0 +1,108 @@
+//! The space that readers keep, that deletions free and that compression saves.
+
+use platform::SimulatedDisk;
+
+use super::*;
+
+fn stepped(disk: &SimulatedDisk, table_bytes: u64) -> Arc<LsmEngine> {
+    let options = Options {
+        table_bytes,
+        memtable_bytes: table_bytes,
+        ..small_options()
+    };
+    let engine = LsmEngine::open_stepped(disk.clone(), "/engine".as_ref(), options).unwrap();
+    engine.upgrade_format();
+    engine
+}
+
+fn settle(engine: &LsmEngine) {
+    engine.flush_all().unwrap();
+    while engine.compaction_step(u64::MAX).unwrap() {}
+}
+
+fn noise(number: u64) -> Vec<u8> {
+    let word = |word: u64| xxhash_rust::xxh3::xxh3_64(&(number << 8 | word).to_le_bytes());
+    (0..12).flat_map(|it| word(it).to_le_bytes()).collect()
+}
+
+fn batch(kind: &[u8], count: u64, value: impl Fn(u64) -> Vec<u8>) -> LoggedBatch {
+    (0..count).map(|it| ([kind, &it.to_be_bytes()].concat(), Some(value(it)))).collect()
+}
+
+#[test]
+fn an_idle_snapshot_keeps_one_version_of_each_key() {
+    let engine = stepped(&SimulatedDisk::new(0), 64 << 10);
+    for version in 1..=200 {
+        engine.write(version, &batch(b"kind1", 100, |it| noise(version * 100 + it)));
+        engine.set_readers(Readers::new(version, [1]));
+        settle(&engine);
+    }
+    assert!(engine.stats().entries <= 3 * 101, "{:?}", engine.stats());
+    assert_eq!(all(&*engine, 1)[7].1, noise(107));
+}
+
+#[test]
+fn a_deleted_prefix_is_freed_without_rewriting_it_once_no_reader_is_older() {
+    let disk = SimulatedDisk::new(0);
+    let engine = stepped(&disk, 16 << 10);
+    for version in 1..=2 {
+        let kinds = [batch(b"kind1", 10, noise), batch(b"kind2", 10_000, noise), batch(b"kind3", 10, noise)];
+        engine.write(version, &kinds.concat());
+        engine.set_oldest_reader(version);
+        settle(&engine);
+    }
+    let before = engine.stats();
+    engine.delete_prefix(3, b"kind2");
+    assert!(engine.wants_rotation());
+    settle(&engine);
+    assert_eq!([2, 3].map(|as_of| all(&*engine, as_of).len()), [10_020, 20]);
+
+    drop(engine);
+    let engine = stepped(&disk, 16 << 10);
+    settle(&engine);
+    assert_eq!([2, 3].map(|as_of| all(&*engine, as_of).len()), [10_020, 20]);
+    engine.set_oldest_reader(3);
+    settle(&engine);
+    assert!(before.disk_bytes > 1_000_000 && disk.used_bytes() < 10_000, "{}", disk.used_bytes());
+    assert!(engine.stats().compacted_bytes < 10_000);
+    assert_eq!(all(&*engine, 3).len(), 20);
+}
+
+#[test]
+fn a_sweep_needs_little_extra_space() {
+    let disk = SimulatedDisk::new(0);
+    let engine = stepped(&disk, 8 << 10);
+    let mut most = 0;
+    for version in 1..=4 {
+        engine.write(version, &batch(b"kind1", 10_000, |it| noise(version << 20 | it)));
+        engine.flush_all().unwrap();
+        engine.set_oldest_reader(version);
+        while engine.compaction_step(4 << 10).unwrap() {
+            if engine.stats().level_0_runs == 0 && version > 2 {
+                most = most.max(disk.used_bytes() - engine.stats().disk_bytes);
+            }
+        }
+    }
+    assert!(most > 0 && most < engine.stats().disk_bytes / 5, "{most}");
+}
+
+#[test]
+fn a_dictionary_shrinks_similar_documents_and_a_start_opens_no_compacted_table() {
+    let document = |number: u64| {
+        let fields = (0..25).map(|field| format!("\"a_field_named_{field}\": {}", (number * field) % 7));
+        fields.collect::<String>().into_bytes()
+    };
+    let [legacy, current] = [TableFormat::Legacy, TableFormat::Current].map(|format| {
+        let (disk, dir) = (SimulatedDisk::new(0), Path::new("/engine"));
+        let mut loader = crate::BulkLoader::create_on(disk.clone(), dir, format).unwrap();
+        for (key, value) in batch(b"kind1", 10_000, document) {
+            loader.add(&key, &value.unwrap()).unwrap();
+        }
+        loader.finish(5).unwrap();
+        let engine = LsmEngine::open_stepped(disk.clone(), dir, Options::default()).unwrap();
+        assert_eq!(engine.stats().file_reads, 3, "the filter, index and block of the marker");
+        assert!(all(&*engine, 5).into_iter().map(|it| it.1).eq((0..10_000).map(document)));
+        disk.used_bytes()
+    });
+    assert!(current < legacy / 2, "{current} of {legacy}");
+}

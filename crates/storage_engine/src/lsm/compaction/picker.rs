@@ -33,7 +33,8 @@ const UPPER_RUNS_MIN: usize = 3;
 const STEP_TABLES: usize = 8;
 /// The share of a sweep, relative to that of level 0, when the upper runs are far over budget.
 const SWEEP_WEIGHT_MAX: f64 = 12.0;
-const MERGE_WEIGHT: f64 = 2.0;
+/// That of other merges. While one is in progress, new runs gather above it, and reads consult them.
+const MERGE_WEIGHT: f64 = 4.0;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CompactionOptions {

@@ -1,6 +1,6 @@
 //! Limits that this crate enforces, as named constants whose relations are checked at compile time.
 
-use std::time::Duration;
+use core::time::Duration;
 
 /// Bytes of an encoded index key or `_id` that are stored as they are. A longer key is shortened
 /// (`keyspace::shortened`) from the third edition on, and rejected before.

@@ -282,8 +282,10 @@ impl LsmEngine {
                 memtables,
             }),
         });
-        // Deleted prefixes of an earlier run may still take space.
-        if !shared.views.current().deleted.is_empty() {
+        // Otherwise compaction starts after the first flush, which a backlog would stall.
+        let tables = shared.views.current().tables.clone();
+        let has_backlog = tables.level_0_runs > 2 * usize::from(shared.options.level_0_tables_max);
+        if has_backlog || !tables.deleted.is_empty() {
             shared.maintenance.want_compaction();
         }
         let threads = has_threads.then(|| maintenance::start(&shared)).transpose();

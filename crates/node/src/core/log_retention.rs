@@ -90,6 +90,7 @@ pub(super) struct LogRetention {
 
 #[derive(Default)]
 struct DiskWatch {
+    is_measured: bool,
     space: Option<FileSystemSpace>,
     ticks_to_measure: u32,
 }
@@ -124,6 +125,9 @@ impl LogRetention {
             let share = (space.total_bytes / DISK_SHARE_DIVISOR).max(HELD_BYTES_MIN);
             share.min(space.available_bytes)
         });
+        // After a restart, a long hold must survive until the first measurement, one tick later.
+        let is_measured = self.disk.as_ref().is_some_and(|disk| disk.is_measured);
+        let on_disk = if is_measured { on_disk } else { u64::MAX };
         let (entries_max, bytes_max) = (limits.held_entries, on_disk.min(limits.held_bytes));
         let (entries_max, bytes_max) = match holder {
             Holder::AbsentMember => (
@@ -304,7 +308,7 @@ impl Core {
     /// Also ends the hold for a member that has caught up, if no flush follows.
     pub(super) fn log_disk_measured(&mut self, space: Option<FileSystemSpace>, out: &mut Outputs) {
         if let Some(disk) = &mut self.retention.disk {
-            disk.space = space;
+            (disk.space, disk.is_measured) = (space, true);
             self.remove_log_prefix(out);
         }
     }

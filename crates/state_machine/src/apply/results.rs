@@ -177,13 +177,13 @@ impl Execution<'_> {
         }
     }
 
-    /// Discards the entry if an earlier one caused the difference. If this one did, by a capped
-    /// collection's eviction for example, only its progress lets the next evaluation differ.
+    /// Discards the entry if an earlier one caused the difference. If this one may have, as by a
+    /// capped collection's eviction, only its progress lets the next evaluation differ.
     fn mispredicted(&self, overlay: &Overlay<'_>, id: &IdKey) -> Result<bool, Stop> {
         let collection = self
             .collection
             .as_ref()
-            .filter(|it| it.time_series().is_none());
+            .filter(|it| it.time_series().is_none() && it.cap().is_none());
         let Some(collection) = collection.filter(|_| self.may_discard) else {
             return Ok(false);
         };

@@ -32,7 +32,15 @@ impl Catalog {
             let mut indexes = collection.indexes.iter();
             collection.collation == as_given || indexes.any(|index| index.collation == as_given)
         });
-        if is_in_use { given } else { respelled }
+        // `$lookup` and `$unionWith` require the collation of the view that they read.
+        let mut views = self
+            .collections_of(&namespace.database)
+            .filter(|it| it.is_view());
+        if is_in_use || views.any(|view| view.collation == as_given) {
+            given
+        } else {
+            respelled
+        }
     }
 
     /// The same for the collation in the specification of an index.

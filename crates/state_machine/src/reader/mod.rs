@@ -27,9 +27,9 @@ pub use snapshot::{RetainedVersion, Snapshot};
 pub use state::{EntryScan, ReadableState};
 pub use verify::IndexVerification;
 
+use core::time::Duration;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bson::Timestamp;
 use storage_engine::{Engine, EngineStats, StorageFault};

@@ -4,8 +4,8 @@
 //! A version that has become unreadable stays so. Times come from the host's monotonic clock and
 //! affect only what this member can read, never the replicated state.
 
+use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 use storage_engine::{Engine, Readers};
 

@@ -1,7 +1,7 @@
 //! Which old versions stay readable, and when dropped data is released.
 
+use core::time::Duration;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bson::doc;
 use document::Edition;

@@ -66,6 +66,8 @@ struct Turn {
 struct MajorCompaction {
     /// How far the last level has been rewritten.
     rewritten_to: Vec<u8>,
+    /// The same once the rewrite in progress has succeeded.
+    rewriting_to: Option<Vec<u8>>,
     /// Once it has begun: the last request by then, or 0. A later request needs another one.
     answers: Option<u64>,
 }
@@ -90,7 +92,7 @@ pub(crate) fn run_compactions(shared: &Shared) {
                 let part = part_of_rest(shared).min(1.0 - urgency * (1.0 - REST_WHEN_URGENT));
                 in_a_hurry = part == 0.0;
                 if !in_a_hurry {
-                    maintenance.pace(piece.rest().mul_f64(part));
+                    maintenance.pause(piece.rest().mul_f64(part));
                 }
             }
             Ok(false) => {
@@ -156,6 +158,7 @@ impl Compactor {
     /// Drops the compactions in progress, with the outputs that they have not installed.
     pub fn cancel(&mut self) {
         self.turns.clear();
+        self.major.rewriting_to = None;
         self.is_outdated = true;
     }
 
@@ -174,12 +177,16 @@ impl Compactor {
         if !turn.job.advance(bytes)? {
             return Ok(true);
         }
+        let is_rewrite = turn.job.plan.reason == Reason::Rewrite;
         let outcome = self.turns.remove(at).job.finish()?;
         self.is_outdated = true;
         retired.add(
             shared.change_list(None, |list| list.apply(&outcome.edit))?,
             None,
         );
+        if let Some(end) = self.major.rewriting_to.take_if(|_| is_rewrite) {
+            self.major.rewritten_to = end;
+        }
         shared.garbage.lock().dropped(outcome.dropped_entries);
         shared
             .maintenance
@@ -198,20 +205,29 @@ impl Compactor {
         for turn in &mut self.turns {
             turn.weight = picker.weight(turn.job.plan.reason);
         }
-        if !list.deleted.is_empty() && self.purge(shared, &list, retired)? {
+        let mut rewrites = Vec::new();
+        if !list.deleted.is_empty() && self.purge(shared, &list, &mut rewrites, retired)? {
             return Ok(true);
         }
         let running: Vec<&Compaction> = self.turns.iter().map(|turn| &turn.job.plan).collect();
-        let plan = match picker.pick(&running) {
-            Some(plan) if plan.reason == Reason::Level0 && running.is_empty() => {
-                let is_short = list.tier(Tier::Level0).len()
-                    < picker.options.level_0_trigger * READERS_AWAITED;
-                let waits = is_short && shared.maintenance.awaits_window(durable(shared));
-                Some(plan).filter(|_| !waits)
-            }
-            None if running.is_empty() => self.major_step(shared, &picker),
-            picked => picked,
+        let waits_for_window = |plan: &Compaction| {
+            let runs_max = picker.options.level_0_trigger * READERS_AWAITED;
+            plan.reason == Reason::Level0
+                && running.is_empty()
+                && list.tier(Tier::Level0).len() < runs_max
+                && shared.maintenance.awaits_window(durable(shared))
         };
+        let is_free = |plan: &Compaction| {
+            running
+                .iter()
+                .all(|it| it.reason != Reason::Rewrite && !it.runs.contains(&plan.target()))
+        };
+        // Rewrites come last, or a stream of deletions could keep level 0 from being compacted.
+        let picked = picker.pick(&running);
+        let is_idle = picked.is_none() && running.is_empty();
+        let plan = picked.filter(|plan| !waits_for_window(plan));
+        let plan = plan.or_else(|| rewrites.into_iter().find(is_free));
+        let plan = plan.or_else(|| is_idle.then(|| self.major_step(shared, &picker))?);
         plan.map_or(Ok(false), |plan| {
             self.start(shared, &list, plan, retired).map(|()| true)
         })
@@ -247,11 +263,13 @@ impl Compactor {
         Ok(())
     }
 
-    /// Takes a step toward freeing the space of deleted prefixes; false if none is possible now.
+    /// Removes dead tables, or deleted prefixes that have no keys left, from the list. If there are
+    /// none, returns false and the `rewrites` that would free more.
     fn purge(
         &mut self,
         shared: &Shared,
         list: &TableList,
+        rewrites: &mut Vec<Compaction>,
         retired: &mut RetiredViews,
     ) -> io::Result<bool> {
         let mut deletions: Vec<Version> = list.deleted.iter().map(|(_, version)| version).collect();
@@ -264,8 +282,12 @@ impl Compactor {
         };
         let removed = list.dead_tables(through);
         if !removed.is_empty() {
-            self.turns
-                .retain(|turn| turn.job.plan.inputs.is_disjoint(&removed));
+            let is_affected = |turn: &mut Turn| !turn.job.plan.inputs.is_disjoint(&removed);
+            let affected = self.turns.extract_if(.., is_affected);
+            let mut plans: Vec<Compaction> = affected.map(|turn| turn.job.plan).collect();
+            plans
+                .iter_mut()
+                .for_each(|plan| plan.inputs = &plan.inputs - &removed);
             let dead = list.tables().filter(|table| removed.contains(&table.id()));
             let entries = dead.map(|table| table.summary.entries).sum();
             let all = shared.views.current().tables.entries;
@@ -275,6 +297,10 @@ impl Compactor {
                 ..Edit::default()
             };
             retired.add(shared.change_list(None, |list| list.apply(&edit))?, None);
+            // A new sweep would start at the first key again, and might never reach the last.
+            for plan in plans.into_iter().filter(|plan| !plan.inputs.is_empty()) {
+                self.start(shared, &shared.lists.current(), plan, retired)?;
+            }
             return Ok(true);
         }
         let remains = purge::remains(list, through)?;
@@ -288,14 +314,8 @@ impl Compactor {
             retired.add(shared.change_list(None, forget)?, None);
             return Ok(true);
         }
-        let may_start = |plan: &Compaction| {
-            let mut running = self.turns.iter().map(|turn| &turn.job.plan);
-            running.all(|it| it.reason != Reason::Rewrite && !it.runs.contains(&plan.target()))
-        };
-        let rewrite = remains.rewrites.into_iter().find(may_start);
-        rewrite.map_or(Ok(false), |plan| {
-            self.start(shared, list, plan, retired).map(|()| true)
-        })
+        *rewrites = remains.rewrites;
+        Ok(false)
     }
 
     /// The next step of a major compaction, if one is requested or garbage is high.
@@ -317,7 +337,7 @@ impl Compactor {
                     .list
                     .tables()
                     .filter(|it| rewrite.inputs.contains(&it.id()));
-                self.major.rewritten_to = successor(inputs.last()?.last()).to_vec();
+                self.major.rewriting_to = Some(successor(inputs.last()?.last()).to_vec());
                 return Some(rewrite);
             }
             // What is left now cannot be dropped: the estimate was too high.

@@ -134,7 +134,7 @@ fn write_table(shared: &Shared, sealed: &SealedMemtable) -> io::Result<(Table, E
                 // More memtables wait: they hold memory, and replay after a crash would take longer.
                 let in_a_hurry = !shared.has_threads || shared.views.current().sealed.len() > 1;
                 if !in_a_hurry {
-                    shared.maintenance.pace(piece.rest() / FLUSH_HURRY);
+                    shared.maintenance.pause(piece.rest() / FLUSH_HURRY);
                 }
                 (piece, bytes) = (Piece::begin(in_a_hurry), 0);
             }

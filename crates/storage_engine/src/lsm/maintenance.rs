@@ -60,8 +60,12 @@ pub(super) struct FileChange<'a>(&'a Maintenance);
 
 impl Drop for FileChange<'_> {
     fn drop(&mut self) {
-        self.0.state.lock().changing -= 1;
-        self.0.changed.notify_all();
+        let mut state = self.0.state.lock();
+        state.changing -= 1;
+        // Only `hold_files` waits for this.
+        if state.held {
+            self.0.changed.notify_all();
+        }
     }
 }
 
@@ -261,15 +265,6 @@ impl Maintenance {
             }
         }
         false
-    }
-
-    /// Waits a moment; false when the engine is closing.
-    pub(super) fn pace(&self, pause: Duration) -> bool {
-        let mut state = self.state.lock();
-        if !state.stopping {
-            self.changed.wait_for(&mut state, pause);
-        }
-        !state.stopping
     }
 
     /// Whether this is the first failure, and not a consequence of stopping.

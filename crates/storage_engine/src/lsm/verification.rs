@@ -32,7 +32,7 @@ pub(crate) fn run_verification(shared: &Shared) {
     for table in tables {
         shared.verification_cursor.store(table.id, Relaxed);
         while table.is_listed() {
-            let go_on = || shared.maintenance.pace(PAUSE) && table.is_listed();
+            let go_on = || shared.maintenance.pause(PAUSE) && table.is_listed();
             match verify_table(&shared.store, table.id, table.checksum, go_on) {
                 Err(error) if platform::is_descriptor_shortage(&error) => {
                     if !shared.maintenance.pause(DESCRIPTOR_PAUSE) {
@@ -47,7 +47,7 @@ pub(crate) fn run_verification(shared: &Shared) {
                 _ => break,
             }
         }
-        if shared.maintenance.state.lock().stopping {
+        if shared.maintenance.has_ended() {
             return;
         }
     }

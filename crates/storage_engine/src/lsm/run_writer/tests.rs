@@ -14,7 +14,12 @@ fn entry(key: &[u8], version: u64, bytes: usize) -> Entry {
 
 /// Writes tables of 4 KiB.
 fn write(fences: Fences, entries: &[Entry]) -> Vec<Table> {
-    let store = TableStore::new(Arc::new(platform::SimulatedDisk::new(0)), "/engine".as_ref(), 0, None);
+    let store = TableStore::new(
+        Arc::new(platform::SimulatedDisk::new(0)),
+        "/engine".as_ref(),
+        0,
+        None,
+    );
     store.files.create_directory(&store.tables_dir()).unwrap();
     let style = TableStyle {
         format: TableFormat::Current,
@@ -27,7 +32,10 @@ fn write(fences: Fences, entries: &[Entry]) -> Vec<Table> {
     }
     let tables = writer.finish().unwrap();
     let read = tables.iter().flat_map(|table| table.all_entries().unwrap());
-    assert!(read.map(|(key, it)| (key, it.version, it.value.unwrap().to_vec())).eq(entries.iter().cloned()));
+    assert!(
+        read.map(|(key, it)| (key, it.version, it.value.unwrap().to_vec()))
+            .eq(entries.iter().cloned())
+    );
     assert!(tables.is_sorted_by(|left, right| left.last() < right.first()));
     tables
 }

@@ -67,6 +67,12 @@ impl Table {
         let Some(root) = self.layout()?.filter else {
             return Ok(None);
         };
+        let is_compacted = self.layout()?.data_codec != Codec::None;
+        if self.summary.format == TableFormat::Legacy && is_compacted && !root.is_partitioned {
+            // Such filters are large, and would leave no pinned memory for those of level 0.
+            let filter = self.cached_block(root.handle, BlockKind::Filter)?;
+            return Ok(Some(Filter::Whole(filter)));
+        }
         let slot = &self.file.filter;
         let filter = if root.is_partitioned {
             self.load_root(slot, root, BlockKind::Index, |bytes, is_pinned| {

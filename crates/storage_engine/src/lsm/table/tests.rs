@@ -26,9 +26,21 @@ struct Writing {
 }
 
 fn styles() -> Vec<TableStyle> {
-    let codecs = [(Codec::None, false), (Codec::Lz4, true), (Codec::Zstd, true)];
-    let styles = |format| codecs.map(|(codec, is_partitioned)| TableStyle { format, codec, is_partitioned });
-    [TableFormat::Legacy, TableFormat::Current].map(styles).concat()
+    let codecs = [
+        (Codec::None, false),
+        (Codec::Lz4, true),
+        (Codec::Zstd, true),
+    ];
+    let styles = |format| {
+        codecs.map(|(codec, is_partitioned)| TableStyle {
+            format,
+            codec,
+            is_partitioned,
+        })
+    };
+    [TableFormat::Legacy, TableFormat::Current]
+        .map(styles)
+        .concat()
 }
 
 fn store(disk: impl platform::Disk, dir: &std::path::Path) -> Arc<TableStore> {
@@ -40,7 +52,9 @@ fn store(disk: impl platform::Disk, dir: &std::path::Path) -> Arc<TableStore> {
 fn build(store: &Arc<TableStore>, style: TableStyle, entries: &[Entry]) -> Table {
     let mut builder = TableBuilder::create(store, style).unwrap();
     for (key, entry) in entries {
-        builder.add(key, entry.version, entry.value.as_deref()).unwrap();
+        builder
+            .add(key, entry.version, entry.value.as_deref())
+            .unwrap();
     }
     let table = builder.finish().unwrap();
     // So that the footer is read.
@@ -50,7 +64,10 @@ fn build(store: &Arc<TableStore>, style: TableStyle, entries: &[Entry]) -> Table
 impl Table {
     pub(crate) fn all_entries(&self) -> io::Result<Vec<Entry>> {
         let (mut cursor, allowance) = (self.cursor()?, &mut Allowance::unlimited());
-        let (mut entries, mut is_found) = (Vec::new(), cursor.seek(self, Target::start_of(&[]), allowance)?);
+        let (mut entries, mut is_found) = (
+            Vec::new(),
+            cursor.seek(self, Target::start_of(&[]), allowance)?,
+        );
         while is_found {
             entries.push(current(&mut cursor));
             is_found = cursor.step(self, Direction::Forward, allowance)?;
@@ -63,15 +80,17 @@ fn any_layout() -> impl Strategy<Value = Writing> {
     // The largest blocks have 32-bit restart offsets.
     let block_bytes = prop_oneof![Just(40), Just(700), Just(1 << 20)];
     let own = prop::option::of(prop::sample::select(styles()));
-    (own, block_bytes, 1..18_u8, any::<[bool; 4]>()).prop_map(|(own, block_bytes, interval, flags)| Writing {
-        own,
-        block_bytes,
-        restart_interval: interval,
-        is_partitioned: flags[0],
-        is_compressed: flags[1],
-        has_hash_index: flags[2],
-        is_pinned: flags[3],
-    })
+    (own, block_bytes, 1..18_u8, any::<[bool; 4]>()).prop_map(
+        |(own, block_bytes, interval, flags)| Writing {
+            own,
+            block_bytes,
+            restart_interval: interval,
+            is_partitioned: flags[0],
+            is_compressed: flags[1],
+            has_hash_index: flags[2],
+            is_pinned: flags[3],
+        },
+    )
 }
 
 /// Keys that are prefixes of each other, and that differ before, in and after their abbreviations.
@@ -211,8 +230,19 @@ proptest! {
 
 fn numbered(count: u64) -> Vec<Entry> {
     let entry = |number: u64| {
-        let value = (number % 9 > 0).then(|| format!("value {} ", number % 97).repeat(12).into_bytes().into());
-        (format!("key-{number:06}").into_bytes(), Versioned { version: number + 1, value })
+        let value = (number % 9 > 0).then(|| {
+            format!("value {} ", number % 97)
+                .repeat(12)
+                .into_bytes()
+                .into()
+        });
+        (
+            format!("key-{number:06}").into_bytes(),
+            Versioned {
+                version: number + 1,
+                value,
+            },
+        )
     };
     (0..count).map(entry).collect()
 }
@@ -224,19 +254,53 @@ fn a_table_with_partitions_and_a_dictionary_is_read_back() {
         let directory = tempfile::tempdir().unwrap();
         let table = build(&store(platform::OsDisk, directory.path()), style, &entries);
         let layout = table.layout().unwrap();
-        assert_eq!([layout.index, layout.filter.unwrap()].map(|it| it.is_partitioned), [style.is_partitioned; 2]);
-        assert_eq!(layout.dictionary.is_some(), (style.format, style.codec) == (TableFormat::Current, Codec::Zstd));
+        assert_eq!(
+            [layout.index, layout.filter.unwrap()].map(|it| it.is_partitioned),
+            [style.is_partitioned; 2]
+        );
+        assert_eq!(
+            layout.dictionary.is_some(),
+            (style.format, style.codec) == (TableFormat::Current, Codec::Zstd)
+        );
         assert!(table.all_entries().unwrap() == entries);
         let may_contain = |key: &[u8]| table.may_contain(key, memtable::hash(key)).unwrap();
         assert!(entries.iter().all(|(key, _)| may_contain(key)));
-        assert!(entries.iter().filter(|(key, _)| may_contain(&[key, &b"+"[..]].concat())).count() < 400);
+        assert!(
+            entries
+                .iter()
+                .filter(|(key, _)| may_contain(&[key, &b"+"[..]].concat()))
+                .count()
+                < 400
+        );
         if style.format == TableFormat::Legacy {
-            let (checksum, cache) = (lsm_tree::Checksum::from_raw(table.checksum), lsm_tree::Cache::with_capacity_bytes(1 << 20));
-            let old = lsm_tree::Table::recover(table.path(), checksum, 0, 0, Arc::new(cache), None, false, false).unwrap();
-            assert_eq!(old.scan().unwrap().map(Result::unwrap).count(), entries.len());
+            let (checksum, cache) = (
+                lsm_tree::Checksum::from_raw(table.checksum),
+                lsm_tree::Cache::with_capacity_bytes(1 << 20),
+            );
+            let old = lsm_tree::Table::recover(
+                table.path(),
+                checksum,
+                0,
+                0,
+                Arc::new(cache),
+                None,
+                false,
+                false,
+            )
+            .unwrap();
+            assert_eq!(
+                old.scan().unwrap().map(Result::unwrap).count(),
+                entries.len()
+            );
             for (key, entry) in entries.iter().step_by(7) {
-                let found = old.get(key, Version::MAX, memtable::hash(key)).unwrap().unwrap();
-                assert_eq!((found.key.seqno, &found.value[..]), (entry.version, entry.value.as_deref().unwrap_or_default()));
+                let found = old
+                    .get(key, Version::MAX, memtable::hash(key))
+                    .unwrap()
+                    .unwrap();
+                assert_eq!(
+                    (found.key.seqno, &found.value[..]),
+                    (entry.version, entry.value.as_deref().unwrap_or_default())
+                );
             }
         }
     }

@@ -77,9 +77,19 @@ impl Run {
         for _ in 0..8 {
             let kind = self.below(3) as usize;
             // One kind is appended to.
-            let number = if kind == 0 { self.newest() } else { self.below(KEYS) };
-            let value = (0..6).flat_map(|_| self.below(u64::MAX).to_le_bytes()).collect();
-            let key = [&[b'k', 0, 0, 0, self.kinds[kind]][..], &number.to_be_bytes()].concat();
+            let number = if kind == 0 {
+                self.newest()
+            } else {
+                self.below(KEYS)
+            };
+            let value = (0..6)
+                .flat_map(|_| self.below(u64::MAX).to_le_bytes())
+                .collect();
+            let key = [
+                &[b'k', 0, 0, 0, self.kinds[kind]][..],
+                &number.to_be_bytes(),
+            ]
+            .concat();
             batch.insert(key, Some(value).filter(|_| kind == 0 || self.below(6) > 0));
         }
         self.log(Change::Write(batch.into_iter().collect()));
@@ -138,7 +148,10 @@ impl Run {
 
     fn maintain(&mut self) {
         let bytes = 1 + self.below(6_000);
-        let done = self.engine.flush_step().and_then(|_| self.engine.compaction_step(bytes));
+        let done = self
+            .engine
+            .flush_step()
+            .and_then(|_| self.engine.compaction_step(bytes));
         match done {
             Err(fault) if fault.is_disk_full() => self.disk.limit_capacity(None),
             Err(fault) => {
@@ -154,16 +167,34 @@ impl Run {
         let as_of = versions.swap_remove(self.below(versions.len() as u64) as usize);
         let expected = all(&self.model, as_of);
         let pattern = [0, u64::MAX, self.below(u64::MAX)][self.below(3) as usize];
-        assert!(both_ends(&*self.engine, Bound::Unbounded, Bound::Unbounded, as_of, pattern) == expected);
+        assert!(
+            both_ends(
+                &*self.engine,
+                Bound::Unbounded,
+                Bound::Unbounded,
+                as_of,
+                pattern
+            ) == expected
+        );
         let mut lookup = self.engine.lookup(as_of).unwrap();
         for _ in 0..20 {
             let kind = 1 + self.below(u64::from(self.kinds[2])) as u8;
             let key = [&[b'k', 0, 0, 0, kind][..], &self.below(KEYS).to_be_bytes()].concat();
             let value = self.model.get(&key, as_of).unwrap();
-            assert_eq!((self.engine.get(&key, as_of).unwrap(), lookup(&key).unwrap()), (value.clone(), value));
+            assert_eq!(
+                (self.engine.get(&key, as_of).unwrap(), lookup(&key).unwrap()),
+                (value.clone(), value)
+            );
             let (from, to) = (Bound::Unbounded, Bound::Included(&key[..]));
-            let before = self.engine.range(from, to, as_of).next_back().map(|it| it.unwrap().0.to_vec());
-            assert_eq!(before.as_ref(), expected.iter().map(|it| &it.0).rfind(|it| **it <= key));
+            let before = self
+                .engine
+                .range(from, to, as_of)
+                .next_back()
+                .map(|it| it.unwrap().0.to_vec());
+            assert_eq!(
+                before.as_ref(),
+                expected.iter().map(|it| &it.0).rfind(|it| **it <= key)
+            );
         }
     }
 }
@@ -203,8 +234,14 @@ fn reads_equal_the_model_through_faults_and_partial_compactions() {
         run.engine.set_oldest_reader(run.newest());
         while run.engine.compaction_step(u64::MAX).unwrap() {}
         let list = run.engine.shared.lists.current();
-        assert!(list.deleted.is_empty() && all(&*run.engine, run.newest()) == all(&run.model, run.newest()));
-        assert_eq!(run.disk.files(&Path::new(DIR).join("tables")).len(), list.tables().count());
+        assert!(
+            list.deleted.is_empty()
+                && all(&*run.engine, run.newest()) == all(&run.model, run.newest())
+        );
+        assert_eq!(
+            run.disk.files(&Path::new(DIR).join("tables")).len(),
+            list.tables().count()
+        );
     }
     assert!(truncated > 0 && deepest >= 4, "{truncated} {deepest}");
 }

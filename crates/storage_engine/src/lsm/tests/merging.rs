@@ -7,7 +7,12 @@ use super::*;
 /// Waits until nothing is left to merge.
 fn wait_merged(engine: &LsmEngine) {
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    while engine.shared.picker(&engine.shared.lists.current()).pick(&[]).is_some() {
+    while engine
+        .shared
+        .picker(&engine.shared.lists.current())
+        .pick(&[])
+        .is_some()
+    {
         assert!(std::time::Instant::now() < deadline, "{:?}", engine.stats());
         std::thread::yield_now();
     }
@@ -59,7 +64,11 @@ fn new_keys_in_order_are_written_twice_and_stand_in_tables_of_their_own() {
             extent::kind(table.last()).to_vec(),
         )
     };
-    let below: Vec<_> = list.runs.iter().filter(|run| run.tier != list::Tier::Level0).flat_map(|run| run.tables.iter())
+    let below: Vec<_> = list
+        .runs
+        .iter()
+        .filter(|run| run.tier != list::Tier::Level0)
+        .flat_map(|run| run.tables.iter())
         .map(kinds)
         .collect();
     let of_documents = below
@@ -134,7 +143,12 @@ fn keys_overwritten_and_deleted_at_random_are_read_as_written_while_levels_are_m
     let expected: Pairs = expected.into_iter().collect();
     assert_eq!(all(&*engine, WRITES), expected);
     wait_merged(&engine);
-    assert!(!engine.shared.picker(&engine.shared.lists.current()).is_small());
+    assert!(
+        !engine
+            .shared
+            .picker(&engine.shared.lists.current())
+            .is_small()
+    );
     assert_eq!(all(&*engine, WRITES), expected);
     drop(engine);
     let engine = LsmEngine::open(directory.path(), options()).unwrap();
@@ -160,7 +174,12 @@ fn what_lsm_tree_has_written_and_merged_is_read_and_merged_on() {
     };
     for version in 1..=3_u64 {
         let mut entries: Vec<_> = (0..30).map(|number| entry(number, version)).collect();
-        entries.push(InternalValue::from_components(MARKER_KEY, version.to_be_bytes(), version, ValueType::Value));
+        entries.push(InternalValue::from_components(
+            MARKER_KEY,
+            version.to_be_bytes(),
+            version,
+            ValueType::Value,
+        ));
         entries.sort_by(|left, right| left.key.cmp(&right.key));
         let (tables, _) = tree
             .flush_to_tables(entries.into_iter().map(Ok))

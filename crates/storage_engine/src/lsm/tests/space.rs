@@ -26,14 +26,19 @@ fn noise(number: u64) -> Vec<u8> {
 }
 
 fn batch(kind: &[u8], count: u64, value: impl Fn(u64) -> Vec<u8>) -> LoggedBatch {
-    (0..count).map(|it| ([kind, &it.to_be_bytes()].concat(), Some(value(it)))).collect()
+    (0..count)
+        .map(|it| ([kind, &it.to_be_bytes()].concat(), Some(value(it))))
+        .collect()
 }
 
 #[test]
 fn an_idle_snapshot_keeps_one_version_of_each_key() {
     let engine = stepped(&SimulatedDisk::new(0), 64 << 10);
     for version in 1..=200 {
-        engine.write(version, &batch(b"kind1", 100, |it| noise(version * 100 + it)));
+        engine.write(
+            version,
+            &batch(b"kind1", 100, |it| noise(version * 100 + it)),
+        );
         engine.set_readers(Readers::new(version, [1]));
         settle(&engine);
     }
@@ -46,7 +51,11 @@ fn a_deleted_prefix_is_freed_without_rewriting_it_once_no_reader_is_older() {
     let disk = SimulatedDisk::new(0);
     let engine = stepped(&disk, 16 << 10);
     for version in 1..=2 {
-        let kinds = [batch(b"kind1", 10, noise), batch(b"kind2", 10_000, noise), batch(b"kind3", 10, noise)];
+        let kinds = [
+            batch(b"kind1", 10, noise),
+            batch(b"kind2", 10_000, noise),
+            batch(b"kind3", 10, noise),
+        ];
         engine.write(version, &kinds.concat());
         engine.set_oldest_reader(version);
         settle(&engine);
@@ -63,7 +72,11 @@ fn a_deleted_prefix_is_freed_without_rewriting_it_once_no_reader_is_older() {
     assert_eq!([2, 3].map(|as_of| all(&*engine, as_of).len()), [10_020, 20]);
     engine.set_oldest_reader(3);
     settle(&engine);
-    assert!(before.disk_bytes > 1_000_000 && disk.used_bytes() < 10_000, "{}", disk.used_bytes());
+    assert!(
+        before.disk_bytes > 1_000_000 && disk.used_bytes() < 10_000,
+        "{}",
+        disk.used_bytes()
+    );
     assert!(engine.stats().compacted_bytes < 10_000);
     assert_eq!(all(&*engine, 3).len(), 20);
 }
@@ -74,7 +87,10 @@ fn a_sweep_needs_little_extra_space() {
     let engine = stepped(&disk, 8 << 10);
     let mut most = 0;
     for version in 1..=4 {
-        engine.write(version, &batch(b"kind1", 10_000, |it| noise(version << 20 | it)));
+        engine.write(
+            version,
+            &batch(b"kind1", 10_000, |it| noise(version << 20 | it)),
+        );
         engine.flush_all().unwrap();
         engine.set_oldest_reader(version);
         while engine.compaction_step(4 << 10).unwrap() {
@@ -89,7 +105,8 @@ fn a_sweep_needs_little_extra_space() {
 #[test]
 fn a_dictionary_shrinks_similar_documents_and_a_start_opens_no_compacted_table() {
     let document = |number: u64| {
-        let fields = (0..25).map(|field| format!("\"a_field_named_{field}\": {}", (number * field) % 7));
+        let fields =
+            (0..25).map(|field| format!("\"a_field_named_{field}\": {}", (number * field) % 7));
         fields.collect::<String>().into_bytes()
     };
     let [legacy, current] = [TableFormat::Legacy, TableFormat::Current].map(|format| {
@@ -100,8 +117,17 @@ fn a_dictionary_shrinks_similar_documents_and_a_start_opens_no_compacted_table()
         }
         loader.finish(5).unwrap();
         let engine = LsmEngine::open_stepped(disk.clone(), dir, Options::default()).unwrap();
-        assert_eq!(engine.stats().file_reads, 3, "the filter, index and block of the marker");
-        assert!(all(&*engine, 5).into_iter().map(|it| it.1).eq((0..10_000).map(document)));
+        assert_eq!(
+            engine.stats().file_reads,
+            3,
+            "the filter, index and block of the marker"
+        );
+        assert!(
+            all(&*engine, 5)
+                .into_iter()
+                .map(|it| it.1)
+                .eq((0..10_000).map(document))
+        );
         disk.used_bytes()
     });
     assert!(current < legacy / 2, "{current} of {legacy}");

@@ -221,7 +221,10 @@ fn a_restart_finds_the_extents_that_flushes_had_noted() {
     }
     let extents = |engine: &LsmEngine| -> Vec<_> {
         let list = engine.shared.lists.current();
-        let kinds = list.runs.iter().map(|run| run.extent.as_ref().unwrap().kinds().to_vec());
+        let kinds = list
+            .runs
+            .iter()
+            .map(|run| run.extent.as_ref().unwrap().kinds().to_vec());
         kinds.collect()
     };
     let noted = extents(&engine);

@@ -46,12 +46,16 @@ impl Maker {
     fn tables(&mut self, from: u64, to: u64, bytes: u64, count: u64) -> Vec<Table> {
         let bound = |part| from + (to - from) / count * part;
         let end = |part| if part == count { to } else { bound(part) };
-        (0..count).map(|part| self.table(bound(part), end(part + 1) - 1, bytes / count)).collect()
+        (0..count)
+            .map(|part| self.table(bound(part), end(part + 1) - 1, bytes / count))
+            .collect()
     }
 
     /// Runs of these sizes over the same keys; the last one is the last level.
     fn tree(&mut self, bytes: &[u64]) -> TableList {
-        let runs = bytes.iter().map(|bytes| (Tier::Upper, self.tables(0, 9_000, *bytes, bytes / 100)));
+        let runs = bytes
+            .iter()
+            .map(|bytes| (Tier::Upper, self.tables(0, 9_000, *bytes, bytes / 100)));
         let mut runs: Vec<_> = runs.collect();
         runs.last_mut().unwrap().0 = Tier::Last;
         TableList::new(TableFormat::Current, runs)
@@ -59,7 +63,10 @@ impl Maker {
 }
 
 fn picker(list: &TableList) -> Picker<'_> {
-    Picker { list, options: OPTIONS }
+    Picker {
+        list,
+        options: OPTIONS,
+    }
 }
 
 fn ids<'a>(tables: impl IntoIterator<Item = &'a Table>) -> BTreeSet<TableId> {
@@ -77,9 +84,14 @@ fn check(list: &TableList, compaction: &Compaction) {
     for run in &list.runs {
         for table in run.tables.iter().filter(|table| is_input(table)) {
             assert!(compaction.runs.contains(&run.id));
-            for passed in list.older_than(run.id).iter().filter(|it| it.id >= compaction.target()) {
+            for passed in list
+                .older_than(run.id)
+                .iter()
+                .filter(|it| it.id >= compaction.target())
+            {
                 let overlap = passed.overlap(table.first(), table.last());
-                let is_merged = compaction.reason != Reason::TrivialMove && overlap.iter().all(is_input);
+                let is_merged =
+                    compaction.reason != Reason::TrivialMove && overlap.iter().all(is_input);
                 assert!(overlap.is_empty() || is_merged, "{compaction:?}");
             }
         }
@@ -89,8 +101,12 @@ fn check(list: &TableList, compaction: &Compaction) {
 /// Inputs that overlap become one table.
 fn apply(maker: &mut Maker, list: &mut TableList, compaction: &Compaction) {
     check(list, compaction);
-    let inputs = list.tables().filter(|table| compaction.inputs.contains(&table.id()));
-    let mut inputs: Vec<_> = inputs.map(|it| (number(it.first()), number(it.last()), it.summary.bytes)).collect();
+    let inputs = list
+        .tables()
+        .filter(|table| compaction.inputs.contains(&table.id()));
+    let mut inputs: Vec<_> = inputs
+        .map(|it| (number(it.first()), number(it.last()), it.summary.bytes))
+        .collect();
     inputs.sort_unstable();
     inputs.dedup_by(|next, merged| {
         let overlaps = next.0 <= merged.1;
@@ -99,7 +115,9 @@ fn apply(maker: &mut Maker, list: &mut TableList, compaction: &Compaction) {
         }
         overlaps
     });
-    let outputs = inputs.into_iter().map(|(first, last, bytes)| maker.table(first, last, bytes));
+    let outputs = inputs
+        .into_iter()
+        .map(|(first, last, bytes)| maker.table(first, last, bytes));
     list.apply(&Edit {
         removed: compaction.inputs.clone(),
         added: Some((compaction.target(), compaction.tier, outputs.collect())),
@@ -120,9 +138,16 @@ fn list_of(maker: &mut Maker, shape: &Shape, last_factor: u64) -> TableList {
         let (mut end, is_last) = (0, position + 1 == shape.len() && last_factor > 0);
         let tables = tables.iter().map(|(gap, width, bytes)| {
             end += gap + width + 1;
-            maker.table(end - width, end, if is_last { bytes * last_factor } else { *bytes })
+            maker.table(
+                end - width,
+                end,
+                if is_last { bytes * last_factor } else { *bytes },
+            )
         });
-        (if is_last { Tier::Last } else { Tier::Upper }, tables.collect())
+        (
+            if is_last { Tier::Last } else { Tier::Upper },
+            tables.collect(),
+        )
     });
     TableList::new(TableFormat::Current, runs.collect())
 }
@@ -182,9 +207,17 @@ fn a_large_table_that_overlaps_nothing_is_moved_unless_it_has_tombstones() {
     let mut appended = maker.tables(10_000, 11_000, 1_000, 10);
     appended[0].summary.tombstones = 1;
     appended.push(maker.table(20_000, 20_001, 5));
-    let runs = vec![(Tier::Upper, appended.clone()), (Tier::Last, maker.tables(0, 9_000, 9_000, 90))];
-    let picked = picker(&TableList::new(TableFormat::Current, runs)).pick(&[]).unwrap();
-    assert_eq!((picked.reason, picked.target()), (Reason::TrivialMove, RunId::LAST));
+    let runs = vec![
+        (Tier::Upper, appended.clone()),
+        (Tier::Last, maker.tables(0, 9_000, 9_000, 90)),
+    ];
+    let picked = picker(&TableList::new(TableFormat::Current, runs))
+        .pick(&[])
+        .unwrap();
+    assert_eq!(
+        (picked.reason, picked.target()),
+        (Reason::TrivialMove, RunId::LAST)
+    );
     assert_eq!(picked.inputs, ids(&appended[1..10]));
 }
 
@@ -211,7 +244,10 @@ fn level_0_and_new_upper_runs_are_compacted_beside_a_sweep() {
     let mut maker = Maker::new();
     let mut list = maker.tree(&[500, 3_000, 9_000]);
     let sweep = picker(&list).pick(&[]).unwrap();
-    assert_eq!((sweep.reason, &sweep.inputs), (Reason::Sweep, &ids(list.tables())));
+    assert_eq!(
+        (sweep.reason, &sweep.inputs),
+        (Reason::Sweep, &ids(list.tables()))
+    );
     for _ in 0..200 {
         list.push_flushed(maker.table(3, 8_990, 10), None);
         while let Some(picked) = picker(&list).pick(&[&sweep]) {
@@ -225,10 +261,21 @@ fn level_0_and_new_upper_runs_are_compacted_beside_a_sweep() {
 #[test]
 fn a_sweep_in_format_3_is_bounded() {
     let list = Maker::new().tree(&[500, 3_000, 9_000]);
-    let options = CompactionOptions { format: TableFormat::Legacy, ..OPTIONS };
-    let sweep = Picker { list: &list, options }.pick(&[]).unwrap();
+    let options = CompactionOptions {
+        format: TableFormat::Legacy,
+        ..OPTIONS
+    };
+    let sweep = Picker {
+        list: &list,
+        options,
+    }
+    .pick(&[])
+    .unwrap();
     check(&list, &sweep);
-    assert!(sweep.reason == Reason::Sweep && sweep.inputs.len() <= 35, "{sweep:?}");
+    assert!(
+        sweep.reason == Reason::Sweep && sweep.inputs.len() <= 35,
+        "{sweep:?}"
+    );
 }
 
 #[test]

@@ -36,19 +36,33 @@ struct Figures {
 impl Model {
     /// The keys of the next step of a compaction, its output and its edit without that output.
     fn step(&mut self, plan: &Compaction) -> (std::ops::Range<u64>, u64, Edit) {
-        let inputs = self.list.tables().filter(|it| plan.inputs.contains(&it.id()));
+        let inputs = self
+            .list
+            .tables()
+            .filter(|it| plan.inputs.contains(&it.id()));
         let from = inputs.map(|it| number(it.first())).min().unwrap();
         let is_sweep = plan.reason == Reason::Sweep;
-        let to = if is_sweep { from + KEYS / SWEEP_STEPS } else { KEYS };
+        let to = if is_sweep {
+            from + KEYS / SWEEP_STEPS
+        } else {
+            KEYS
+        };
         let (mut bytes, mut edit) = (0, Edit::default());
         for run in &self.list.runs {
             let is_begun = |it: &&Table| plan.inputs.contains(&it.id()) && number(it.first()) < to;
             for table in run.tables.iter().filter(is_begun) {
                 let (first, end) = (number(table.first()), number(table.last()) + 1);
-                let passed = (table.summary.bytes as f64 * ((to.min(end) - first) as f64 / (end - first) as f64)) as u64;
-                bytes += if is_sweep && run.tier != Tier::Last { 0 } else { passed };
+                let passed = (table.summary.bytes as f64
+                    * ((to.min(end) - first) as f64 / (end - first) as f64))
+                    as u64;
+                bytes += if is_sweep && run.tier != Tier::Last {
+                    0
+                } else {
+                    passed
+                };
                 edit.removed.insert(table.id());
-                edit.truncated.extend((to < end).then(|| table.truncated(&to.to_be_bytes(), passed)));
+                edit.truncated
+                    .extend((to < end).then(|| table.truncated(&to.to_be_bytes(), passed)));
             }
         }
         (from..to, bytes, edit)
@@ -76,16 +90,32 @@ impl Model {
     fn work(&mut self, bytes: f64) -> f64 {
         loop {
             let running: Vec<_> = self.jobs.iter().map(|(plan, _)| plan).collect();
-            match (Picker { list: &self.list, options: PRODUCTION }).pick(&running) {
+            match (Picker {
+                list: &self.list,
+                options: PRODUCTION,
+            })
+            .pick(&running)
+            {
                 Some(plan) => self.start(plan),
                 None if running.is_empty() => return bytes,
                 None => break,
             }
         }
-        let picker = Picker { list: &self.list, options: PRODUCTION };
-        let weights: Vec<f64> = self.jobs.iter().map(|(plan, _)| picker.weight(plan.reason)).collect();
+        let picker = Picker {
+            list: &self.list,
+            options: PRODUCTION,
+        };
+        let weights: Vec<f64> = self
+            .jobs
+            .iter()
+            .map(|(plan, _)| picker.weight(plan.reason))
+            .collect();
         let total: f64 = weights.iter().sum();
-        let ends = self.jobs.iter().zip(&weights).map(|((_, left), weight)| left / weight * total);
+        let ends = self
+            .jobs
+            .iter()
+            .zip(&weights)
+            .map(|((_, left), weight)| left / weight * total);
         let done = ends.fold(bytes, f64::min);
         for ((_, left), weight) in self.jobs.iter_mut().zip(&weights) {
             *left -= done * weight / total;
@@ -102,11 +132,18 @@ fn overwrite(tree_bytes: u64, speed: f64) -> Figures {
     let mut maker = Maker::new();
     let last = maker.tables(0, KEYS, tree_bytes, SWEEP_STEPS);
     let list = TableList::new(TableFormat::Current, vec![(Tier::Last, last)]);
-    let mut model = Model { maker, list, jobs: Vec::new(), written: 0 };
+    let mut model = Model {
+        maker,
+        list,
+        jobs: Vec::new(),
+        written: 0,
+    };
     let (mut upper_runs_max, mut upper_bytes_max, mut flushed) = (0, 0, 0);
     while flushed < tree_bytes {
         for _ in 0..PRODUCTION.level_0_trigger {
-            model.list.push_flushed(model.maker.table(0, KEYS - 1, FLUSH_BYTES), None);
+            model
+                .list
+                .push_flushed(model.maker.table(0, KEYS - 1, FLUSH_BYTES), None);
             flushed += FLUSH_BYTES;
         }
         let mut credit = speed * (FLUSH_BYTES * PRODUCTION.level_0_trigger as u64) as f64;
@@ -135,7 +172,10 @@ fn write_amplification_is_bounded_at_any_size_and_load() {
             let figures = overwrite(gib << 30, speed);
             println!("{gib} GiB, {load}: {figures:.2?}");
             assert!(figures.amplification <= 15.0, "{figures:?}");
-            assert!(figures.upper_runs_max <= 50 && figures.upper_share_max <= 0.6, "{figures:?}");
+            assert!(
+                figures.upper_runs_max <= 50 && figures.upper_share_max <= 0.6,
+                "{figures:?}"
+            );
         }
     }
 }

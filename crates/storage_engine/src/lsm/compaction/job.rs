@@ -30,6 +30,10 @@ const ENTRY_OVERHEAD_BYTES: u64 = 8;
 pub(super) struct Job {
     pub plan: Compaction,
     /// Those that have not ended: by key, then newest run first.
+    #[expect(
+        clippy::vec_box,
+        reason = "interleaved sources change places at every entry"
+    )]
     sources: Vec<Box<Source>>,
     writer: RunWriter,
     versions: VersionFilter,

@@ -230,7 +230,7 @@ proptest! {
 
 fn numbered(count: u64) -> Vec<Entry> {
     let entry = |number: u64| {
-        let value = (number % 9 > 0).then(|| {
+        let value = (!number.is_multiple_of(9)).then(|| {
             format!("value {} ", number % 97)
                 .repeat(12)
                 .into_bytes()

@@ -2,7 +2,7 @@
 //!
 //! Unflushed entries always stay, and so does a short tail behind them. Beyond that, the log is
 //! *held* only for something that needs it: a member that is behind, a snapshot transfer, or the
-//! archive. A hold that exceeds its limits is released entirely, because a part of it helps nobody.
+//! archive. A hold that exceeds its limits is released entirely, because a partial hold is useless.
 //!
 //! Only the leader knows how far each member is. Its heartbeats carry the oldest index that it
 //! holds for a member, and followers hold the same, so that any of them can take over.

@@ -3,7 +3,7 @@
 //!
 //! Indexes the part of the WAL that the start did not read, reads old log entries for followers that
 //! lag behind the leader's memory, starts snapshot streams, and removes from the engine's directory
-//! what nobody needs any more.
+//! obsolete data.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -18,7 +18,7 @@ use crate::lsm::Shared;
 
 /// How much is freed at a time, if little waits.
 const PIECE_BYTES: u64 = 1 << 20;
-/// If much waits, a piece is this fraction of it: a terabyte is freed in under a minute.
+/// If much waits, a piece is this fraction of it, so the backlog shrinks exponentially.
 const PIECES: u64 = 256;
 /// The pause after a piece.
 const PAUSE: Duration = Duration::from_millis(10);

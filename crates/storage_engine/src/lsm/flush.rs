@@ -1,7 +1,7 @@
 //! Writes sealed memtables to level 0, oldest first.
 //!
 //! A flush that finds the disk full changes nothing and deletes its table, so it is repeated.
-//! Memtables gather meanwhile: the writer is told ([`crate::OnFull`]) and must stop.
+//! Memtables gather meanwhile: the writer is notified ([`crate::OnFull`]) and must stop.
 
 use std::io;
 use std::sync::Arc;

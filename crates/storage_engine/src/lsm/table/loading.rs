@@ -86,7 +86,7 @@ impl Table {
         filter.map(Some)
     }
 
-    /// Pins a block in `slot` if memory allows, and otherwise caches it. `prepare` is told which.
+    /// Pins a block in `slot` if memory allows, and otherwise caches it. `prepare` gets `true` if pinned.
     fn load_root<T: Clone>(
         &self,
         slot: &OnceLock<T>,

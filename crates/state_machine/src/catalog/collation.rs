@@ -4,7 +4,7 @@ use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::respelled;
 use document::{Collation, DocumentError};
 
-use super::{Catalog, Namespace};
+use super::{Catalog, CollectionEntry, Namespace};
 use crate::CommandError;
 use crate::command::DecodeError;
 
@@ -14,8 +14,10 @@ pub(super) const OPTION: &str = "collation";
 impl Catalog {
     /// A client's collation for a command on `namespace`, [`respelled`] before it is used or logged.
     ///
-    /// It remains as given if the collection, view or one of the indexes has it in that spelling.
-    /// Queries then still use those indexes, and a repeated `create` or `createIndexes` succeeds.
+    /// The spelling that the collection, view or one of its indexes has comes first, so that queries
+    /// use those indexes and a repeated `create` or `createIndexes` succeeds. Otherwise it remains as
+    /// given if anything has it in that spelling: joins require the collation of the view that they
+    /// read, and `$merge` that of an index in any database.
     pub fn resolve_collation(
         &self,
         namespace: &Namespace,
@@ -28,15 +30,19 @@ impl Catalog {
         let Ok(as_given) = Collation::parse(&given) else {
             return given;
         };
-        let is_in_use = self.collection(namespace).is_some_and(|collection| {
+        let has = |collection: &CollectionEntry, wanted: &Option<Collation>| {
             let mut indexes = collection.indexes.iter();
-            collection.collation == as_given || indexes.any(|index| index.collation == as_given)
-        });
-        // `$lookup` and `$unionWith` require the collation of the view that they read.
-        let mut views = self
-            .collections_of(&namespace.database)
-            .filter(|it| it.is_view());
-        if is_in_use || views.any(|view| view.collation == as_given) {
+            collection.collation == *wanted || indexes.any(|index| index.collation == *wanted)
+        };
+        if let Some(target) = self.collection(namespace) {
+            if has(target, &as_given) {
+                return given;
+            }
+            if Collation::parse(&respelled).is_ok_and(|it| has(target, &it)) {
+                return respelled;
+            }
+        }
+        if self.collections().any(|it| has(it, &as_given)) {
             given
         } else {
             respelled

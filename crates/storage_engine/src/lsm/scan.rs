@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::engine::Version;
+use crate::files::corrupt;
 use crate::lsm::dead_ranges::Trail;
 use crate::lsm::memtable::Mark;
 use crate::lsm::order::{Direction, KeyRange, Versioned, prefix_end, successor};
@@ -172,7 +173,7 @@ impl Merge {
             let Some(bound) = bound else {
                 return Ok(None);
             };
-            self.narrow(&origin.view, bound);
+            self.narrow(&origin.view, bound)?;
         }
     }
 
@@ -209,7 +210,7 @@ impl Merge {
                     if trail.pass(self.key(), version)
                         && let Some(jump) = known.jump(self.key(), direction, as_of)
                     {
-                        self.jump_past(&origin.view, &jump.to);
+                        self.jump_past(&origin.view, &jump.to)?;
                         origin.record(trail.jump(jump), direction);
                     }
                 }
@@ -287,7 +288,7 @@ impl Merge {
     }
 
     /// Moves every source beyond `key`.
-    fn jump_past(&mut self, view: &View, key: &Slice) {
+    fn jump_past(&mut self, view: &View, key: &Slice) -> io::Result<()> {
         match self.context.direction {
             Direction::Forward => self.narrow(view, successor(key)),
             Direction::Backward => self.narrow(view, key.clone()),
@@ -295,8 +296,16 @@ impl Merge {
     }
 
     /// Replaces the bound of the range that the scan moves away from, and moves every source into it.
-    fn narrow(&mut self, view: &View, bound: Slice) {
+    fn narrow(&mut self, view: &View, bound: Slice) -> io::Result<()> {
         let context = &mut self.context;
+        let advances = match context.direction {
+            Direction::Forward => bound > context.range.low,
+            Direction::Backward => context.range.ends_after(&bound),
+        };
+        // Otherwise the scan would return to the same key forever.
+        if !advances {
+            return Err(corrupt("an SSTable whose keys are out of order"));
+        }
         match context.direction {
             Direction::Forward => context.range.low = bound.clone(),
             Direction::Backward => context.range.high = Some(bound.clone()),
@@ -310,6 +319,7 @@ impl Merge {
         });
         self.on_key = 0;
         self.sort();
+        Ok(())
     }
 
     fn sort(&mut self) {

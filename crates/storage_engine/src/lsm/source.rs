@@ -6,6 +6,7 @@
 use std::io;
 
 use crate::engine::Version;
+use crate::files::{corrupt, in_file};
 use crate::lsm::memtable::Position;
 use crate::lsm::order::{Direction, KeyRange, Target, Versioned};
 use crate::lsm::table::{Allowance, Table, TableCursor};
@@ -261,8 +262,11 @@ impl TableKeys {
         let allowance = &mut context.allowance;
         let is_found = if steps < VERSION_STEPS_MAX {
             self.cursor.step(table, Direction::Forward, allowance)?
-        } else {
+        } else if steps == VERSION_STEPS_MAX {
             self.cursor.seek(table, target, allowance)?
+        } else {
+            // The seek has not reached its target, and another would not either.
+            return Err(in_file(&table.path(), corrupt("entries out of order")));
         };
         self.moved(is_found, target.key);
         Ok(())

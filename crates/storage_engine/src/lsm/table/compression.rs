@@ -65,7 +65,10 @@ pub(super) fn decompress(
     let plain_bytes_max = match codec {
         Codec::None => return Ok(payload.into()),
         Codec::Lz4 => payload.len() * LZ4_RATIO_MAX,
-        Codec::Zstd => ZSTD_PLAIN_BYTES_MAX,
+        Codec::Zstd => match zstd_safe::get_frame_content_size(payload) {
+            Ok(Some(declared)) => declared.min(ZSTD_PLAIN_BYTES_MAX as u64) as usize,
+            _ => 0,
+        },
     };
     let invalid = || corrupt("a block that cannot be decompressed");
     if plain_bytes > plain_bytes_max {

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use crate::{Readers, Slice, StorageFault};
+use crate::{Checkpoint, Readers, Slice, StorageFault};
 
 /// A log index; values written by the command at that index carry it.
 pub type Version = u64;
@@ -100,6 +100,11 @@ pub trait Engine: Send + Sync + 'static {
     /// [`Engine::set_readers`] for all versions from this one on.
     fn set_oldest_reader(&self, since: Version) {
         self.set_readers(Readers::new(since, []));
+    }
+
+    /// The files of the durable state; `None` if there are none.
+    fn checkpoint(&self) -> Option<Checkpoint> {
+        None
     }
 
     /// Leaves the files as they are until [`Engine::release_files`], for whoever copies them: what

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use platform::OsDisk;
+use platform::{Disk, DiskFile, OsDisk};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::StorageFault;
@@ -31,9 +31,14 @@ pub struct VerifiedTables {
 /// may be open: a table that it merged meanwhile is left out. An engine that was never written to
 /// has nothing to verify.
 pub fn verify(dir: &Path) -> Result<VerifiedTables, StorageFault> {
+    verify_on(OsDisk, dir)
+}
+
+/// [`verify`] on any disk.
+pub fn verify_on(disk: impl Disk, dir: &Path) -> Result<VerifiedTables, StorageFault> {
     let (context, store) = (
         FaultContext::new(dir),
-        TableStore::new(Arc::new(OsDisk), dir, 0, None),
+        TableStore::new(Arc::new(disk), dir, 0, None),
     );
     let read = || manifest::read(&store).map_err(|error| context.fault("open", error));
     let mut verified = VerifiedTables::default();
@@ -64,30 +69,33 @@ pub(crate) fn verify_table(
     store: &TableStore,
     id: TableId,
     checksum: u128,
-    mut go_on: impl FnMut() -> bool,
+    go_on: impl FnMut() -> bool,
 ) -> io::Result<u64> {
     let path = store.path(id);
     let file = store.open(id).map_err(|error| in_file(&path, error))?;
-    let mut check = || {
-        let (mut hasher, mut chunk, mut bytes) = (Xxh3Default::new(), vec![0; CHUNK_BYTES], 0);
-        while let count @ 1.. = file.read_at(&mut chunk, bytes)? {
-            hasher.update(&chunk[..count]);
-            bytes += count as u64;
-            if !go_on() {
-                return Ok(bytes);
-            }
+    verify_file(&*file, checksum, go_on).map_err(|error| in_file(&path, corrupt(error.to_string())))
+}
+
+/// [`verify_table`] for an open file.
+pub(crate) fn verify_file(
+    file: &dyn DiskFile,
+    checksum: u128,
+    mut go_on: impl FnMut() -> bool,
+) -> io::Result<u64> {
+    let chunk_bytes = file.len()?.clamp(1, CHUNK_BYTES as u64) as usize;
+    let (mut hasher, mut chunk, mut bytes) = (Xxh3Default::new(), vec![0; chunk_bytes], 0);
+    while let count @ 1.. = file.read_at(&mut chunk, bytes)? {
+        hasher.update(&chunk[..count]);
+        bytes += count as u64;
+        if !go_on() {
+            return Ok(bytes);
         }
-        let is_sound = hasher.digest128() == checksum
-            || bytes <= SHORT_WRITE_TABLE_BYTES_MAX
-                && short_write::explains(&read_exact(&*file, 0, bytes)?, checksum, &mut go_on);
-        let what = || {
-            corrupt(format!(
-                "this SSTable of {bytes} bytes does not match its checksum"
-            ))
-        };
-        is_sound.then_some(bytes).ok_or_else(what)
-    };
-    check().map_err(|error| in_file(&path, corrupt(error.to_string())))
+    }
+    let is_sound = hasher.digest128() == checksum
+        || bytes <= SHORT_WRITE_TABLE_BYTES_MAX
+            && short_write::explains(&read_exact(file, 0, bytes)?, checksum, &mut go_on);
+    let what = || format!("this SSTable of {bytes} bytes does not match its checksum");
+    is_sound.then_some(bytes).ok_or_else(|| corrupt(what()))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod bulk_loader;
+mod checkpoint;
 mod engine;
 mod engines;
 mod fault;
@@ -25,12 +26,13 @@ mod slice;
 mod versioned_map;
 
 pub use bulk_loader::BulkLoader;
+pub use checkpoint::{Checkpoint, CheckpointChunks, CheckpointReceiver, ReceiveError};
 pub use engine::{Batch, Engine, EngineStats, Lookup, RangeIterator, TableFormat, Version};
 pub use engines::{
     BulkLoad, Callbacks, Engines, LsmEngines, OnFault, OnFlushed, OnFlushing, OnFull,
 };
 pub use fault::StorageFault;
-pub use integrity::{VerifiedTables, verify};
+pub use integrity::{VerifiedTables, verify, verify_on};
 pub use lsm::{LsmEngine, Options};
 pub use memory::MemoryEngine;
 pub use readers::Readers;

@@ -36,7 +36,7 @@ use crate::lsm::scan::MergeScan;
 use crate::lsm::table::TableStore;
 use crate::lsm::tables::{TableLookups, Tables};
 use crate::lsm::view::{Memtables, RetiredViews, SealedMemtable, View, Views};
-use crate::{OnFull, Readers, Slice, StorageFault};
+use crate::{Checkpoint, OnFull, Readers, Slice, StorageFault};
 
 pub(crate) mod arena;
 pub(crate) mod compaction;
@@ -599,6 +599,10 @@ impl Engine for LsmEngine {
             }
         }
         self.shared.stop_deletions();
+    }
+
+    fn checkpoint(&self) -> Option<Checkpoint> {
+        Checkpoint::take(&self.shared)
     }
 
     fn hold_files(&self) {

@@ -231,6 +231,11 @@ impl Maintenance {
         self.state.lock().full.is_some()
     }
 
+    pub fn is_flush_blocked(&self) -> bool {
+        let state = self.state.lock();
+        state.held || state.full.is_some()
+    }
+
     /// Waits for work of one kind, freeing what was retired meanwhile; false when the thread must
     /// end.
     pub(super) fn wait_for(

@@ -101,12 +101,15 @@ pub(crate) fn prepare(store: &TableStore, list: &TableList) -> io::Result<()> {
         TableFormat::Legacy => format_3::encode(list)?,
         TableFormat::Current => encode(list, store.next_id()),
     };
-    store
-        .files
-        .write_synced(&path(&store.dir, list.number), &bytes)?;
+    prepare_encoded(store, list.number, &bytes)
+}
+
+/// [`prepare`] for a manifest that is already encoded.
+pub(crate) fn prepare_encoded(store: &TableStore, number: u64, bytes: &[u8]) -> io::Result<()> {
+    store.files.write_synced(&path(&store.dir, number), bytes)?;
     let current = [
-        &list.number.to_le_bytes()[..],
-        &xxh3_128(&bytes).to_le_bytes(),
+        &number.to_le_bytes()[..],
+        &xxh3_128(bytes).to_le_bytes(),
         &[0],
     ]
     .concat();
@@ -147,7 +150,8 @@ fn parse_current(bytes: &[u8]) -> Option<(u64, u128)> {
     Some((fields.u64()?, fields.u128()?)).filter(|_| fields.0 == [0])
 }
 
-fn encode(list: &TableList, next_table_id: TableId) -> Vec<u8> {
+/// In format 4.
+pub(crate) fn encode(list: &TableList, next_table_id: TableId) -> Vec<u8> {
     let mut out = [&MAGIC[..], &VERSION.to_le_bytes()].concat();
     out.extend(next_table_id.to_le_bytes());
     out.extend(list.verification_cursor.to_le_bytes());
@@ -185,7 +189,7 @@ fn encode(list: &TableList, next_table_id: TableId) -> Vec<u8> {
     out
 }
 
-fn decode(number: u64, bytes: &[u8]) -> io::Result<Manifest> {
+pub(crate) fn decode(number: u64, bytes: &[u8]) -> io::Result<Manifest> {
     let manifest = match bytes.strip_prefix(MAGIC).map(Fields) {
         None => format_3::decode(number, bytes),
         Some(mut fields) => match fields.u32() {

@@ -147,8 +147,23 @@ pub struct SnapshotMeta {
     pub position: LogPosition,
     /// The members as of `position`.
     pub membership: Membership,
-    /// About how many keys it has, for the host's progress reports; 0 if unknown.
-    pub keys_estimated: u64,
+    /// For the hosts.
+    pub content: SnapshotContent,
+}
+
+/// How the hosts transfer a snapshot, and its size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotContent {
+    /// Keys and their values.
+    Entries {
+        /// About how many; 0 if unknown.
+        keys_estimated: u64,
+    },
+    /// The files of the storage engine.
+    Files {
+        /// Their total size.
+        bytes: u64,
+    },
 }
 
 /// Everything that can happen to a replica.

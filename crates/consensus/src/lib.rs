@@ -76,7 +76,7 @@ mod replica;
 mod roles;
 
 pub use effects::{Effects, Fetch, LeadEnd, Persist, ProposalResult};
-pub use input::{Config, HardState, Input, Proposal, Recovered, SnapshotMeta};
+pub use input::{Config, HardState, Input, Proposal, Recovered, SnapshotContent, SnapshotMeta};
 pub use membership::{
     DEFAULT_PRIORITY, MEMBERS_MAX, Member, Membership, MembershipChange, MembershipRefusal,
     VOTERS_MAX, bootstrap,

@@ -115,7 +115,7 @@ fn a_snapshot_of_a_joint_membership_is_a_joint_membership() {
     let mut follower = replica_of(voters(3), 1, &[1]);
     let halves = membership(&[1, 2, 3, 4], &[1, 2, 4], Some(&[1, 2, 3]));
     let meta = SnapshotMeta {
-        keys_estimated: 0,
+        content: consensus::SnapshotContent::Entries { keys_estimated: 0 },
         leader: TWO,
         leader_term: Term(2),
         position: position(9, 2),

@@ -207,7 +207,7 @@ fn a_snapshot_replaces_an_uncommitted_membership() {
     let _ = append(&mut follower, 1, position(1, 1), vec![entry], 1);
     assert_eq!(follower.membership().voters.len(), 2);
     let meta = SnapshotMeta {
-        keys_estimated: 0,
+        content: consensus::SnapshotContent::Entries { keys_estimated: 0 },
         leader: THREE,
         leader_term: Term(3),
         position: position(9, 2),
@@ -238,7 +238,7 @@ fn a_stale_snapshot_is_ignored() {
     let mut follower = replica_of(voters(3), 1, &[1, 1]);
     let _ = append(&mut follower, 1, position(2, 1), vec![], 2);
     let meta = SnapshotMeta {
-        keys_estimated: 0,
+        content: consensus::SnapshotContent::Entries { keys_estimated: 0 },
         leader: TWO,
         leader_term: Term(1),
         position: position(1, 1),

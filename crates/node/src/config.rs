@@ -161,7 +161,7 @@ impl NodeConfig {
             log_held_entries_max: budget.log_entries_max(),
             log_held_segments_max: 2048,
             log_bytes_read_at_start: 64 << 20,
-            snapshot_bytes_per_second: 16 << 20,
+            snapshot_bytes_per_second: 96 << 20,
             peer_compression: peer_transport::Compression::default(),
             archive_dir: None,
             history: HistoryLimits::default(),

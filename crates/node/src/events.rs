@@ -262,7 +262,7 @@ pub(crate) enum Event {
         delivered: bool,
     },
     SnapshotStaged(StagedSnapshot),
-    /// The state as of this index is kept for a member until it is unpinned.
+    /// A member is sent a snapshot as of this index, so the WAL after it is held until it is unpinned.
     SnapshotPinned {
         to: NodeId,
         index: LogIndex,

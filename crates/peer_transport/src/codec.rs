@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus::{
     AppendOutcome, DEFAULT_PRIORITY, Entry, EntryKind, Envelope, LogIndex, LogPosition, Member,
-    Membership, Message, NodeId, Payload, SnapshotMeta, Term,
+    Membership, Message, NodeId, Payload, SnapshotContent, SnapshotMeta, Term,
 };
 
 use crate::frame::{FrameError, Kind};
@@ -71,12 +71,17 @@ pub fn decode_messages(body: Bytes) -> Result<Vec<Envelope>, FrameError> {
 
 /// Appends the body of a `SnapshotBegin` frame.
 pub fn encode_snapshot_meta(buffer: &mut Vec<u8>, meta: &SnapshotMeta) {
+    let (keys_estimated, file_bytes) = match meta.content {
+        SnapshotContent::Entries { keys_estimated } => (keys_estimated, None),
+        SnapshotContent::Files { bytes } => (0, Some(bytes)),
+    };
     let message = wire::SnapshotBegin {
         leader: meta.leader.0,
         leader_term: meta.leader_term.0,
         position: position_to_wire(meta.position),
         membership: membership_to_wire(&meta.membership),
-        keys_estimated: meta.keys_estimated,
+        keys_estimated,
+        file_bytes,
     };
     encode_body(buffer, &message);
 }
@@ -85,7 +90,12 @@ pub fn encode_snapshot_meta(buffer: &mut Vec<u8>, meta: &SnapshotMeta) {
 pub fn decode_snapshot_meta(body: Bytes) -> Result<SnapshotMeta, FrameError> {
     let message: wire::SnapshotBegin = decode_body(Kind::SnapshotBegin, body)?;
     Ok(SnapshotMeta {
-        keys_estimated: message.keys_estimated,
+        content: match message.file_bytes {
+            Some(bytes) => SnapshotContent::Files { bytes },
+            None => SnapshotContent::Entries {
+                keys_estimated: message.keys_estimated,
+            },
+        },
         leader: NodeId(message.leader),
         leader_term: Term(message.leader_term),
         position: position_from_wire(message.position),

@@ -320,7 +320,7 @@ fn append_of(from: u64, to: u64, payload: Vec<u8>) -> Envelope {
 
 fn snapshot_meta() -> SnapshotMeta {
     SnapshotMeta {
-        keys_estimated: 0,
+        content: consensus::SnapshotContent::Entries { keys_estimated: 0 },
         leader: NodeId(1),
         leader_term: Term(4),
         position: LogPosition {

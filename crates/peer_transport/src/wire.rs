@@ -284,6 +284,9 @@ pub struct SnapshotBegin {
     pub membership: Membership,
     #[prost(uint64, tag = "5")]
     pub keys_estimated: u64,
+    /// Present if the chunks are those of a checkpoint, which requires feature level 9.
+    #[prost(uint64, optional, tag = "6")]
+    pub file_bytes: Option<u64>,
 }
 
 /// The receiver's answer to `SnapshotBegin`.

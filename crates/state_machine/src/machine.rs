@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use document::Edition;
-use storage_engine::{Engine, MemoryEngine, StorageFault};
+use storage_engine::{Checkpoint, Engine, MemoryEngine, StorageFault};
 
 use crate::apply::{self, Effect, KeyCeilings, SessionCache, ValidationWarning};
 use crate::catalog::{damaged, encode_counts, load};
@@ -44,6 +44,27 @@ pub struct AppliedPosition {
     pub checksum: Option<Checksum>,
 }
 
+impl AppliedPosition {
+    /// The position at which a copy of the checkpoint opens.
+    pub fn of_checkpoint(checkpoint: &Checkpoint) -> Result<Self, StorageFault> {
+        let record = checkpoint.get(&keyspace::applied_key())?;
+        Self::of_record(record.as_deref(), checkpoint.version())
+    }
+
+    fn of_record(record: Option<&[u8]>, durable: u64) -> Result<Self, StorageFault> {
+        let action = "reading the applied position";
+        let position = record.map(decode_applied).transpose();
+        let position = position
+            .map_err(|error| damaged(action, error))?
+            .unwrap_or_default();
+        if position.index != durable {
+            let detail = format!("position {} at version {durable}", position.index);
+            return Err(damaged(action, detail));
+        }
+        Ok(position)
+    }
+}
+
 /// One group's replicated state.
 pub struct StateMachine {
     engine: Arc<dyn Engine>,
@@ -70,17 +91,8 @@ impl StateMachine {
     /// + 1`.
     pub fn open(engine: Arc<dyn Engine>) -> Result<StateMachine, StorageFault> {
         let durable = engine.durable_version().unwrap_or(0);
-        let position = match engine.get(&keyspace::applied_key(), durable)? {
-            Some(bytes) => decode_applied(&bytes)
-                .map_err(|error| damaged("reading the applied position", error))?,
-            None => AppliedPosition::default(),
-        };
-        if position.index != durable {
-            return Err(damaged(
-                "reading the applied position",
-                format!("position {} at version {durable}", position.index),
-            ));
-        }
+        let record = engine.get(&keyspace::applied_key(), durable)?;
+        let position = AppliedPosition::of_record(record.as_deref(), durable)?;
         if position.checksum.is_some() {
             engine.upgrade_format();
         }

@@ -58,7 +58,11 @@ pub struct Installs {
 impl Installs {
     /// Starts the two members that stay, and the third one for the first time. `setups`: of all three.
     pub fn start(seed: u64, end: End, setups: [Setup; 3]) -> Result<Installs, String> {
-        let [first, second, third] = setups;
+        // A cluster that is held at the previous level sends exports instead of checkpoints.
+        let [first, second, third] = setups.map(|setup| match seed % 3 {
+            2 => setup.with("--hold-feature-level").with("8"),
+            _ => setup,
+        });
         let contact = first.peer_address();
         let join = |setup: Setup| setup.with("--join").with(&contact);
         let mounted = Forgetful::mount().map_err(|error: MountError| error.to_string())?;
@@ -175,7 +179,7 @@ impl Installs {
         let choices: Vec<&Point> = POINTS.iter().filter(of_install).collect();
         let point = **random.choose(&choices).expect("not empty");
         let nth_max = match point.place {
-            Place::Incoming | Place::Segment | Place::Table => 6,
+            Place::Incoming | Place::IncomingTables | Place::Segment | Place::Table => 6,
             _ => 2,
         };
         let stop = Stop {

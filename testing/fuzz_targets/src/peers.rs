@@ -149,7 +149,7 @@ pub(crate) fn snapshot_meta(data: &[u8]) -> bool {
 
 pub(crate) fn snapshot_meta_seeds() -> Vec<Vec<u8>> {
     let meta = SnapshotMeta {
-        keys_estimated: 0,
+        content: consensus::SnapshotContent::Entries { keys_estimated: 0 },
         leader: NodeId(1),
         leader_term: Term(4),
         position: position(90, 3),

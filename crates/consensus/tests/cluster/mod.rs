@@ -177,7 +177,7 @@ impl Cluster {
                 .term_at(applied)
                 .expect("what is applied is in the log");
             let meta = SnapshotMeta {
-                keys_estimated: 0,
+                content: consensus::SnapshotContent::Entries { keys_estimated: 0 },
                 leader: id,
                 leader_term: replica.term(),
                 position: LogPosition {

@@ -178,7 +178,7 @@ pub(crate) struct ServeOptions {
     #[arg(help_heading = "Resources")]
     pub cache_mib: Option<u64>,
     /// Rate limit for snapshot transfers to new or lagging members.
-    #[arg(long, value_name = "MIB", default_value_t = 16)]
+    #[arg(long, value_name = "MIB", default_value_t = 96)]
     #[arg(help_heading = "Replication")]
     pub snapshot_mib_per_second: u64,
     /// When to compress the log entries that this member sends to other members.

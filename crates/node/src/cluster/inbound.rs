@@ -116,7 +116,7 @@ impl<D: Disk> Handler for Inbound<D> {
                 return Err(reason);
             }
         };
-        transfer.start(self.staging.received_keys());
+        transfer.start(self.staging.progress());
         Ok(Box::new(ReportingSink {
             sink,
             staging: self.staging.clone(),
@@ -143,7 +143,7 @@ impl<D: Disk> SnapshotSink for ReportingSink<D> {
         if let Some(failed) = self.transfer.take_if(|_| outcome.is_err()) {
             failed.finish(outcome.clone());
         } else if let Some(transfer) = &mut self.transfer {
-            transfer.advance(bytes.len() as u64, self.staging.received_keys());
+            transfer.advance(bytes.len() as u64, self.staging.progress());
         }
         outcome
     }

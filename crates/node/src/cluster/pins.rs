@@ -4,6 +4,9 @@
 //! of this process too: which versions those are is in the file `pinned` before a stream of one
 //! begins, and out of it before the engine may drop one. A pin that no stream has used for a minute
 //! is given up.
+//!
+//! The pin of a checkpoint only holds the WAL. Each stream takes a new checkpoint, so nothing has to
+//! be stored.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -50,6 +53,13 @@ enum PinnedState {
         reader: Reader,
         retained: RetainedVersion,
     },
+    Checkpoint,
+}
+
+impl Pin {
+    fn holds_version(&self) -> bool {
+        !matches!(self.state, PinnedState::Checkpoint)
+    }
 }
 
 impl<D: Disk> Pins<D> {
@@ -93,9 +103,14 @@ impl<D: Disk> Pins<D> {
         self.pins.is_empty()
     }
 
-    /// The index pinned for a member.
-    pub fn index(&self, to: NodeId) -> Option<u64> {
-        self.pins.get(&to).map(|pin| pin.applied.index)
+    pub fn contains(&self, to: NodeId) -> bool {
+        self.pins.contains_key(&to)
+    }
+
+    /// The version that is kept readable for a member.
+    pub fn version(&self, to: NodeId) -> Option<u64> {
+        let pin = self.pins.get(&to).filter(|pin| pin.holds_version());
+        pin.map(|pin| pin.applied.index)
     }
 
     /// Whether a stream of the member's pin is under way.
@@ -116,6 +131,7 @@ impl<D: Disk> Pins<D> {
         let snapshot = match &pin.state {
             PinnedState::Snapshot(snapshot) => Some(snapshot.clone()),
             PinnedState::Retained { reader, .. } => reader.snapshot_at(pin.applied.index)?,
+            PinnedState::Checkpoint => None,
         };
         let Some(snapshot) = snapshot else {
             return Ok(None);
@@ -134,15 +150,41 @@ impl<D: Disk> Pins<D> {
         snapshot: Snapshot,
         applied: AppliedPosition,
     ) -> Result<(), StartError> {
+        self.replace(to, PinnedState::Snapshot(snapshot), applied)
+    }
+
+    /// Replaces a member's pin for a stream of a checkpoint. Returns the flag to clear once that has
+    /// ended.
+    pub fn pin_checkpoint(
+        &mut self,
+        to: NodeId,
+        applied: AppliedPosition,
+    ) -> Result<Arc<AtomicBool>, StartError> {
+        self.replace(to, PinnedState::Checkpoint, applied)?;
+        let streaming = &self.pins[&to].streaming;
+        streaming.store(true, Ordering::Release);
+        Ok(Arc::clone(streaming))
+    }
+
+    fn replace(
+        &mut self,
+        to: NodeId,
+        state: PinnedState,
+        applied: AppliedPosition,
+    ) -> Result<(), StartError> {
         let generation = engine_dirs::current(&self.disk, &self.engine_root)?.unwrap_or_default();
         let pin = Pin {
             generation,
             applied,
-            state: PinnedState::Snapshot(snapshot),
+            state,
             streaming: Arc::default(),
             idle_since: None,
         };
+        let changes_file = pin.holds_version() || self.version(to).is_some();
         let replaced = self.pins.insert(to, pin);
+        if !changes_file {
+            return Ok(());
+        }
         self.store().inspect_err(|_| {
             match replaced {
                 Some(before) => self.pins.insert(to, before),
@@ -182,7 +224,7 @@ impl<D: Disk> Pins<D> {
             .iter()
             .filter_map(|to| self.pins.remove_entry(to))
             .collect();
-        if given_up.is_empty() {
+        if !given_up.iter().any(|(_, pin)| pin.holds_version()) {
             return Ok(true);
         }
         match self.store() {
@@ -195,7 +237,8 @@ impl<D: Disk> Pins<D> {
     }
 
     fn store(&self) -> Result<(), StartError> {
-        let lines = self.pins.iter().map(|(to, pin)| encode(*to, pin));
+        let stored = self.pins.iter().filter(|(_, pin)| pin.holds_version());
+        let lines = stored.map(|(to, pin)| encode(*to, pin));
         let text = small_file::seal(&lines.collect::<String>());
         small_file::replace(&self.disk, &self.engine_root, PINNED, &text)
     }
@@ -208,6 +251,7 @@ impl<D: Disk> Drop for Pins<D> {
             match &pin.state {
                 PinnedState::Snapshot(snapshot) => snapshot.keep_until_closed(),
                 PinnedState::Retained { retained, .. } => retained.keep_until_closed(),
+                PinnedState::Checkpoint => {}
             }
         }
     }

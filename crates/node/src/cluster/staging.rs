@@ -1,41 +1,36 @@
 //! A snapshot on its way in.
 //!
-//! Promises: one snapshot is staged at a time, as the generation after the current one; its chunks
-//! are also kept in a file, checked, so that a stream that broke goes on where it ended, after a
-//! restart of this process too; what belongs to another snapshot is removed. A stream of a newer
-//! leader, or a new one of the same, takes the place of the one under way.
-//!
-//! The file `incoming`: a header that says which snapshot it is of, then chunks as they came. What
-//! a crash tore at its end fails its checksum and is cut. The end mark is not kept: it always comes
-//! again.
+//! Promises: one snapshot is staged at a time, as the generation after the current one. What has
+//! arrived is kept, so that a broken stream resumes, after a restart of this process too: the chunks
+//! of an export in `incoming`, and the tables of a checkpoint in `incoming-tables/`. What another
+//! snapshot cannot use is removed. A stream of a newer leader, or a new one of the same, replaces
+//! the one in progress.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use consensus::{LogIndex, LogPosition, Membership, SnapshotMeta, Term};
+use consensus::{LogPosition, SnapshotContent, SnapshotMeta};
 use parking_lot::Mutex;
 use peer_transport::SnapshotSink;
-use platform::{Disk, DiskFile, OpenOptions};
-use state_machine::{CHUNK_HEADER_BYTES, ImportError, SnapshotImport, chunk_bytes};
-use storage_engine::{Engines, TableFormat};
+use platform::Disk;
+use state_machine::{AppliedPosition, ImportError, SnapshotImport};
+use storage_engine::{CheckpointReceiver, Engines, ReceiveError, TableFormat};
 
 use crate::directory::engine_dirs;
 use crate::error::StartError;
 use crate::events::{Event, StagedSnapshot};
 use crate::workers::mailbox::Mailbox;
 
-const INCOMING: &str = "incoming";
-const MAGIC: [u8; 8] = *b"CSTORSNP";
-const VERSION: u32 = 1;
-/// Magic, version, checksum of the rest, index, term.
-const HEADER_BYTES: usize = 32;
-/// Bytes of chunks that a power cut may take. Synced in small pieces, which others on the same disk
-/// notice least.
-const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
+mod incoming_file;
 
-/// Chooses the table format for a snapshot with this membership.
-type ChooseFormat = Box<dyn Fn(&Membership) -> TableFormat + Send + Sync>;
+use incoming_file::IncomingFile;
+
+const INCOMING: &str = "incoming";
+const INCOMING_TABLES: &str = "incoming-tables";
+
+/// Chooses the table format for a snapshot.
+type ChooseFormat = Box<dyn Fn(&SnapshotMeta) -> TableFormat + Send + Sync>;
 
 /// Where snapshots are staged.
 pub(crate) struct Staging<D: Disk> {
@@ -64,11 +59,16 @@ struct IncomingSnapshot<D: Disk> {
     stream: u64,
     /// Whether that stream still stands.
     fed: bool,
-    import: SnapshotImport,
-    directory: PathBuf,
-    file: D::File,
-    file_bytes: u64,
-    unsynced_bytes: u64,
+    body: Body<D>,
+}
+
+enum Body<D: Disk> {
+    Entries {
+        import: Box<SnapshotImport>,
+        directory: PathBuf,
+        file: IncomingFile<D>,
+    },
+    Files(Box<CheckpointReceiver>),
 }
 
 impl<D: Disk> Staging<D> {
@@ -97,10 +97,14 @@ impl<D: Disk> Staging<D> {
         Some(self.received_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
-    /// How many keys of the snapshot under way are here. Waits for a chunk that is being stored.
-    pub fn received_keys(&self) -> u64 {
+    /// The keys of an export, or the bytes of a checkpoint, that are here. Waits for a chunk that is
+    /// being stored.
+    pub fn progress(&self) -> u64 {
         match &*self.state.lock() {
-            State::Receiving(receiving) => receiving.import.progress().entries,
+            State::Receiving(receiving) => match &receiving.body {
+                Body::Entries { import, .. } => import.progress().entries,
+                Body::Files(receiver) => receiver.bytes(),
+            },
             State::Idle | State::Whole => 0,
         }
     }
@@ -126,7 +130,9 @@ impl<D: Disk> Staging<D> {
                     return Err(reason);
                 }
                 stream = old.stream + 1;
-                if old.meta.position == meta.position && !old.import.is_whole() {
+                let can_continue = matches!(meta.content, SnapshotContent::Entries { .. })
+                    && matches!(&old.body, Body::Entries { import, .. } if !import.is_whole());
+                if can_continue && old.meta.position == meta.position {
                     let taken_up = IncomingSnapshot {
                         meta,
                         stream,
@@ -138,7 +144,19 @@ impl<D: Disk> Staging<D> {
             }
             State::Idle => {}
         }
-        let receiving = self.open(meta, stream)?;
+        // For what a failure leaves behind.
+        self.upkeep.store(true, Ordering::Release);
+        self.received_bytes.store(0, Ordering::Relaxed);
+        let body = match meta.content {
+            SnapshotContent::Entries { .. } => self.open_entries(&meta)?,
+            SnapshotContent::Files { bytes } => self.open_files(&meta, bytes)?,
+        };
+        let receiving = IncomingSnapshot {
+            meta,
+            stream,
+            fed: true,
+            body,
+        };
         Ok(self.sink(&mut state, receiving))
     }
 
@@ -150,123 +168,138 @@ impl<D: Disk> Staging<D> {
         let sink = Sink {
             staging: Arc::clone(self),
             stream: receiving.stream,
-            progress: receiving.import.progress().encode(),
+            progress: match &receiving.body {
+                Body::Entries { import, .. } => import.progress().encode(),
+                Body::Files(receiver) => receiver.progress(),
+            },
         };
         *state = State::Receiving(Box::new(receiving));
         Box::new(sink)
     }
 
-    /// Takes up what the file holds of this snapshot, or starts anew.
-    fn open(&self, meta: SnapshotMeta, stream: u64) -> Result<IncomingSnapshot<D>, String> {
+    /// Resumes with the chunks that are kept of this export, or starts anew.
+    fn open_entries(&self, meta: &SnapshotMeta) -> Result<Body<D>, String> {
+        self.remove_tables()?;
         let path = self.engine_root.join(INCOMING);
-        let kept = self.kept(&path)?;
-        if kept == Some(meta.position)
-            && let Some(receiving) = self.reload(&path, &meta, stream)?
-        {
-            return Ok(receiving);
+        if self.kept()? == Some(meta.position) {
+            let (mut import, directory) = self.empty_import(meta)?;
+            let mut failure = None;
+            let accept = |chunk: &[u8]| {
+                failure = import.chunk(chunk).err();
+                failure.is_none()
+            };
+            let file = IncomingFile::reload(&self.disk, &path, accept);
+            let file = file.map_err(|source| StartError::io("read", &path, source).to_string())?;
+            match failure {
+                None | Some(ImportError::Chunk(_)) => {
+                    return Ok(Body::Entries {
+                        import,
+                        directory,
+                        file,
+                    });
+                }
+                Some(ImportError::Storage(fault)) => return Err(fault.to_string()),
+                Some(_) => {}
+            }
         }
-        if kept.is_some() {
-            self.remove(&path)?;
-        }
-        self.create(&path, meta, stream)
-    }
-
-    /// Which snapshot the file is of.
-    fn kept(&self, path: &Path) -> Result<Option<LogPosition>, String> {
-        let fail = |source| StartError::io("read", path, source).to_string();
-        if !self.disk.exists(path).map_err(fail)? {
-            return Ok(None);
-        }
-        let file = self.disk.open(path, OpenOptions::default()).map_err(fail)?;
-        let mut header = [0; HEADER_BYTES];
-        let read = file.read_at(&mut header, 0).map_err(fail)?;
-        // One that cannot be read is of no snapshot that anybody sends.
-        Ok(Some(if read == HEADER_BYTES {
-            decode_header(&header).unwrap_or_default()
-        } else {
-            LogPosition::default()
-        }))
-    }
-
-    fn create(
-        &self,
-        path: &Path,
-        meta: SnapshotMeta,
-        stream: u64,
-    ) -> Result<IncomingSnapshot<D>, String> {
-        let fail = |source| StartError::io("write", path, source).to_string();
-        let options = OpenOptions {
-            create_new: true,
-            write: true,
-            create: false,
-        };
-        let file = self.disk.open(path, options).map_err(fail)?;
-        file.write_all_at(&encode_header(meta.position), 0)
-            .map_err(fail)?;
-        file.sync_all().map_err(fail)?;
-        self.disk.sync_dir(&self.engine_root).map_err(fail)?;
-        self.receiving(meta, stream, file)
-    }
-
-    /// An import that has taken in nothing yet.
-    fn receiving(
-        &self,
-        meta: SnapshotMeta,
-        stream: u64,
-        file: D::File,
-    ) -> Result<IncomingSnapshot<D>, String> {
-        let directory =
-            engine_dirs::stage(&self.disk, &self.engine_root).map_err(|error| error.to_string())?;
-        let format = (self.table_format)(&meta.membership);
-        let loader = self.engines.bulk_loader(&directory, format);
-        let loader = loader.map_err(|fault| fault.to_string())?;
-        Ok(IncomingSnapshot {
-            import: SnapshotImport::new(loader, meta.position.index.0),
-            meta,
-            stream,
-            fed: true,
+        let file = self.replace_incoming(meta.position)?;
+        let (import, directory) = self.empty_import(meta)?;
+        Ok(Body::Entries {
+            import,
             directory,
             file,
-            file_bytes: HEADER_BYTES as u64,
-            unsynced_bytes: 0,
         })
     }
 
-    /// Feeds the file's chunks to a new import; `None` when they are of no use.
-    fn reload(
-        &self,
-        path: &Path,
-        meta: &SnapshotMeta,
-        stream: u64,
-    ) -> Result<Option<IncomingSnapshot<D>>, String> {
-        let fail = |source| StartError::io("read", path, source).to_string();
-        let options = OpenOptions {
-            write: true,
-            ..OpenOptions::default()
-        };
-        let file = self.disk.open(path, options).map_err(fail)?;
-        let length = file.len().map_err(fail)?;
-        let mut receiving = self.receiving(meta.clone(), stream, file)?;
-        loop {
-            let at = receiving.file_bytes;
-            let chunk = read_chunk(&receiving.file, at, length).map_err(fail)?;
-            let Some(chunk) = chunk else { break };
-            match receiving.import.chunk(&chunk) {
-                Ok(()) => receiving.file_bytes += chunk.len() as u64,
-                Err(ImportError::Chunk(_)) => break,
-                Err(ImportError::Storage(fault)) => return Err(fault.to_string()),
-                Err(_) => return Ok(None),
-            }
-        }
-        let cut = receiving.file.set_len(receiving.file_bytes);
-        cut.map_err(fail)?;
-        Ok(Some(receiving))
+    fn empty_import(&self, meta: &SnapshotMeta) -> Result<(Box<SnapshotImport>, PathBuf), String> {
+        let directory = self.next_generation()?;
+        let loader = self
+            .engines
+            .bulk_loader(&directory, (self.table_format)(meta));
+        let loader = loader.map_err(|fault| fault.to_string())?;
+        let import = SnapshotImport::new(loader, meta.position.index.0);
+        Ok((Box::new(import), directory))
     }
 
-    fn remove(&self, path: &Path) -> Result<(), String> {
-        let fail = |source| StartError::io("remove", path, source).to_string();
-        self.disk.remove_file(path).map_err(fail)?;
-        self.disk.sync_dir(&self.engine_root).map_err(fail)
+    /// Resumes with the tables that are kept of any checkpoint.
+    fn open_files(&self, meta: &SnapshotMeta, bytes: u64) -> Result<Body<D>, String> {
+        if (self.table_format)(meta) != TableFormat::Current {
+            return Err(
+                "the snapshot requires feature level 9, but this member has --hold-feature-level \
+                        or cannot record the level"
+                    .to_owned(),
+            );
+        }
+        // Frees the space of an interrupted import.
+        self.next_generation()?;
+        let (path, tables) = (
+            self.engine_root.join(INCOMING),
+            self.engine_root.join(INCOMING_TABLES),
+        );
+        let fail = |source| StartError::io("write", &path, source).to_string();
+        // Tables without a header are removed, so an existing one is changed only in place.
+        if self.kept()?.is_none() || !self.disk.exists(&tables).map_err(fail)? {
+            self.replace_incoming(meta.position)?;
+        }
+        let receiver = CheckpointReceiver::open(self.disk.clone(), &tables);
+        let receiver = receiver.map_err(|error| error.to_string())?;
+        // A transfer that cannot finish would fill the disk again and again.
+        if let Ok(space) = self.disk.space(&self.engine_root)
+            && bytes.saturating_sub(receiver.bytes()) > space.available_bytes
+        {
+            return Err(format!(
+                "not enough disk space in {}: the snapshot needs {} MiB more, and {} MiB are free",
+                self.engine_root.display(),
+                (bytes - receiver.bytes()).div_ceil(1 << 20),
+                space.available_bytes >> 20
+            ));
+        }
+        IncomingFile::set_position(&self.disk, &path, meta.position).map_err(fail)?;
+        Ok(Body::Files(Box::new(receiver)))
+    }
+
+    /// The directory of the next generation, which is then absent.
+    fn next_generation(&self) -> Result<PathBuf, String> {
+        engine_dirs::stage(&self.disk, &self.engine_root).map_err(|error| error.to_string())
+    }
+
+    /// The snapshot of which something is kept.
+    fn kept(&self) -> Result<Option<LogPosition>, String> {
+        let path = self.engine_root.join(INCOMING);
+        IncomingFile::position(&self.disk, &path)
+            .map_err(|source| StartError::io("read", &path, source).to_string())
+    }
+
+    fn replace_incoming(&self, position: LogPosition) -> Result<IncomingFile<D>, String> {
+        self.remove_incoming()?;
+        let path = self.engine_root.join(INCOMING);
+        let fail = |source| StartError::io("write", &path, source).to_string();
+        let file = IncomingFile::create(&self.disk, &path, position).map_err(fail)?;
+        self.disk.sync_dir(&self.engine_root).map_err(fail)?;
+        Ok(file)
+    }
+
+    fn remove_incoming(&self) -> Result<(), String> {
+        let path = self.engine_root.join(INCOMING);
+        let fail = |source| StartError::io("remove", &path, source).to_string();
+        if self.disk.exists(&path).map_err(fail)? {
+            self.disk.remove_file(&path).map_err(fail)?;
+            self.disk.sync_dir(&self.engine_root).map_err(fail)?;
+        }
+        Ok(())
+    }
+
+    fn remove_tables(&self) -> Result<(), String> {
+        let path = self.engine_root.join(INCOMING_TABLES);
+        let fail = |source| StartError::io("remove", &path, source).to_string();
+        if self.disk.exists(&path).map_err(fail)? {
+            self.disk.remove_dir_all(&path).map_err(fail)?;
+        }
+        Ok(())
+    }
+
+    fn remove_kept(&self) -> Result<(), String> {
+        self.remove_tables().and_then(|()| self.remove_incoming())
     }
 
     /// Takes a chunk of a stream.
@@ -276,19 +309,18 @@ impl<D: Disk> Staging<D> {
             State::Receiving(receiving) if receiving.stream == stream => receiving,
             _ => return Err("superseded by another snapshot transfer".to_owned()),
         };
-        match receiving.take(bytes) {
-            Ok(()) => {
-                let received = receiving.file_bytes;
+        match receiving.body.take(bytes) {
+            Ok(received) => {
                 self.received_bytes.store(received, Ordering::Relaxed);
                 Ok(())
             }
-            Err(ChunkError { reason, keep }) => {
+            Err(Rejection { reason, keep }) => {
                 if !keep {
                     self.received_bytes.store(0, Ordering::Relaxed);
                     *state = State::Idle;
                     // Of what was loaded.
                     self.upkeep.store(true, Ordering::Release);
-                    self.remove(&self.engine_root.join(INCOMING))?;
+                    self.remove_kept()?;
                 }
                 Err(reason)
             }
@@ -310,36 +342,62 @@ impl<D: Disk> Staging<D> {
         // Whatever happens now, the place becomes free with it.
         let guard = Guard(Arc::clone(self));
         let position = receiving.meta.position;
-        let outcome = match receiving.import.finish() {
-            Ok(applied) if (applied.index, applied.term) == (position.index.0, position.term.0) => {
-                Ok(())
+        let directory = match self.complete(receiving.body, position) {
+            Ok(directory) => directory,
+            Err(Rejection { reason, keep }) => {
+                if !keep {
+                    self.remove_kept()?;
+                }
+                return Err(reason);
             }
-            Ok(applied) => Err(format!(
-                "the snapshot ends at {}, expected {}",
-                applied.index, position.index
-            )),
-            // What is kept is sound as far as it goes.
-            Err(error @ ImportError::Incomplete(_)) => return Err(error.to_string()),
-            Err(error) => Err(error.to_string()),
         };
-        if let Err(reason) = outcome {
-            self.remove(&self.engine_root.join(INCOMING))?;
-            return Err(reason);
-        }
         // Once it is accepted it must be installed: better it is refused here.
-        let prepared = engine_dirs::prepare_current(
-            &self.disk,
-            &self.engine_root,
-            &receiving.directory,
-            position.index,
-        );
+        let prepared =
+            engine_dirs::prepare_current(&self.disk, &self.engine_root, &directory, position.index);
         prepared.map_err(|error| error.to_string())?;
         self.core.push(Event::SnapshotStaged(StagedSnapshot {
             meta: receiving.meta,
-            directory: receiving.directory,
+            directory,
             guard: Box::new(guard),
         }));
         Ok(())
+    }
+
+    /// Makes the next generation durable, and checks that it is at the announced position.
+    fn complete(&self, body: Body<D>, position: LogPosition) -> Result<PathBuf, Rejection> {
+        let (applied, directory) = match body {
+            Body::Entries {
+                import, directory, ..
+            } => {
+                let applied = import.finish().map_err(|error| Rejection {
+                    keep: matches!(error, ImportError::Incomplete(_)),
+                    reason: error.to_string(),
+                });
+                (applied?, directory)
+            }
+            Body::Files(receiver) => {
+                let directory = self.next_generation().map_err(Rejection::discard)?;
+                receiver.finish(&directory)?;
+                let applied = self.engines.open_to_read(&directory).and_then(|engine| {
+                    let checkpoint = engine.checkpoint();
+                    checkpoint
+                        .as_ref()
+                        .map(AppliedPosition::of_checkpoint)
+                        .transpose()
+                });
+                (
+                    applied.map_err(Rejection::discard)?.unwrap_or_default(),
+                    directory,
+                )
+            }
+        };
+        if (applied.index, applied.term) != (position.index.0, position.term.0) {
+            return Err(Rejection::discard(format!(
+                "the snapshot ends at {}, expected {}",
+                applied.index, position.index.0
+            )));
+        }
+        Ok(directory)
     }
 
     /// The stream is over, however it ended.
@@ -360,15 +418,17 @@ impl<D: Disk> Staging<D> {
             State::Receiving(receiving)
                 if receiving.fed || receiving.meta.position.index.0 > applied =>
             {
+                // The WAL may yet bring this member past the snapshot.
+                self.upkeep.store(true, Ordering::Release);
                 return Ok(());
             }
             State::Receiving(_) | State::Idle => *state = State::Idle,
         }
-        let path = self.engine_root.join(INCOMING);
-        if let Some(kept) = self.kept(&path)?
-            && kept.index.0 <= applied
-        {
-            self.remove(&path)?;
+        self.received_bytes.store(0, Ordering::Relaxed);
+        if self.kept()?.is_some_and(|kept| kept.index.0 > applied) {
+            self.upkeep.store(true, Ordering::Release);
+        } else {
+            self.remove_kept()?;
         }
         engine_dirs::stage(&self.disk, &self.engine_root)
             .and_then(|_| engine_dirs::give_up_prepared(&self.disk, &self.engine_root))
@@ -376,80 +436,52 @@ impl<D: Disk> Staging<D> {
     }
 }
 
-/// Why a chunk was not taken.
-struct ChunkError {
+/// Why a stream cannot continue.
+struct Rejection {
     reason: String,
-    /// Whether the import is as it was and can go on.
+    /// Whether the next stream can use what has arrived.
     keep: bool,
 }
 
-impl<D: Disk> IncomingSnapshot<D> {
-    fn take(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
-        self.import.chunk(bytes).map_err(|error| ChunkError {
-            keep: matches!(error, ImportError::Chunk(_)),
+impl Rejection {
+    fn discard(reason: impl ToString) -> Self {
+        let (reason, keep) = (reason.to_string(), false);
+        Rejection { reason, keep }
+    }
+}
+
+impl From<ReceiveError> for Rejection {
+    fn from(error: ReceiveError) -> Self {
+        Rejection {
+            // A full disk must get its space back, or the WAL cannot be written either.
+            keep: !matches!(&error, ReceiveError::Io(io) if !platform::is_descriptor_shortage(io)),
             reason: error.to_string(),
-        })?;
-        if self.import.is_whole() {
-            return Ok(());
         }
-        let written = self.file.write_all_at(bytes, self.file_bytes);
-        self.file_bytes += bytes.len() as u64;
-        self.unsynced_bytes += bytes.len() as u64;
-        let synced = written.and_then(|()| {
-            if self.unsynced_bytes < UNSYNCED_BYTES_MAX {
-                return Ok(());
+    }
+}
+
+impl<D: Disk> Body<D> {
+    /// Stores a chunk, and returns how many bytes are stored.
+    fn take(&mut self, chunk: &[u8]) -> Result<u64, Rejection> {
+        match self {
+            Body::Entries { import, file, .. } => {
+                import.chunk(chunk).map_err(|error| Rejection {
+                    keep: matches!(error, ImportError::Chunk(_)),
+                    reason: error.to_string(),
+                })?;
+                if !import.is_whole() {
+                    file.append(chunk).map_err(|error| {
+                        Rejection::discard(format!("cannot store snapshot chunks: {error}"))
+                    })?;
+                }
+                Ok(file.bytes())
             }
-            self.unsynced_bytes = 0;
-            self.file.sync_data()
-        });
-        synced.map_err(|error| ChunkError {
-            keep: false,
-            reason: format!("cannot store snapshot chunks: {error}"),
-        })
+            Body::Files(receiver) => {
+                receiver.chunk(chunk)?;
+                Ok(receiver.bytes())
+            }
+        }
     }
-}
-
-/// The chunk at an offset of the file; `None` at its end, or where no whole chunk stands.
-fn read_chunk<F: DiskFile>(file: &F, at: u64, length: u64) -> std::io::Result<Option<Vec<u8>>> {
-    let mut header = [0; CHUNK_HEADER_BYTES];
-    if file.read_at(&mut header, at)? < CHUNK_HEADER_BYTES {
-        return Ok(None);
-    }
-    let Some(bytes) = chunk_bytes(&header).filter(|bytes| at + *bytes as u64 <= length) else {
-        return Ok(None);
-    };
-    let mut chunk = vec![0; bytes];
-    let read = file.read_at(&mut chunk, at)?;
-    Ok((read == bytes).then_some(chunk))
-}
-
-fn encode_header(position: LogPosition) -> [u8; HEADER_BYTES] {
-    let mut header = [0; HEADER_BYTES];
-    header[..8].copy_from_slice(&MAGIC);
-    header[8..12].copy_from_slice(&VERSION.to_le_bytes());
-    header[16..24].copy_from_slice(&position.index.0.to_le_bytes());
-    header[24..].copy_from_slice(&position.term.0.to_le_bytes());
-    let checksum = header_checksum(&header);
-    header[12..16].copy_from_slice(&checksum.to_le_bytes());
-    header
-}
-
-fn header_checksum(header: &[u8; HEADER_BYTES]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&header[..12]), &header[16..])
-}
-
-fn decode_header(header: &[u8; HEADER_BYTES]) -> Option<LogPosition> {
-    let number = |at: usize| {
-        let bytes = header[at..at + 8].try_into().expect("eight bytes");
-        u64::from_le_bytes(bytes)
-    };
-    let known = header[..8] == MAGIC
-        && header[8..12] == VERSION.to_le_bytes()
-        && header[12..16] == header_checksum(header).to_le_bytes();
-    known.then(|| LogPosition {
-        index: LogIndex(number(16)),
-        term: Term(number(24)),
-    })
 }
 
 /// Lets the next snapshot in once this one is installed or refused.

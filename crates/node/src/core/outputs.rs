@@ -91,7 +91,10 @@ impl Core {
                 out.background.push(BackgroundWork::PostponeSnapshot { to });
                 continue;
             }
-            self.snapshots.entry(to).or_insert(self.applied);
+            // A checkpoint is no later than the last flush.
+            self.snapshots
+                .entry(to)
+                .or_insert(self.flushed.min(self.applied));
             let term = self.replica.term();
             out.background
                 .push(BackgroundWork::SendSnapshot { to, term });

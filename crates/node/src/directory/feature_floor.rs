@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use consensus::Membership;
+use consensus::{Membership, SnapshotContent, SnapshotMeta};
 use parking_lot::Mutex;
 use platform::Disk;
 use storage_engine::TableFormat;
@@ -52,6 +52,15 @@ impl<D: Disk> FeatureFloor<D> {
     /// A held member sees that level only after its removal, and keeps its floor.
     pub fn raise_for_tables(&self) -> bool {
         self.own_level >= FEATURE_LEVEL_TABLE_FORMAT && self.raise(FEATURE_LEVEL_TABLE_FORMAT)
+    }
+
+    /// The format for a received snapshot. Raises the floor if necessary.
+    pub fn snapshot_format(&self, meta: &SnapshotMeta) -> TableFormat {
+        match meta.content {
+            SnapshotContent::Entries { .. } => self.table_format(&meta.membership),
+            SnapshotContent::Files { .. } if self.raise_for_tables() => TableFormat::Current,
+            SnapshotContent::Files { .. } => TableFormat::Legacy,
+        }
     }
 
     /// The format for a state with this committed membership. Raises the floor if necessary.

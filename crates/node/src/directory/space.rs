@@ -50,7 +50,7 @@ impl Space {
                 for (_, name, bytes) in entries(disk, &engine) {
                     if engine_generation.as_ref() == Some(&name) {
                         space.engine_bytes += bytes;
-                    } else if name.parse::<u64>().is_ok() {
+                    } else if name.parse::<u64>().is_ok() || name.starts_with("incoming") {
                         space.staging_bytes += bytes;
                     } else {
                         space.other_bytes += bytes;
@@ -139,6 +139,7 @@ mod tests {
             ("engine/2/tables/7", 20),
             ("engine/2/manifest", 1),
             ("engine/3/tables/1", 300),
+            ("engine/incoming-tables/partial", 4_000),
             ("engine/CURRENT", 2),
             ("identity", 40),
             ("damaged-1/engine/1/tables/3", 5_000),
@@ -157,7 +158,7 @@ mod tests {
             log_bytes: 1_100_000,
             log_spare_bytes: 10_000,
             engine_bytes: 21,
-            staging_bytes: 300,
+            staging_bytes: 4_300,
             damaged_bytes: 6_000,
             other_bytes: 42,
             ..Space::default()

@@ -1,12 +1,13 @@
 //! Snapshot transfers as operators see them: log lines, counters and progress, on both ends.
 //!
-//! Progress is counted in keys, because the compressed size is not known in advance.
+//! The progress of a checkpoint is counted in bytes. That of an export is counted in keys, because
+//! its compressed size is not known in advance.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::{NodeId, SnapshotMeta};
+use consensus::{NodeId, SnapshotContent, SnapshotMeta};
 use parking_lot::Mutex;
 
 use crate::monitoring::notices::{Notice, Notices, Part, Severity};
@@ -66,8 +67,9 @@ pub(crate) struct Transfer {
     id: u64,
     status: TransferStatus,
     index: u64,
-    keys_estimated: u64,
-    /// When it started, and how many keys the receiver had then.
+    /// The progress at the end; 0 if unknown.
+    total: u64,
+    /// When it started, and the progress then.
     started: (Duration, u64),
     next_line: Duration,
     outcome: Result<(), String>,
@@ -111,7 +113,10 @@ impl Transfers {
                 seconds_left: None,
             },
             index: meta.position.index.0,
-            keys_estimated: meta.keys_estimated,
+            total: match meta.content {
+                SnapshotContent::Entries { keys_estimated } => keys_estimated,
+                SnapshotContent::Files { bytes } => bytes,
+            },
             started: (Duration::ZERO, 0),
             next_line: Duration::ZERO,
             outcome: Err("the connection was closed or timed out".to_owned()),
@@ -124,35 +129,35 @@ impl Transfer {
         self.status.peer
     }
 
-    /// The receiver has accepted it, and has `keys` already.
-    pub fn start(&mut self, keys: u64) {
+    /// The receiver has accepted it, with this progress from earlier attempts.
+    pub fn start(&mut self, progress: u64) {
         let now = (self.all.now)();
-        (self.started, self.next_line) = ((now, keys), now + LINE_PERIOD);
-        self.advance(0, keys);
+        (self.started, self.next_line) = ((now, progress), now + LINE_PERIOD);
+        self.advance(0, progress);
         if !self.is_quiet(now) {
             self.log(
                 Severity::Info,
-                if keys == 0 { "started" } else { "resumed" },
+                if progress == 0 { "started" } else { "resumed" },
             );
         }
     }
 
-    /// A chunk of `bytes` has brought it to `keys`.
-    pub fn advance(&mut self, bytes: u64, keys: u64) {
+    /// A chunk of `bytes` has brought it to `progress`.
+    pub fn advance(&mut self, bytes: u64, progress: u64) {
         let now = (self.all.now)();
-        let (started, keys_before) = self.started;
+        let (started, progress_before) = self.started;
         let status = &mut self.status;
         status.bytes += bytes;
-        status.percent = keys
+        status.percent = progress
             .saturating_mul(100)
-            .checked_div(self.keys_estimated)
+            .checked_div(self.total)
             .map(|it| it.min(99));
         let elapsed_s = now.saturating_sub(started).as_secs();
-        status.seconds_left = (self.keys_estimated.checked_sub(keys))
+        status.seconds_left = (self.total.checked_sub(progress))
             .filter(|_| elapsed_s > 0)
             .and_then(|left| {
                 left.saturating_mul(elapsed_s)
-                    .checked_div(keys.saturating_sub(keys_before))
+                    .checked_div(progress.saturating_sub(progress_before))
             });
         let mut state = self.all.state.lock();
         state.active.insert(self.id, *status);
@@ -253,7 +258,9 @@ mod tests {
             leader_term: Term(1),
             position: LogPosition::default(),
             membership: crate::directory::entry_codec::empty_membership(),
-            keys_estimated: 1000,
+            content: SnapshotContent::Entries {
+                keys_estimated: 1000,
+            },
         };
         for _ in 0..3 {
             transfers

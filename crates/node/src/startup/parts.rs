@@ -129,7 +129,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
     let staging = Staging::new(
         machine.disk.clone(),
         machine.engines,
-        Box::new(move |membership| floor.table_format(membership)),
+        Box::new(move |meta| floor.snapshot_format(meta)),
         engine_root.clone(),
         inboxes.core.clone(),
         upkeep.clone(),
@@ -274,6 +274,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             reader: self.reader.clone(),
             peers: self.peers.clone(),
             core: self.inboxes.core.clone(),
+            apply: self.inboxes.apply.clone(),
             inbox: self.inboxes.background.clone(),
             disk: self.disk.clone(),
             data_dir: data_dir.clone(),

@@ -57,7 +57,16 @@ fn the_lead_moves_when_the_leader_stops_and_it_catches_up_afterwards() {
 }
 
 #[test]
-fn an_empty_follower_is_filled_from_a_snapshot() {
+fn an_empty_follower_is_filled_from_a_checkpoint() {
+    fill_empty_follower(false);
+}
+
+#[test]
+fn a_leader_that_cannot_flush_fills_an_empty_follower_from_an_export() {
+    fill_empty_follower(true);
+}
+
+fn fill_empty_follower(leader_holds_files: bool) {
     let directories: Vec<_> = (0..2)
         .map(|_| tempfile::tempdir().expect("temporary directory"))
         .collect();
@@ -72,6 +81,9 @@ fn an_empty_follower_is_filled_from_a_snapshot() {
     leader.stop();
     let leader = start(first.clone()).expect("starts again");
     write(std::slice::from_ref(&leader), 500);
+    if leader_holds_files {
+        leader.hold_files();
+    }
     let follower = start(config(
         directories[1].path(),
         std::slice::from_ref(&first.peer_listen),
@@ -93,6 +105,8 @@ fn an_empty_follower_is_filled_from_a_snapshot() {
         std::thread::yield_now();
     }
     assert!(engine.join("2").exists());
+    let has_exported = directories[0].path().join("engine/pinned").exists();
+    assert_eq!(has_exported, leader_holds_files);
     follower.stop();
     leader.stop();
 }

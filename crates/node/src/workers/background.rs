@@ -10,24 +10,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use consensus::{Entry, LogIndex, LogPosition, NodeId, SnapshotMeta, Term};
-use parking_lot::{Mutex, RwLock};
-use peer_transport::SnapshotSource;
+use consensus::{Entry, LogIndex, NodeId};
+use parking_lot::RwLock;
 use platform::Disk;
-use state_machine::{Export, Progress, Reader};
+use state_machine::Reader;
 use storage_engine::Engine;
 use write_ahead_log::WalReader;
 
 use crate::cluster::peers::{GROUP, Peers};
 use crate::cluster::pins::Pins;
 use crate::cluster::staging::Staging;
-use crate::directory::entry_codec::{decode_entry, decode_membership};
-use crate::error::{Fault, StartError};
-use crate::events::{BackgroundWork, Event};
+use crate::directory::entry_codec::decode_entry;
+use crate::error::Fault;
+use crate::events::{ApplyWork, BackgroundWork, Event};
 use crate::monitoring::notices::{Notices, Part};
 use crate::monitoring::transfers::Transfers;
 use crate::startup::recovery::{log_dir, older_log};
 use crate::workers::mailbox::Mailbox;
+
+mod snapshots;
 
 pub(crate) struct BackgroundWorker<D: Disk> {
     pub id: NodeId,
@@ -35,6 +36,7 @@ pub(crate) struct BackgroundWorker<D: Disk> {
     pub reader: Arc<RwLock<Reader>>,
     pub peers: Arc<dyn Peers>,
     pub core: Arc<Mailbox<Event>>,
+    pub apply: Arc<Mailbox<ApplyWork>>,
     /// Its own, for work that is done in steps.
     pub inbox: Arc<Mailbox<BackgroundWork>>,
     pub disk: D,
@@ -154,121 +156,6 @@ impl<D: Disk> BackgroundWorker<D> {
                     .map_err(|error| format!("log entry {}: {error}", record.index).into())
             })
             .collect()
-    }
-
-    /// Streams a snapshot to a member: the one that is pinned for it as long as the log goes on
-    /// from there, or the state as of now.
-    fn send_snapshot(&mut self, to: NodeId, leader_term: Term) -> Result<(), Fault> {
-        if self.pins.is_streaming(to) {
-            self.not_sent(to);
-            return Ok(());
-        }
-        let log_start = self.log.bounds(GROUP.0).map(|(start, _)| start);
-        let of_use = |pinned: u64| log_start.is_some_and(|start| start <= pinned);
-        if !self.pins.index(to).is_some_and(of_use) {
-            match self.pin(to) {
-                Err(error) if error.is_disk_full() => {
-                    self.not_sent(to);
-                    return Ok(());
-                }
-                pinned => pinned?,
-            }
-        }
-        let export = self.pins.export(to)?;
-        match export {
-            Some((export, streaming)) => self.stream(to, leader_term, export, streaming),
-            None => {
-                self.not_sent(to);
-                Ok(())
-            }
-        }
-    }
-
-    fn not_sent(&self, to: NodeId) {
-        self.core.push(Event::SnapshotSent {
-            to,
-            position: LogPosition::default(),
-            delivered: false,
-        });
-    }
-
-    /// Pins the state as of now. A snapshot knows its position while it is the latest, so another
-    /// one is taken when a write came in between.
-    fn pin(&mut self, to: NodeId) -> Result<(), StartError> {
-        let (snapshot, applied) = loop {
-            let snapshot = self.reader.read().snapshot();
-            if let Some(export) = Export::new(snapshot.clone()) {
-                break (snapshot, export.applied().clone());
-            }
-        };
-        let index = LogIndex(applied.index);
-        self.pins.pin(to, snapshot, applied)?;
-        self.core.push(Event::SnapshotPinned { to, index });
-        self.upkeep.store(true, Ordering::Release);
-        Ok(())
-    }
-
-    fn stream(
-        &mut self,
-        to: NodeId,
-        leader_term: Term,
-        export: Export,
-        streaming: Arc<AtomicBool>,
-    ) -> Result<(), Fault> {
-        let applied = export.applied();
-        let membership = decode_membership(&applied.membership)
-            .map_err(|error| format!("stored membership: {error}"))?;
-        let position = LogPosition {
-            index: LogIndex(applied.index),
-            term: Term(applied.term),
-        };
-        let meta = SnapshotMeta {
-            keys_estimated: export.keys_estimated(),
-            leader: self.id,
-            leader_term,
-            position,
-            membership,
-        };
-        let transfer = Arc::new(Mutex::new(Some(self.transfers.attempt(true, to, &meta))));
-        let (core, reported) = (self.core.clone(), transfer.clone());
-        let source: SnapshotSource = Box::new(move |progress| {
-            let progress = Progress::decode(position.index.0, progress)
-                .map_err(|error| format!("invalid progress report from the receiver: {error}"))?;
-            if let Some(transfer) = &mut *reported.lock() {
-                transfer.start(progress.entries);
-            }
-            let mut export = export.after(progress);
-            let chunks = std::iter::from_fn(move || {
-                let chunk = export.next()?;
-                if let (Ok(chunk), Some(transfer)) = (&chunk, &mut *reported.lock()) {
-                    transfer.advance(chunk.len() as u64, export.progress().entries);
-                }
-                Some(chunk.map_err(|fault| {
-                    let said = fault.to_string();
-                    core.push(Event::fault(fault));
-                    said
-                }))
-            });
-            Ok(Box::new(chunks))
-        });
-        let (core, inbox) = (self.core.clone(), self.inbox.clone());
-        let done = Box::new(move |delivered| {
-            let ended = transfer.lock().take();
-            match ended {
-                Some(transfer) if delivered => transfer.finish(Ok(())),
-                // The cause is looked up outside the transport's own callback.
-                Some(transfer) => inbox.push(BackgroundWork::ReportFailure(Box::new(transfer))),
-                None => {}
-            }
-            streaming.store(false, Ordering::Release);
-            core.push(Event::SnapshotSent {
-                to,
-                position,
-                delivered,
-            })
-        });
-        self.peers.send_snapshot(to, meta, source, done);
-        Ok(())
     }
 
     /// Lets go of what is not needed any more.

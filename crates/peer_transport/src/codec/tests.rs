@@ -126,7 +126,8 @@ proptest! {
     fn a_snapshot_description_round_trips(
         leader in any::<u64>(), leader_term in any::<u64>(), position in position(), membership in membership(),
     ) {
-        let meta = SnapshotMeta { keys_estimated: leader, leader: NodeId(leader), leader_term: Term(leader_term), position, membership };
+        let content = if leader % 2 == 0 { SnapshotContent::Entries { keys_estimated: leader } } else { SnapshotContent::Files { bytes: leader / 2 } };
+        let meta = SnapshotMeta { content, leader: NodeId(leader), leader_term: Term(leader_term), position, membership };
         let mut buffer = Vec::new();
         encode_snapshot_meta(&mut buffer, &meta);
         prop_assert_eq!(decode_snapshot_meta(buffer.into()).expect("decodes"), meta);

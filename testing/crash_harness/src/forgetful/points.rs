@@ -52,6 +52,8 @@ pub enum Place {
     Installing,
     /// `engine/incoming`.
     Incoming,
+    /// `engine/incoming-tables/` and its files.
+    IncomingTables,
     /// `engine/pinned`.
     Pinned,
     /// `engine/`.
@@ -75,6 +77,7 @@ impl Place {
             (Some("wal"), None, ..) => Place::Log,
             (Some("wal"), Some(name), ..) => Self::in_log(name),
             (Some("engine"), None, ..) => Place::Engine,
+            (Some("engine"), Some("incoming-tables"), ..) => Place::IncomingTables,
             (Some("engine"), Some(name), None, _) => Self::in_engine(name),
             (Some("engine"), Some(_), Some("tables"), None) => Place::Tables,
             (Some("engine"), Some(_), Some("tables"), Some(_)) => Place::Table,
@@ -207,6 +210,27 @@ pub const POINTS: &[Point] = &[
     install("install: receive, sync chunks", Sync, Place::Incoming),
     install("install: cut a broken stream", SetLength, Place::Incoming),
     install("install: drop the chunks", Remove, Place::Incoming),
+    install(
+        "install: receive, make a table",
+        Create,
+        Place::IncomingTables,
+    ),
+    install(
+        "install: receive, write a table",
+        Write,
+        Place::IncomingTables,
+    ),
+    install(
+        "install: receive, sync a table",
+        Sync,
+        Place::IncomingTables,
+    ),
+    install(
+        "install: receive, name a table",
+        Rename,
+        Place::IncomingTables,
+    ),
+    install("install: move a table into place", Rename, Place::Table),
     install("install: announce", Write, Place::Installing),
     install("install: announce, sync", Sync, Place::Installing),
     install("install: announce, name", Rename, Place::Installing),

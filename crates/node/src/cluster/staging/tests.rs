@@ -1,10 +1,11 @@
 //! Snapshots sent by hand from one directory to another, on real files, broken off wherever that
 //! can happen.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use consensus::NodeId;
+use consensus::{LogIndex, NodeId, Term};
 use platform::OsDisk;
 use state_machine::{
     AppliedPosition, Command, Export, Namespace, Operation, Progress, StateMachine, Statement,
@@ -12,8 +13,11 @@ use state_machine::{
 };
 use storage_engine::{Callbacks, Engine, LsmEngines};
 
+use super::incoming_file::HEADER_BYTES;
 use super::*;
 use crate::cluster::pins::Pins;
+
+mod checkpoints;
 
 const TO: NodeId = NodeId(2);
 
@@ -165,7 +169,7 @@ impl Sender {
 
 fn meta(leader: u64, term: u64, applied: &AppliedPosition) -> SnapshotMeta {
     SnapshotMeta {
-        keys_estimated: 0,
+        content: SnapshotContent::Entries { keys_estimated: 0 },
         leader: NodeId(leader),
         leader_term: Term(term),
         position: LogPosition {

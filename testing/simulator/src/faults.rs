@@ -214,6 +214,7 @@ impl Plan {
                 leases: random.chance(1, 5),
                 history_part_bytes: 1 << random.within(11..17),
                 trims_history: random.chance(1, 2),
+                has_production_engine: random.chance(1, 2),
             },
         }
     }
@@ -434,14 +435,17 @@ impl Injector {
         let member = machine.member();
         let mut spared_nothing = false;
         if fault == Fault::BadTable {
-            machine.engines.damage(self.random.next());
+            machine.engines.corrupt(self.random.next());
         } else {
             // Damage of the last write is told from a write that never ended, as long as no power cut comes in between.
             let spare_last_sync = self.random.chance(1, 2);
             let directory = Path::new(DATA_DIR);
+            // No start reads the tables of an interrupted transfer, so their corruption would take effect
+            // at a time when the cluster may not be able to lose a copy.
+            let is_read = |path: &Path| !path.iter().any(|name| name == "incoming-tables");
             let flipped = machine
                 .disk
-                .flip_synced_bit(directory, spare_last_sync, |_| true);
+                .flip_synced_bit(directory, spare_last_sync, is_read);
             spared_nothing = !spare_last_sync;
             world
                 .trace

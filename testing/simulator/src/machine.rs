@@ -1,5 +1,7 @@
 //! A simulated machine: disk, clocks and engines, which survive the process that runs on it.
 
+use std::sync::Arc;
+
 use consensus::NodeId;
 use node::SteppedNode;
 use platform::SimulatedDisk;
@@ -17,7 +19,7 @@ pub struct Machine {
     /// Its disk.
     pub disk: SimulatedDisk,
     /// Its engines.
-    pub engines: SimulatedEngines,
+    pub engines: Arc<dyn SimulatedEngines>,
     /// Its clocks.
     pub clock: SimulatedClock,
     /// The process, while it runs.

@@ -48,6 +48,8 @@ pub use crate::view::CheckResult;
 pub struct NodeSettings {
     /// Bytes of writes after which an engine's memtable is sealed.
     pub memtable_bytes: u64,
+    /// Otherwise the storage engine is a model.
+    pub has_production_engine: bool,
     /// Entries kept in logs behind what is durable in the engine.
     pub log_retained_entries: u64,
     /// Length of log segments.
@@ -268,7 +270,7 @@ impl World {
         }
         let took = self.machines[at].disk.take_delay().as_micros() as Micros;
         self.hosts[at].busy_until[worker as usize] = self.now + took;
-        if self.machines[at].disk.crashes() != self.hosts[at].disk_crashes {
+        if self.has_lost_power(at) {
             return self.die(at, Death::PowerFailed);
         }
         if worked && matches!(worker, Worker::Core | Worker::Apply) {
@@ -284,6 +286,12 @@ impl World {
             self.send_peer_request(at, request);
         }
         self.settle(at)
+    }
+
+    /// Whether the power has failed in a sync of the running process.
+    fn has_lost_power(&self, at: usize) -> bool {
+        let machine = &self.machines[at];
+        machine.node.is_some() && machine.disk.crashes() != self.hosts[at].disk_crashes
     }
 
     fn check(&mut self, at: usize) -> CheckResult {
@@ -316,6 +324,10 @@ impl World {
 
     /// Takes what a node has put out since, and plans its workers' next turns.
     fn settle(&mut self, at: usize) -> CheckResult {
+        // Flushes and snapshot transfers sync outside the workers' steps.
+        if self.has_lost_power(at) {
+            return self.die(at, Death::PowerFailed);
+        }
         self.carry_outgoing(at)?;
         self.answer_joins(at);
         self.plan_flushes(at);

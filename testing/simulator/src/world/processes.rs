@@ -19,7 +19,7 @@ use super::server::Response;
 use super::{CheckResult, Event, Process, World};
 use crate::Random;
 use crate::clock::{Micros, SimulatedClock};
-use crate::engine::SimulatedEngines;
+use crate::engine;
 use crate::executor::Tasks;
 use crate::history::Outcome;
 use crate::machine::Machine;
@@ -118,7 +118,7 @@ impl World {
     pub fn add_machine(&mut self, founder: bool, feature_level: u32) -> usize {
         let index = self.machines.len();
         let disk = SimulatedDisk::new(self.births.next());
-        let engines = SimulatedEngines::new(disk.clone(), self.settings.memtable_bytes);
+        let engines = engine::create(&disk, &self.settings);
         let clock = SimulatedClock::new(self.time.clone(), self.births.below(1 << 40));
         self.hosts.push(Host {
             peers: SimulatedPeers::default(),
@@ -240,7 +240,7 @@ impl World {
             clock: machine.clock.clone(),
             entropy: Arc::new(SeededEntropy(Mutex::new(self.births.split("entropy")))),
             peers: Arc::new(peers.clone()),
-            engines: Arc::new(machine.engines.clone()),
+            engines: machine.engines.clone(),
             joiner: Box::new(move |_, request, _| {
                 let mut asks = asks.lock();
                 asks.request = Some(request.clone());
@@ -391,7 +391,7 @@ impl World {
             .say(self.now, || format!("machine {at} is wiped"));
         let machine = &mut self.machines[at];
         machine.disk = SimulatedDisk::new(self.births.next());
-        machine.engines = SimulatedEngines::new(machine.disk.clone(), self.settings.memtable_bytes);
+        machine.engines = engine::create(&machine.disk, &self.settings);
         let host = &mut self.hosts[at];
         host.founder = false;
         host.admission = Arc::default();
@@ -428,7 +428,7 @@ impl World {
         if self.hosts[at].flush_planned.is_some() {
             return;
         }
-        if let Some(dir) = self.machines[at].engines.unflushed().into_iter().next() {
+        if let Some(dir) = self.machines[at].engines.with_work() {
             let after = match self.pace.chance(1, 8) {
                 true => self.pace.within(20_000..1_000_000),
                 false => self.pace.within(500..30_000),
@@ -445,7 +445,7 @@ impl World {
             return Ok(());
         }
         self.hosts[at].flush_planned = None;
-        self.machines[at].engines.flush(dir);
+        self.machines[at].engines.work(dir);
         self.settle(at)
     }
 }

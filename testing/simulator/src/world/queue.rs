@@ -74,7 +74,7 @@ pub enum Event {
     PingPeers(Process),
     /// A ping or its answer arrives.
     Ping(Ping),
-    /// A sealed part of an engine becomes durable.
+    /// An engine flushes and compacts.
     Flush(Process, PathBuf),
     /// The next step of a snapshot's stream.
     Stream(u64),

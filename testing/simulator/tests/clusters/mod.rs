@@ -24,6 +24,7 @@ pub fn unformed(seed: u64, members: usize, clients: usize, operations: u32) -> W
     let clients = Clients::new(clients, workload, random.split("clients"));
     let settings = NodeSettings {
         memtable_bytes: 1 << 14,
+        has_production_engine: false,
         log_retained_entries: 100,
         log_segment_bytes: 1 << 16,
         leases: false,

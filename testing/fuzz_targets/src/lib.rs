@@ -16,6 +16,7 @@ mod log;
 mod mutate;
 mod peers;
 mod stored;
+mod tables;
 mod wire;
 
 pub use mutate::Mutator;
@@ -102,6 +103,13 @@ pub const TARGETS: &[Target] = &[
         "change_record",
         change_history::record,
         change_history::record_seeds,
+    ),
+    target("tables", tables::engine, tables::seeds),
+    target("tables_resealed", tables::engine_resealed, tables::seeds),
+    target(
+        "tables_checkpoint",
+        tables::checkpoint,
+        tables::checkpoint_seeds,
     ),
 ];
 

@@ -27,9 +27,11 @@ struct Offer {
     content: SnapshotContent,
     /// Cleared when the stream has ended.
     streaming: Arc<AtomicBool>,
-    /// Takes the receiver's progress report.
-    start: Box<dyn FnOnce(&[u8]) -> Result<Stream, String> + Send>,
+    start: StartStream,
 }
+
+/// Takes the receiver's progress report.
+type StartStream = Box<dyn FnOnce(&[u8]) -> Result<Stream, String> + Send>;
 
 /// Progress is in the unit of the [`SnapshotContent`].
 struct Stream {

@@ -50,7 +50,7 @@ class Server:
                     if any(map(client.admin.command("hello").get, flags)):
                         return
                 time.sleep(0.05)
-        raise RuntimeError(f"{self.name} has exited; see {self.directory}.log")
+        raise RuntimeError(f"{self.name} has exited: {Path(f'{self.directory}.log').read_text()[-2_000:]}")
 
     def resident_mib(self) -> int:
         status = Path(f"/proc/{self.process.pid}/status").read_text()

@@ -23,8 +23,8 @@ pub trait SimulatedEngines: Engines {
     /// Flushes an engine's oldest sealed memtable, unless the disk is full, and compacts a little.
     fn work(&self, dir: &Path);
 
-    /// Corrupts stored data, which `random` chooses.
-    fn corrupt(&self, random: u64);
+    /// Corrupts stored data, which `random` chooses; false if there is none.
+    fn corrupt(&self, random: u64) -> bool;
 }
 
 /// The engines for an empty disk.

@@ -435,7 +435,9 @@ impl Injector {
         let member = machine.member();
         let mut spared_nothing = false;
         if fault == Fault::BadTable {
-            machine.engines.corrupt(self.random.next());
+            if !machine.engines.corrupt(self.random.next()) {
+                return Ok(());
+            }
         } else {
             // Damage of the last write is told from a write that never ended, as long as no power cut comes in between.
             let spare_last_sync = self.random.chance(1, 2);

@@ -120,10 +120,11 @@ impl SimulatedEngines for ModelEngines {
     }
 
     /// From now on one in 16 keys of every engine cannot be read.
-    fn corrupt(&self, which: u64) {
+    fn corrupt(&self, which: u64) -> bool {
         for content in self.engines.lock().values() {
             content.lock().damaged = Some(which % 16);
         }
+        true
     }
 }
 

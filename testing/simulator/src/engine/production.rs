@@ -71,10 +71,11 @@ impl SimulatedEngines for ProductionEngines {
         }
     }
 
-    fn corrupt(&self, _: u64) {
+    fn corrupt(&self, _: u64) -> bool {
         let is_table = |path: &Path| path.parent().is_some_and(|it| it.ends_with("tables"));
         let engine_root = Path::new(DATA_DIR).join("engine");
-        self.disk.flip_synced_bit(&engine_root, false, is_table);
+        let flipped = self.disk.flip_synced_bit(&engine_root, false, is_table);
+        flipped.is_some()
     }
 }
 

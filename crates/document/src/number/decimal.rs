@@ -4,6 +4,8 @@
 
 use bson::Decimal128;
 
+use crate::Edition;
+
 use crate::order::Decimal;
 
 /// Digits of a significand.
@@ -174,6 +176,12 @@ pub fn multiply(left: Decimal, right: Decimal) -> Decimal {
 
 /// left ÷ right; a finite number by zero is infinite, zero by zero NaN.
 pub fn divide(left: Decimal, right: Decimal) -> Decimal {
+    divide_in(Edition::CURRENT, left, right)
+}
+
+/// [`divide`] under the rules of an edition. An inexact quotient has all 34 digits, but the frozen
+/// editions drop its trailing zeros.
+pub fn divide_in(edition: Edition, left: Decimal, right: Decimal) -> Decimal {
     let negative = is_negative(left) != is_negative(right);
     match (left, right) {
         (nan @ Decimal::NaN { .. }, _) | (_, nan @ Decimal::NaN { .. }) => nan,
@@ -200,7 +208,7 @@ pub fn divide(left: Decimal, right: Decimal) -> Decimal {
                 };
             }
             let preferred = dividend_exponent - divisor_exponent;
-            divide_finite(negative, dividend, divisor, preferred)
+            divide_finite(edition, negative, dividend, divisor, preferred)
         }
     }
 }
@@ -336,7 +344,10 @@ pub fn square_root(decimal: Decimal) -> Decimal {
     };
     let mut root = from_double(estimate, 17);
     for _ in 0..3 {
-        root = multiply(add(root, divide(significand, root)), half);
+        root = multiply(
+            add(root, divide_in(Edition::LAST_FROZEN, significand, root)),
+            half,
+        );
     }
     let root = normalized(root);
     match root {
@@ -374,7 +385,13 @@ pub fn normalized(decimal: Decimal) -> Decimal {
     }
 }
 
-fn divide_finite(negative: bool, dividend: u128, divisor: u128, preferred: i32) -> Decimal {
+fn divide_finite(
+    edition: Edition,
+    negative: bool,
+    dividend: u128,
+    divisor: u128,
+    preferred: i32,
+) -> Decimal {
     let mut quotient: Vec<u8> = digits_of(dividend / divisor);
     quotient.reverse();
     let mut remainder = dividend % divisor;
@@ -393,7 +410,11 @@ fn divide_finite(negative: bool, dividend: u128, divisor: u128, preferred: i32) 
         quotient.push(1);
         exponent -= 1;
     }
+    let is_inexact = quotient.iter().skip(DIGITS_MAX).any(|digit| *digit != 0);
     quotient.reverse();
+    if is_inexact && edition >= Edition::Fourth {
+        return round(negative, quotient, exponent, exponent);
+    }
     round(negative, quotient, exponent, preferred)
 }
 

@@ -69,10 +69,15 @@ impl Numeric {
 
     /// A quotient is a double unless a decimal takes part; the caller has refused zero divisors.
     pub fn divide(self, other: Numeric) -> Numeric {
+        self.divide_in(Edition::CURRENT, other)
+    }
+
+    /// [`Numeric::divide`] under the rules of an edition.
+    pub fn divide_in(self, edition: Edition, other: Numeric) -> Numeric {
         match (self, other) {
-            (Numeric::Decimal(_), _) | (_, Numeric::Decimal(_)) => {
-                Numeric::Decimal(decimal::divide(self.as_decimal(), other.as_decimal()))
-            }
+            (Numeric::Decimal(_), _) | (_, Numeric::Decimal(_)) => Numeric::Decimal(
+                decimal::divide_in(edition, self.as_decimal(), other.as_decimal()),
+            ),
             _ => Numeric::Double(self.as_double() / other.as_double()),
         }
     }

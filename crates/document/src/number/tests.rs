@@ -111,6 +111,21 @@ fn decimals_round_half_to_even_at_34_digits() {
 }
 
 #[test]
+fn an_inexact_quotient_keeps_its_trailing_zeros_except_in_frozen_editions() {
+    let quotient = |edition, divisor| show(decimal::divide_in(edition, parse("1"), parse(divisor)));
+    let (current, frozen) = (crate::Edition::CURRENT, crate::Edition::LAST_FROZEN);
+    assert_eq!(
+        quotient(current, "16094592"),
+        "6.213267164523338025592695981358210E-8"
+    );
+    assert_eq!(
+        quotient(frozen, "16094592"),
+        "6.21326716452333802559269598135821E-8"
+    );
+    assert_eq!(quotient(current, "8"), "0.125");
+}
+
+#[test]
 fn the_edges_of_decimals() {
     let greatest = parse("9.999999999999999999999999999999999E+6144");
     assert_eq!(show(decimal::add(greatest, greatest)), "Infinity");

@@ -121,7 +121,11 @@ impl Total {
         let count = i64::try_from(count).unwrap_or(i64::MAX);
         match self.widest {
             Widest::Decimal => {
-                let average = decimal::divide(self.as_decimal(), Decimal::from_integer(count));
+                let average = decimal::divide_in(
+                    self.edition,
+                    self.as_decimal(),
+                    Decimal::from_integer(count),
+                );
                 Numeric::Decimal(average).to_bson(self.edition)
             }
             _ => RawBson::Double(self.as_double() / count as f64),

@@ -155,7 +155,9 @@ pub(super) fn divide(operands: &Operands<'_>) -> Computation {
         (Some(_), Some(divisor)) if divisor.is_zero() => {
             Err(DocumentError::bad_value("can't $divide by zero"))
         }
-        (Some(dividend), Some(divisor)) => operands.result(dividend.divide(divisor)),
+        (Some(dividend), Some(divisor)) => {
+            operands.result(dividend.divide_in(operands.edition(), divisor))
+        }
         _ => Err(DocumentError::type_mismatch(format!(
             "$divide only supports numeric types, not {} and {}",
             type_name(&operands[0]),

@@ -165,7 +165,11 @@ pub(super) fn log(operands: &Operands<'_>) -> Computation {
         );
     }
     if let Some([value, base]) = decimals.map(|pair| pair.map(decimal_math::ln)) {
-        return operands.result(Numeric::Decimal(decimal::divide(value, base)));
+        return operands.result(Numeric::Decimal(decimal::divide_in(
+            operands.edition(),
+            value,
+            base,
+        )));
     }
     let math = operands.math();
     let result = Math::ln(math, value.as_double()) / Math::ln(math, base.as_double());

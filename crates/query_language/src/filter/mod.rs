@@ -43,6 +43,7 @@ use node::{Node, ValueForm, as_document};
 pub(crate) use operators::{clause_names, operator_names};
 pub use path_bounds::{KeyPattern, OnArrays, PathBounds};
 use place::Place;
+pub use position::Rank;
 pub use text_condition::{TextCondition, no_text_index};
 pub use why_not::why_not;
 
@@ -54,6 +55,7 @@ pub struct Filter {
     /// See [`Filter::behind_text_index`].
     is_behind_text_index: bool,
     near: Option<Arc<Near>>,
+    edition: Edition,
 }
 
 /// A parsed condition on a single value, such as `$pull` and `$elemMatch` take. Cheap to clone.
@@ -84,6 +86,7 @@ impl Filter {
             is_behind_text_index: false,
             near: proximity::find(&root)?,
             root: Arc::new(root),
+            edition: context.edition(),
         })
     }
 

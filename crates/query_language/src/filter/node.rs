@@ -12,6 +12,7 @@ use geometry::{Region, Relation};
 use super::branches::Branches;
 use super::equality_set::EqualitySet;
 use super::path_bounds::{KeyPattern, OnArrays, PathBounds};
+use super::position::Rank;
 use super::text_condition::TextCondition;
 use crate::expression::Expression;
 use crate::interruption;
@@ -35,6 +36,9 @@ pub struct GeoCondition {
 pub trait Predicate: std::fmt::Debug + Send + Sync {
     /// Whether `value` (None: missing) satisfies it.
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool;
+
+    /// Its precedence for the positional operator.
+    fn rank(&self) -> Rank;
 
     /// Whether it looks at the members of an array at the end of the path.
     fn leaf_arrays(&self) -> LeafArrays {

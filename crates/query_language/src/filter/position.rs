@@ -5,19 +5,54 @@
 //! the outermost one where arrays stand in one another. A member that a path names by its position
 //! was not looked for; neither is one by which a negated condition holds, nor one of several
 //! branches, save where all of them ask for values at one path.
+//!
+//! As in MongoDB, conditions are ordered by [`Rank`], then by path, and then as they were written. The
+//! frozen editions use only the written order.
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::path::{LeafArrays, Path, array_position, field_to_match};
-use document::{DocumentError, work};
+use document::{DocumentError, Edition, work};
 
 use super::Filter;
 use super::node::{Node, Predicate};
 use crate::{failure, interruption};
 
+/// The kinds of conditions, in the order in which MongoDB 8.0 was observed to evaluate them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(missing_docs, reason = "each is named after its operator")]
+pub enum Rank {
+    /// `$elemMatch` with conditions on fields.
+    ElementFields,
+    /// `$elemMatch` with operators.
+    ElementValue,
+    Size,
+    Equal,
+    LessOrEqual,
+    Less,
+    Greater,
+    GreaterOrEqual,
+    Regex,
+    Modulo,
+    Exists,
+    In,
+    BitsAllSet,
+    BitsAllClear,
+    BitsAnySet,
+    BitsAnyClear,
+    Type,
+    Geo,
+}
+
 impl Filter {
     /// The position of that member in a document that matches.
     pub fn matched_element(&self, document: &RawDocument) -> Option<usize> {
-        self.root.matched_element(document)
+        if self.edition < Edition::Fourth {
+            return self.root.matched_element(document);
+        }
+        let mut conjuncts = self.conjuncts();
+        conjuncts.sort_by_cached_key(|node| node.precedence());
+        let mut conjuncts = conjuncts.into_iter().rev();
+        conjuncts.find_map(|node| node.matched_element(document))
     }
 
     /// The same for a client's operation: an interrupted search fails instead of giving another
@@ -31,6 +66,15 @@ impl Filter {
 }
 
 impl Node {
+    /// `None` for a conjunct that yields no position.
+    fn precedence(&self) -> Option<(Rank, &str)> {
+        match self {
+            Node::Test(path, predicate) => Some((predicate.rank(), path.as_str())),
+            Node::Or(nodes) => Some((Rank::In, choice(nodes)?.0.as_str())),
+            _ => None,
+        }
+    }
+
     fn matched_element(&self, document: &RawDocument) -> Option<usize> {
         match self {
             Node::And(nodes) => {

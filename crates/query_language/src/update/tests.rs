@@ -311,6 +311,43 @@ fn the_matched_element_is_that_of_the_last_array_condition() {
     assert_eq!(matched(doc! { "a": 3, "e": 1 }), Some(2));
 }
 
+/// The current edition's positions are those of MongoDB 8.0.
+#[test]
+fn the_precedence_of_array_conditions_is_by_operator_and_path_except_in_frozen_editions() {
+    let document = raw(&doc! { "a": [0, 3], "b": [3, 0], "c": [{ "x": 1 }] });
+    for (query, current, frozen) in [
+        (doc! { "a": { "$gte": 1, "$lte": 4 } }, 1, 0),
+        (doc! { "a": { "$lte": 4, "$gte": 1 } }, 1, 1),
+        (doc! { "a": { "$lt": 4, "$lte": 4, "$eq": 3 } }, 0, 1),
+        (doc! { "a": { "$in": [3, 4], "$gte": 0 } }, 1, 0),
+        (doc! { "a": { "$gte": 0, "$in": [3] } }, 0, 1),
+        (doc! { "b": 3, "a": 3 }, 0, 1),
+        (doc! { "a": 3, "c": { "$elemMatch": { "x": 1 } } }, 1, 0),
+        (
+            doc! { "a": { "$gt": 2 }, "$and": [{ "a": 0 }, { "b": 3 }] },
+            1,
+            0,
+        ),
+        (doc! { "a": { "$all": [3, 0] } }, 0, 0),
+    ] {
+        let matched = |edition| {
+            let context = crate::Context::none().in_edition(edition);
+            let filter = Filter::parse_in(&raw(&query), &context).expect("valid");
+            filter.matched_element(&document)
+        };
+        assert_eq!(
+            matched(document::Edition::CURRENT),
+            Some(current),
+            "{query}"
+        );
+        assert_eq!(
+            matched(document::Edition::LAST_FROZEN),
+            Some(frozen),
+            "{query}"
+        );
+    }
+}
+
 #[test]
 fn which_updates_are_replacements_and_which_positional() {
     let parse = |update: Document| Update::parse(&raw(&update), &[]).expect("valid");

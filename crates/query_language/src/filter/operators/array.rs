@@ -11,6 +11,7 @@ use crate::filter::equality_set::EqualitySet;
 use crate::filter::node::{MemberCondition, Node, Predicate, ValueForm, as_document};
 use crate::filter::parse;
 use crate::filter::place::{Operand, is_operator_document};
+use crate::filter::position::Rank;
 
 #[derive(Debug)]
 struct Size(i64);
@@ -89,6 +90,10 @@ pub(super) fn parse_all(operand: &Operand<'_>) -> Result<Node, DocumentError> {
 }
 
 impl Predicate for Size {
+    fn rank(&self) -> Rank {
+        Rank::Size
+    }
+
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         match value {
             Some(RawBsonRef::Array(array)) => raw::sound_members(array).count() as i64 == self.0,
@@ -102,6 +107,13 @@ impl Predicate for Size {
 }
 
 impl Predicate for ElemMatch {
+    fn rank(&self) -> Rank {
+        match self.form {
+            ValueForm::Fields => Rank::ElementFields,
+            ValueForm::Operators => Rank::ElementValue,
+        }
+    }
+
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         value.is_some_and(|value| self.member(value).is_some())
     }

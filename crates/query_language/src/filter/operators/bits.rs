@@ -8,6 +8,7 @@ use document::number::Numeric;
 
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
+use crate::filter::position::Rank;
 
 /// Sign extension ends the comparison of a number here.
 const NUMBER_BITS: u32 = 64;
@@ -110,6 +111,15 @@ fn bit_of_bytes(bytes: &[u8], position: u32) -> bool {
 }
 
 impl Predicate for Bits {
+    fn rank(&self) -> Rank {
+        match (self.all, self.set) {
+            (true, true) => Rank::BitsAllSet,
+            (true, false) => Rank::BitsAllClear,
+            (false, true) => Rank::BitsAnySet,
+            (false, false) => Rank::BitsAnyClear,
+        }
+    }
+
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         let is_set: Box<dyn Fn(u32) -> bool + '_> = match value {
             Some(RawBsonRef::Binary(binary)) => {

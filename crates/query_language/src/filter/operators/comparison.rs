@@ -14,6 +14,7 @@ use document::path::Path;
 
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
+use crate::filter::position::Rank;
 use crate::intervals::{self, IndexBounds};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -187,6 +188,16 @@ impl Comparison {
 }
 
 impl Predicate for Comparison {
+    fn rank(&self) -> Rank {
+        match self.operator {
+            Operator::Equal => Rank::Equal,
+            Operator::LessOrEqual => Rank::LessOrEqual,
+            Operator::Less => Rank::Less,
+            Operator::Greater => Rank::Greater,
+            Operator::GreaterOrEqual => Rank::GreaterOrEqual,
+        }
+    }
+
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         match value.and_then(|value| self.plain_ordering(value)) {
             Some(Ordering::Less) => self.operator.includes_less(),

@@ -6,6 +6,7 @@ use document::order::Number;
 
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
+use crate::filter::position::Rank;
 
 #[derive(Debug)]
 struct Exists;
@@ -32,6 +33,10 @@ fn is_true(value: RawBsonRef<'_>) -> bool {
 }
 
 impl Predicate for Exists {
+    fn rank(&self) -> Rank {
+        Rank::Exists
+    }
+
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         value.is_some()
     }

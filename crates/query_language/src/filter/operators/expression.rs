@@ -12,6 +12,7 @@ use super::comparison;
 use crate::expression::Expression;
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::{Level, Place};
+use crate::filter::position::Rank;
 use crate::intervals::IndexBounds;
 
 pub(super) fn parse(value: RawBsonRef<'_>, place: Place<'_>) -> Result<Node, DocumentError> {
@@ -91,6 +92,10 @@ fn implied(expression: &Expression, collation: Option<&Collation>, conjuncts: &m
 }
 
 impl Predicate for ImpliedEquality {
+    fn rank(&self) -> Rank {
+        Rank::Equal
+    }
+
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         self.0.matches(value)
     }

@@ -10,6 +10,7 @@ use geometry::{Geometry, Region, Relation};
 
 use crate::filter::node::{GeoCondition, Node, Predicate};
 use crate::filter::place::Operand;
+use crate::filter::position::Rank;
 use crate::interruption;
 
 #[derive(Debug)]
@@ -74,6 +75,10 @@ fn parse(operand: &Operand<'_>, relation: Relation) -> Result<Node, DocumentErro
 }
 
 impl Predicate for GeoTest {
+    fn rank(&self) -> Rank {
+        Rank::Geo
+    }
+
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         let GeoTest(condition) = self;
         value

@@ -7,6 +7,7 @@ use document::order;
 
 use crate::filter::node::{Node, Predicate, sort_distinct};
 use crate::filter::place::{Operand, is_operator_document};
+use crate::filter::position::Rank;
 use crate::intervals::{self, IndexBounds};
 use crate::pattern::Pattern;
 
@@ -77,6 +78,14 @@ pub(super) fn parse_nin(operand: &Operand<'_>) -> Result<Node, DocumentError> {
 }
 
 impl Predicate for In {
+    fn rank(&self) -> Rank {
+        match (self.values.len(), self.patterns.len()) {
+            (1, 0) => Rank::Equal,
+            (0, 1) => Rank::Regex,
+            _ => Rank::In,
+        }
+    }
+
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         match value {
             None | Some(RawBsonRef::Undefined) => self.has_null,

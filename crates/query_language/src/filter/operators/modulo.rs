@@ -6,6 +6,7 @@ use document::order::Number;
 
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
+use crate::filter::position::Rank;
 
 #[derive(Debug)]
 struct Modulo {
@@ -42,6 +43,10 @@ pub(super) fn parse(operand: &Operand<'_>) -> Result<Node, DocumentError> {
 }
 
 impl Predicate for Modulo {
+    fn rank(&self) -> Rank {
+        Rank::Modulo
+    }
+
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         value
             .and_then(Number::of)

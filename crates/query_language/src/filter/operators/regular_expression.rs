@@ -8,6 +8,7 @@ use document::path::{self, Path};
 use crate::filter::node::{Node, Predicate};
 use crate::filter::path_bounds::KeyPattern;
 use crate::filter::place::Operand;
+use crate::filter::position::Rank;
 use crate::intervals::IndexBounds;
 use crate::pattern::Pattern;
 
@@ -57,6 +58,10 @@ pub(super) fn parse_options(operand: &Operand<'_>) -> Result<Node, DocumentError
 }
 
 impl Predicate for Matches {
+    fn rank(&self) -> Rank {
+        Rank::Regex
+    }
+
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         value.is_some_and(|value| self.0.matches(value))
     }

@@ -7,6 +7,7 @@ use document::types::add_element_types;
 
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
+use crate::filter::position::Rank;
 
 #[derive(Debug)]
 struct TypeOf(Vec<ElementType>);
@@ -31,6 +32,10 @@ pub(super) fn parse(operand: &Operand<'_>) -> Result<Node, DocumentError> {
 }
 
 impl Predicate for TypeOf {
+    fn rank(&self) -> Rank {
+        Rank::Type
+    }
+
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         value.is_some_and(|value| self.0.contains(&value.element_type()))
     }

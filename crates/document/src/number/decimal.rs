@@ -410,7 +410,8 @@ fn divide_finite(
         quotient.push(1);
         exponent -= 1;
     }
-    let is_inexact = quotient.iter().skip(DIGITS_MAX).any(|digit| *digit != 0);
+    let is_inexact =
+        exponent < EXPONENT_MIN || quotient.iter().skip(DIGITS_MAX).any(|digit| *digit != 0);
     quotient.reverse();
     if is_inexact && edition >= Edition::Fourth {
         return round(negative, quotient, exponent, exponent);

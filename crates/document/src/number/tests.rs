@@ -123,6 +123,8 @@ fn an_inexact_quotient_keeps_its_trailing_zeros_except_in_frozen_editions() {
         "6.21326716452333802559269598135821E-8"
     );
     assert_eq!(quotient(current, "8"), "0.125");
+    let underflow = decimal::divide(parse("1E-6175"), parse("1.024"));
+    assert_eq!(show(underflow), "1.0E-6175");
 }
 
 #[test]

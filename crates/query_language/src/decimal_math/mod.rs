@@ -8,7 +8,7 @@ mod fixed;
 
 use document::number::decimal::{self, Rounding};
 use document::order::Decimal::{self, Finite, Infinity, NaN};
-use document::{DocumentError, work};
+use document::{DocumentError, Edition, work};
 use num_bigint::BigInt;
 
 use crate::interruption;
@@ -156,12 +156,12 @@ pub(crate) fn atan(x: Decimal) -> Decimal {
     odd(x, 0, right_angle, |x| to_decimal(&fixed::atan(x), 0))
 }
 
-pub(crate) fn atan2(y: Decimal, x: Decimal) -> Decimal {
+pub(crate) fn atan2(edition: Edition, y: Decimal, x: Decimal) -> Decimal {
     let slope = match (y, x) {
         (nan @ NaN { .. }, _) | (_, nan @ NaN { .. }) => return nan,
         (Infinity { .. }, Infinity { .. }) => Decimal::from_integer(1),
         _ if decimal::is_zero(y) => zero(false, EXPONENT_MIN),
-        _ => absolute(decimal::divide(y, x)),
+        _ => absolute(decimal::divide_in(edition, y, x)),
     };
     let is_flat = decimal::is_zero(slope) || is_tiny(slope);
     if is_flat && !is_negative(x) {

@@ -70,7 +70,14 @@ impl Node {
     fn precedence(&self) -> Option<(Rank, &str)> {
         match self {
             Node::Test(path, predicate) => Some((predicate.rank(), path.as_str())),
-            Node::Or(nodes) => Some((Rank::In, choice(nodes)?.0.as_str())),
+            Node::Or(nodes) => {
+                let (path, predicates) = choice(nodes)?;
+                let value = predicates.first()?.only_value();
+                let is_equality =
+                    value.is_some() && predicates.iter().all(|it| it.only_value() == value);
+                let rank = if is_equality { Rank::Equal } else { Rank::In };
+                Some((rank, path.as_str()))
+            }
             _ => None,
         }
     }

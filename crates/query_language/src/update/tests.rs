@@ -322,6 +322,16 @@ fn the_precedence_of_array_conditions_is_by_operator_and_path_except_in_frozen_e
         (doc! { "a": { "$in": [3, 4], "$gte": 0 } }, 1, 0),
         (doc! { "a": { "$gte": 0, "$in": [3] } }, 0, 1),
         (doc! { "b": 3, "a": 3 }, 0, 1),
+        (
+            doc! { "b": { "$gte": 0 }, "$or": [{ "a": 3 }, { "a": 3 }] },
+            0,
+            1,
+        ),
+        (
+            doc! { "$or": [{ "a": 3 }, { "a": 4 }], "b": { "$gte": 0 } },
+            1,
+            0,
+        ),
         (doc! { "a": 3, "c": { "$elemMatch": { "x": 1 } } }, 1, 0),
         (
             doc! { "a": { "$gt": 2 }, "$and": [{ "a": 0 }, { "b": 3 }] },

@@ -165,8 +165,9 @@ pub(super) fn log(operands: &Operands<'_>) -> Computation {
         );
     }
     if let Some([value, base]) = decimals.map(|pair| pair.map(decimal_math::ln)) {
+        // Without trailing zeros, so that an exact power gives an integer, as it mostly does in MongoDB.
         return operands.result(Numeric::Decimal(decimal::divide_in(
-            operands.edition(),
+            document::Edition::LAST_FROZEN,
             value,
             base,
         )));

@@ -168,7 +168,11 @@ pub(super) fn atan2(operands: &Operands<'_>) -> Computation {
         );
     };
     if let Some([y, x]) = as_decimals(operands, [y, x])? {
-        return operands.result(Numeric::Decimal(decimal_math::atan2(y, x)));
+        return operands.result(Numeric::Decimal(decimal_math::atan2(
+            operands.edition(),
+            y,
+            x,
+        )));
     }
     operands.result(in_type_of(
         &[y, x],

@@ -249,3 +249,37 @@ fn work_charges_of_the_third_edition() {
     assert_eq!(filters, [1744, 280, 280, 330, 558]);
     assert_eq!(updates, [901, 801, 217, 5833, 404, 260]);
 }
+
+#[test]
+fn expressions_that_divide_decimals_drop_trailing_zeros_only_in_frozen_editions() {
+    let decimal = |text: &str| text.parse::<bson::Decimal128>().expect("a decimal");
+    for operator in [bson::raw::cstr!("$divide"), bson::raw::cstr!("$atan2")] {
+        let mut written = bson::RawDocumentBuf::new();
+        written.append(
+            operator,
+            bson::rawbson!([decimal("1E-40"), decimal("16094592")]),
+        );
+        for (edition, expected) in [
+            (
+                document::Edition::LAST_FROZEN,
+                "6.21326716452333802559269598135821E-48",
+            ),
+            (
+                document::Edition::CURRENT,
+                "6.213267164523338025592695981358210E-48",
+            ),
+        ] {
+            let context = crate::Context::none().in_edition(edition);
+            let expression = crate::expression::Expression::parse(
+                bson::RawBsonRef::Document(&written),
+                &context,
+            );
+            let (expression, input) = (expression.expect("valid"), bson::rawdoc! {});
+            let value = expression
+                .evaluate(&input)
+                .expect("no error")
+                .expect("a value");
+            assert_eq!(value.into_owned(), decimal(expected).into(), "{operator:?}");
+        }
+    }
+}

@@ -26,6 +26,7 @@ use super::view::{LatestState, Source, View, sequence_id};
 use crate::catalog::{CollectionEntry, IdKey, Layout};
 use crate::command::ClaimOrder;
 use crate::keyspace;
+use crate::reader::ReadableState;
 
 /// A claim's choice, and what it rests on.
 pub(super) struct Pick {
@@ -83,21 +84,28 @@ pub(super) fn pick(
     may_pick_unnamed: bool,
 ) -> Result<Option<Pick>, Halt> {
     let target = view.writes.target;
-    let (mut written, considered) = match &mut view.source {
-        Source::Isolated(_) => (Versions::new(), None),
+    let before_entries;
+    let (mut written, considered, state): (_, _, &dyn ReadableState) = match &mut view.source {
+        Source::Isolated(state) => (Versions::new(), None, *state),
         Source::Leader { watch, state, .. } => {
+            // Unwritten candidates must be read as the planner sorted them. A later state could show a
+            // write that is not among the entries, and the first candidate would then hide the others.
+            before_entries = state.get().clone();
             let watch = watch.filter(|watch| watch.target.id == target.id);
             let Some(entries) = watch.and_then(|watch| watch.entries(0)) else {
                 return Ok(None);
             };
             let versions = order.versions(&entries, 0, target, state);
-            (versions.map_err(Halt::Fault)?, Some(entries.len()))
+            (
+                versions.map_err(Halt::Fault)?,
+                Some(entries.len()),
+                &before_entries,
+            )
         }
     };
     let (mut first, mut passed) = (None, Vec::new());
     let unwritten = candidates.iter().enumerate();
     for (place, id) in unwritten.filter(|(_, id)| !written.contains_key(id)) {
-        let state = view.applied();
         let stored = order.collection.find_by_id(id, |key| state.get_key(key));
         let Some(stored) = stored.map_err(Halt::Fault)? else {
             continue;

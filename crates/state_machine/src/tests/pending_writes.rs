@@ -15,6 +15,8 @@ use crate::{
     Operation, Outcomes, PendingWrites, Reply, StatementResult, Watch, WriteCommand, Writer,
 };
 
+mod races;
+
 /// A leader whose log the test advances by hand.
 struct Leader {
     host: Host,

@@ -1,0 +1,152 @@
+//! Entries that are proposed and applied in the middle of another write's evaluation, as when its
+//! thread is preempted.
+
+use std::ops::Bound;
+use std::sync::atomic::AtomicUsize;
+
+use parking_lot::Mutex;
+use storage_engine::{
+    Batch, Engine, EngineStats, MemoryEngine, RangeIterator, Readers, Slice, StorageFault, Version,
+};
+
+use super::*;
+
+/// Runs an interruption before one of its point reads.
+#[derive(Default)]
+struct PreemptedEngine {
+    engine: MemoryEngine,
+    reads_before: AtomicUsize,
+    interruption: Mutex<Option<Box<dyn FnOnce() + Send>>>,
+}
+
+impl Engine for PreemptedEngine {
+    fn get(&self, key: &[u8], as_of: Version) -> Result<Option<Slice>, StorageFault> {
+        let is_due = |_: &mut _| self.reads_before.fetch_sub(1, Ordering::Relaxed) == 0;
+        let interruption = self.interruption.lock().take_if(is_due);
+        if let Some(interruption) = interruption {
+            interruption();
+        }
+        self.engine.get(key, as_of)
+    }
+
+    fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator {
+        self.engine.range(from, to, as_of)
+    }
+
+    fn write(&self, version: Version, batch: &Batch) {
+        self.engine.write(version, batch);
+    }
+
+    fn durable_version(&self) -> Option<Version> {
+        self.engine.durable_version()
+    }
+
+    fn memtable_bytes(&self) -> u64 {
+        self.engine.memtable_bytes()
+    }
+
+    fn wants_rotation(&self) -> bool {
+        self.engine.wants_rotation()
+    }
+
+    fn rotate(&self) {
+        self.engine.rotate();
+    }
+
+    fn flush_all(&self) -> Result<(), StorageFault> {
+        self.engine.flush_all()
+    }
+
+    fn delete_prefix(&self, version: Version, prefix: &[u8]) {
+        self.engine.delete_prefix(version, prefix);
+    }
+
+    fn set_readers(&self, readers: Readers) {
+        self.engine.set_readers(readers);
+    }
+
+    fn stats(&self) -> EngineStats {
+        self.engine.stats()
+    }
+}
+
+/// Increments a counter, unless the interrupted write has latched it.
+fn try_increment(leader: &mut Leader, id: i32) {
+    let mut writer = leader.pending.writer();
+    let evaluation = leader.evaluate(&mut writer, &write(vec![increment(id)]), None);
+    if let Evaluation::Ready(evaluated) = evaluation {
+        let proposed = leader.submit(&mut writer, evaluated, None);
+        leader.apply(proposed.expect("it is current"));
+    }
+}
+
+/// Increments the least of three counters. After the claim's search, counter 0 is incremented, and
+/// counter `other` before one of the claim's reads. False if the claim has fewer reads.
+fn claim_beside_increments(other: i32, reads_before: usize) -> bool {
+    let engine = Arc::new(PreemptedEngine::default());
+    let (mut host, pending) = (Host::on(engine.clone()), PendingWrites::default());
+    host.write(write(
+        (0..3).map(|id| insert(doc! {"_id": id, "n": 0})).collect(),
+    ));
+    let reader = host.machine.reader();
+    let watch = pending.watch(&places(), &reader.catalog());
+    let mut writer = pending.writer();
+    let leader = Arc::new(Mutex::new(Leader { host, pending }));
+
+    let candidates = (0..3).map(id).collect();
+    let mut claim = write(vec![update(doc! {}, doc! {"$inc": {"n": 1}}, candidates)]);
+    claim.terms.claims = Some(Claims {
+        planned_at: 0,
+        journal: None,
+        orders: vec![Some(ClaimOrder {
+            sort: raw(doc! {"n": 1, "_id": 1}),
+            is_complete: true,
+            needs_match: false,
+        })],
+        may_pick_unnamed: true,
+    });
+    let claim = Command::Write(claim);
+    try_increment(&mut leader.lock(), 0);
+    let shared = leader.clone();
+    engine.reads_before.store(reads_before, Ordering::Relaxed);
+    *engine.interruption.lock() = Some(Box::new(move || try_increment(&mut shared.lock(), other)));
+
+    let evaluate = |writer: &mut Writer| {
+        ready(
+            writer
+                .evaluate(&claim, &reader, Some(&watch))
+                .expect("no fault"),
+        )
+    };
+    let first = evaluate(&mut writer);
+    let was_interrupted = engine.interruption.lock().take().is_none();
+    let mut leader = leader.lock();
+    let proposed = leader.submit(&mut writer, first, Some(&watch)).or_else(|| {
+        let second = evaluate(&mut writer);
+        leader.submit(&mut writer, second, Some(&watch))
+    });
+    let counters = |leader: &Leader| -> Vec<i32> {
+        let documents = leader.host.documents();
+        documents
+            .iter()
+            .map(|it| it.get_i32("n").expect("a counter"))
+            .collect()
+    };
+    let mut expected = counters(&leader);
+    *expected.iter_mut().min().expect("there are three") += 1;
+    leader.apply(proposed.expect("nothing else is written"));
+    assert_eq!(
+        counters(&leader),
+        expected,
+        "counter {other} before read {reads_before}"
+    );
+    was_interrupted
+}
+
+#[test]
+fn a_claim_takes_the_first_match_wherever_another_write_overtakes_it() {
+    for other in 0..3 {
+        let interrupted = (0..).take_while(|reads| claim_beside_increments(other, *reads));
+        assert!(interrupted.count() >= 2);
+    }
+}

@@ -149,6 +149,12 @@ pub(super) fn pick(
     let is_natural = order.sort.natural().is_some();
     for (id, mut versions) in written {
         let predicted = versions.pop().expect("it has the applied version");
+        // The state may already show a reinsertion in flight, whose key is then not among the last.
+        let is_stored = |it: &Version| it.document.is_some() && !order.is_provisional(&it.key);
+        let is_reinserted = predicted.document.is_some() && !is_stored(&predicted);
+        if is_natural && is_reinserted && versions.iter().any(is_stored) {
+            return Ok(None);
+        }
         let is_first = first.as_ref().is_some_and(|(first, _)| *first == id);
         if !is_first && !order.may_precede(&versions, place(&id), rank.as_ref()) {
             continue;

@@ -70,6 +70,23 @@ impl Engine for PreemptedEngine {
     }
 }
 
+/// Increments the first match.
+fn claim(filter: Document, sort: Document, candidates: std::ops::Range<i32>) -> WriteCommand {
+    let candidates = candidates.map(id).collect();
+    let mut claim = write(vec![update(filter, doc! {"$inc": {"n": 1}}, candidates)]);
+    claim.terms.claims = Some(Claims {
+        planned_at: 0,
+        journal: None,
+        orders: vec![Some(ClaimOrder {
+            sort: raw(sort),
+            is_complete: true,
+            needs_match: false,
+        })],
+        may_pick_unnamed: true,
+    });
+    claim
+}
+
 /// Increments a counter, unless the interrupted write has latched it.
 fn try_increment(leader: &mut Leader, id: i32) {
     let mut writer = leader.pending.writer();
@@ -93,19 +110,7 @@ fn claim_beside_increments(other: i32, reads_before: usize) -> bool {
     let mut writer = pending.writer();
     let leader = Arc::new(Mutex::new(Leader { host, pending }));
 
-    let candidates = (0..3).map(id).collect();
-    let mut claim = write(vec![update(doc! {}, doc! {"$inc": {"n": 1}}, candidates)]);
-    claim.terms.claims = Some(Claims {
-        planned_at: 0,
-        journal: None,
-        orders: vec![Some(ClaimOrder {
-            sort: raw(doc! {"n": 1, "_id": 1}),
-            is_complete: true,
-            needs_match: false,
-        })],
-        may_pick_unnamed: true,
-    });
-    let claim = Command::Write(claim);
+    let claim = Command::Write(claim(doc! {}, doc! {"n": 1, "_id": 1}, 0..3));
     try_increment(&mut leader.lock(), 0);
     let shared = leader.clone();
     engine.reads_before.store(reads_before, Ordering::Relaxed);
@@ -149,4 +154,38 @@ fn a_claim_takes_the_first_match_wherever_another_write_overtakes_it() {
         let interrupted = (0..).take_while(|reads| claim_beside_increments(other, *reads));
         assert!(interrupted.count() >= 2);
     }
+}
+
+#[test]
+fn a_natural_claim_is_stale_beside_a_reinsertion_that_is_applied_but_not_settled() {
+    let mut leader = Leader::with([doc! {"_id": 1, "n": 0}]);
+    let watch = leader
+        .pending
+        .watch(&places(), &leader.host.machine.reader().catalog());
+    let inserted = |id: i32| upsert(doc! {"_id": id}, doc! {"$set": {"n": 5}}, None);
+    let deleted = delete(doc! {"_id": 1}, Vec::new());
+    let writes = [
+        deleted,
+        inserted(1),
+        inserted(2),
+        increment(1),
+        increment(2),
+    ];
+    let log = writes.map(|operation| leader.propose(operation));
+    for proposed in &log[..3] {
+        leader.host.apply(&proposed.results);
+    }
+    let (mut writer, claim) = (
+        leader.pending.writer(),
+        claim(doc! {"n": 6}, doc! {"$natural": 1}, 0..0),
+    );
+    let evaluated = ready(leader.evaluate(&mut writer, &claim, Some(&watch)));
+    let claimed = leader.submit(&mut writer, evaluated, Some(&watch));
+    for proposed in &log[3..] {
+        leader.host.apply(&proposed.results);
+    }
+    assert_eq!(
+        leader.apply(claimed.expect("nothing new is written")),
+        [StatementResult::Stale]
+    );
 }

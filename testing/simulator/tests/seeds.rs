@@ -39,6 +39,10 @@ const REGRESSIONS: &[(u64, &str)] = &[
         439,
         "of the simulator: a disk fault armed just after a power failure hit the next start",
     ),
+    (
+        1_798_378_920_363,
+        "a sorted upsert did nothing after its collection was dropped",
+    ),
 ];
 
 fn judge(seed: u64) -> Report {

@@ -215,9 +215,14 @@ impl<'a> Evaluator<'a> {
             .map(|id| IdKey::of(id.as_raw_bson_ref()))
             .collect();
         let collection = self.view.collection.clone();
-        if let (Some(claims), Some(collection)) = (&self.write.terms.claims, &collection)
+        if let Some(claims) = &self.write.terms.claims
             && let Some(Some(plan)) = claims.orders.get(position)
+            && (collection.is_some() || plan.needs_match)
         {
+            // The collection was dropped since the search, so an upsert must be planned again.
+            let Some(collection) = &collection else {
+                return Ok(None);
+            };
             let order = Order {
                 filter: change.filter.clone(),
                 sort: SortSpec::parse(&plan.sort)?.with_collation(context.collation()),

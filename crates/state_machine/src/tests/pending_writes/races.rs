@@ -189,3 +189,12 @@ fn a_natural_claim_is_stale_beside_a_reinsertion_that_is_applied_but_not_settled
         [StatementResult::Stale]
     );
 }
+
+#[test]
+fn a_sorted_upsert_is_stale_if_its_collection_was_dropped_since_its_search() {
+    let mut host = Host::new();
+    let mut upsert = claim(doc! {"_id": {"$in": [0, 1]}}, doc! {"n": 1}, 0..2);
+    let orders = &mut upsert.terms.claims.as_mut().expect("it is a claim").orders;
+    orders[0].as_mut().expect("it is sorted").needs_match = true;
+    assert_eq!(host.write(upsert), [(0, StatementResult::Stale)]);
+}

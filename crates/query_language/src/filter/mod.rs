@@ -19,6 +19,7 @@ mod path_bounds;
 mod place;
 mod position;
 mod proximity;
+mod rank;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -43,7 +44,7 @@ use node::{Node, ValueForm, as_document};
 pub(crate) use operators::{clause_names, operator_names};
 pub use path_bounds::{KeyPattern, OnArrays, PathBounds};
 use place::Place;
-pub use position::Rank;
+pub use rank::Rank;
 pub use text_condition::{TextCondition, no_text_index};
 pub use why_not::why_not;
 

@@ -12,7 +12,7 @@ use geometry::{Region, Relation};
 use super::branches::Branches;
 use super::equality_set::EqualitySet;
 use super::path_bounds::{KeyPattern, OnArrays, PathBounds};
-use super::position::Rank;
+use super::rank::Rank;
 use super::text_condition::TextCondition;
 use crate::expression::Expression;
 use crate::interruption;

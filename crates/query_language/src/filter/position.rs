@@ -15,33 +15,8 @@ use document::{DocumentError, Edition, work};
 
 use super::Filter;
 use super::node::{Node, Predicate};
+use super::rank::Rank;
 use crate::{failure, interruption};
-
-/// The kinds of conditions, in the order in which MongoDB 8.0 was observed to evaluate them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "each is named after its operator")]
-pub enum Rank {
-    /// `$elemMatch` with conditions on fields.
-    ElementFields,
-    /// `$elemMatch` with operators.
-    ElementValue,
-    Size,
-    Equal,
-    LessOrEqual,
-    Less,
-    Greater,
-    GreaterOrEqual,
-    Regex,
-    Modulo,
-    Exists,
-    In,
-    BitsAllSet,
-    BitsAllClear,
-    BitsAnySet,
-    BitsAnyClear,
-    Type,
-    Geo,
-}
 
 impl Filter {
     /// The position of that member in a document that matches.

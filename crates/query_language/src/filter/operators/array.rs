@@ -11,7 +11,7 @@ use crate::filter::equality_set::EqualitySet;
 use crate::filter::node::{MemberCondition, Node, Predicate, ValueForm, as_document};
 use crate::filter::parse;
 use crate::filter::place::{Operand, is_operator_document};
-use crate::filter::position::Rank;
+use crate::filter::rank::Rank;
 
 #[derive(Debug)]
 struct Size(i64);

@@ -8,7 +8,7 @@ use document::number::Numeric;
 
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
-use crate::filter::position::Rank;
+use crate::filter::rank::Rank;
 
 /// Sign extension ends the comparison of a number here.
 const NUMBER_BITS: u32 = 64;

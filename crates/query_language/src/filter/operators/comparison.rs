@@ -14,7 +14,7 @@ use document::path::Path;
 
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
-use crate::filter::position::Rank;
+use crate::filter::rank::Rank;
 use crate::intervals::{self, IndexBounds};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use document::order::Number;
 
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
-use crate::filter::position::Rank;
+use crate::filter::rank::Rank;
 
 #[derive(Debug)]
 struct Exists;

@@ -12,7 +12,7 @@ use super::comparison;
 use crate::expression::Expression;
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::{Level, Place};
-use crate::filter::position::Rank;
+use crate::filter::rank::Rank;
 use crate::intervals::IndexBounds;
 
 pub(super) fn parse(value: RawBsonRef<'_>, place: Place<'_>) -> Result<Node, DocumentError> {

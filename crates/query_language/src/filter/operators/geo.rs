@@ -10,7 +10,7 @@ use geometry::{Geometry, Region, Relation};
 
 use crate::filter::node::{GeoCondition, Node, Predicate};
 use crate::filter::place::Operand;
-use crate::filter::position::Rank;
+use crate::filter::rank::Rank;
 use crate::interruption;
 
 #[derive(Debug)]

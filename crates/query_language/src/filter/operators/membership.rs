@@ -7,7 +7,7 @@ use document::order;
 
 use crate::filter::node::{Node, Predicate, sort_distinct};
 use crate::filter::place::{Operand, is_operator_document};
-use crate::filter::position::Rank;
+use crate::filter::rank::Rank;
 use crate::intervals::{self, IndexBounds};
 use crate::pattern::Pattern;
 

@@ -8,7 +8,7 @@ use document::path::{self, Path};
 use crate::filter::node::{Node, Predicate};
 use crate::filter::path_bounds::KeyPattern;
 use crate::filter::place::Operand;
-use crate::filter::position::Rank;
+use crate::filter::rank::Rank;
 use crate::intervals::IndexBounds;
 use crate::pattern::Pattern;
 

@@ -7,7 +7,7 @@ use document::types::add_element_types;
 
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
-use crate::filter::position::Rank;
+use crate::filter::rank::Rank;
 
 #[derive(Debug)]
 struct TypeOf(Vec<ElementType>);

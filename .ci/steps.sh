@@ -25,6 +25,7 @@ simulate() {
 logs=$(mktemp -d)
 declare -A background=()
 results=()
+failed=()
 
 # Tests often wait for disks and timers. A step without timeouts can use that time: it starts early, at a lower priority, and its
 # own turn only collects the result. Usage: start_early STEP NICENESS
@@ -42,6 +43,11 @@ start_early() {
 
 finish() {
     for group in "${background[@]}"; do kill -- "-$group" 2>/dev/null || true; done
+    # Failures come last, where a truncated log still shows them.
+    for step in "${failed[@]}"; do
+        printf '\n=== End of the output of %s, which FAILED\n' "$step"
+        tail -n 60 "$logs/$step"
+    done
     rm -rf "$logs"
     printf '\n=== Seconds per step\n'
     printf '%-16s%5d %s\n' "${results[@]}" total "$SECONDS" ''
@@ -61,16 +67,20 @@ run_steps() {
             cat "$logs/$step"
         else
             # A job, because `set -e` would not apply inside a function whose status is tested.
+            : >"$logs/$step"
             set -m
-            run_step "$step" </dev/null &
+            run_step "$step" >>"$logs/$step" 2>&1 </dev/null &
             set +m
             background[$step]=$!
+            # Not `tee`: a server that a failed step leaves running would keep the pipe open.
+            tail --lines=+1 --follow --sleep-interval=0.2 --pid="${background[$step]}" "$logs/$step" &
             wait "${background[$step]}" || outcome=FAILED
             unset "background[$step]"
+            wait $!
         fi
         results+=("$step" $((SECONDS - began)) "$outcome")
         printf '=== %s %s in %d s\n' "$step" "$outcome" $((SECONDS - began))
-        [ "$outcome" = passed ] || status=1
+        [ "$outcome" = passed ] || status=1 failed+=("$step")
         [ "$step $outcome" != "build FAILED" ] || break
         after_step "$step"
     done

@@ -46,7 +46,7 @@ finish() {
     # Failures come last, where a truncated log still shows them.
     for step in "${failed[@]}"; do
         printf '\n=== End of the output of %s, which FAILED\n' "$step"
-        tail -n 60 "$logs/$step"
+        tail -n 300 "$logs/$step"
     done
     rm -rf "$logs"
     printf '\n=== Seconds per step\n'
@@ -76,7 +76,7 @@ run_steps() {
             tail --lines=+1 --follow --sleep-interval=0.2 --pid="${background[$step]}" "$logs/$step" &
             wait "${background[$step]}" || outcome=FAILED
             unset "background[$step]"
-            wait $!
+            wait $! || true
         fi
         results+=("$step" $((SECONDS - began)) "$outcome")
         printf '=== %s %s in %d s\n' "$step" "$outcome" $((SECONDS - began))

@@ -10,7 +10,7 @@ use wire_protocol::frame::{self, ReadError};
 use super::log_in::LogIn;
 use super::rights::role_for;
 use super::stream::{Encryption, Stream};
-use super::{Access, ClientError, message, reply_error};
+use super::{Access, ClientError, message, reply_error, socket};
 
 /// The code of a refusal for want of a right.
 const UNAUTHORIZED: i32 = 13;
@@ -38,12 +38,9 @@ impl Connection {
         reply_timeout: Duration,
     ) -> Result<Self, ClientError> {
         let network = |error: io::Error| network_error(address, &error);
-        let mut last = io::Error::new(
-            io::ErrorKind::NotFound,
-            "the host name did not resolve to an address",
-        );
+        let mut last = socket::unresolved();
         for socket_address in address.to_socket_addrs().map_err(network)? {
-            match TcpStream::connect_timeout(&socket_address, connect_timeout) {
+            match socket::connect_timeout(socket_address, connect_timeout) {
                 Ok(socket) => {
                     socket
                         .set_nodelay(true)

@@ -21,6 +21,7 @@ pub mod message;
 pub mod nonblocking;
 mod password;
 mod rights;
+mod socket;
 mod stream;
 
 #[cfg(test)]
@@ -32,6 +33,7 @@ pub use cluster::Client;
 pub use connection::Connection;
 pub use log_in::Credentials;
 pub use password::Password;
+pub use socket::connect_timeout;
 pub use stream::Encryption;
 
 use bson::RawDocument;

@@ -140,7 +140,7 @@ impl Connection {
         encryption: Option<Encryption>,
     ) -> Result<Connection, ClientError> {
         let failed = |error: std::io::Error| network_error(&address, &error);
-        let opened = in_time(CONNECT_TIMEOUT, TcpStream::connect(&address)).await;
+        let opened = in_time(CONNECT_TIMEOUT, super::socket::connect(&address)).await;
         let stream = opened.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let mut connection = Connection {

@@ -110,7 +110,7 @@ fn connect(address: &str) -> Result<TcpStream, String> {
         .map_err(|error| format!("invalid address ({error}); expected HOST:PORT"))?;
     let mut last = "the host name did not resolve".to_owned();
     for address in addresses {
-        match TcpStream::connect_timeout(&address, TIMEOUT) {
+        match client::connect_timeout(address, TIMEOUT) {
             Ok(stream) => return Ok(stream),
             Err(error) => last = format!("cannot connect: {error}"),
         }

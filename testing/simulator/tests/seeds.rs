@@ -43,6 +43,10 @@ const REGRESSIONS: &[(u64, &str)] = &[
         1_798_378_920_363,
         "a sorted upsert did nothing after its collection was dropped",
     ),
+    (
+        1_798_402_000_127,
+        "a member reported a full disk forever after a snapshot had replaced its engine",
+    ),
 ];
 
 fn judge(seed: u64) -> Report {

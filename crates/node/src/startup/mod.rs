@@ -1,6 +1,7 @@
 //! From a data directory to a node: bootstrap, crash recovery, repair and disaster recovery.
 
 pub(crate) mod embedded;
+mod engine_space;
 pub(crate) mod founding;
 pub(crate) mod invitation;
 pub(crate) mod last_resort;

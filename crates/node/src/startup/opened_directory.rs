@@ -20,6 +20,7 @@ use crate::directory::{engine_dirs, layout};
 use crate::error::StartError;
 use crate::events::{Event, StoragePart};
 use crate::monitoring::notices::Part;
+use crate::startup::engine_space::EngineSpace;
 use crate::startup::parts::Machine;
 use crate::startup::recovery::{self, engine_root, last_index, recover};
 use crate::startup::repair::Marker;
@@ -180,8 +181,14 @@ fn engine_opener<D: Disk>(
     core: Arc<Mailbox<Event>>,
     history: HistorySlot<D>,
 ) -> OpenEngine {
+    let full = core.clone();
+    let space = EngineSpace::new(Box::new(move |what| {
+        let what = what.map(str::to_owned);
+        let part = StoragePart::Engine;
+        full.push(Event::DiskFull { part, what });
+    }));
     Box::new(move |directory: &Path| {
-        let (flushed, fault, full) = (core.clone(), core.clone(), core.clone());
+        let (flushed, fault) = (core.clone(), core.clone());
         let history = history.clone();
         let callbacks = Callbacks {
             on_flushing: Box::new(move |version| {
@@ -191,11 +198,7 @@ fn engine_opener<D: Disk>(
             }),
             on_flushed: Box::new(move |version| flushed.push(Event::Flushed(LogIndex(version)))),
             on_fault: Box::new(move |what| fault.push(Event::fault(what))),
-            on_full: Box::new(move |what| {
-                let what = what.map(str::to_owned);
-                let part = StoragePart::Engine;
-                full.push(Event::DiskFull { part, what });
-            }),
+            on_full: space.next_engine(),
         };
         engines.open(directory, callbacks)
     })

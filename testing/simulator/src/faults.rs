@@ -326,7 +326,11 @@ impl Injector {
         }
         let mut voters: Vec<NodeId> = membership.voters.iter().copied().collect();
         self.random.shuffle(&mut voters);
-        voters.truncate((voters.len() - 1) / 2);
+        let survivors = voters.split_off((voters.len() - 1) / 2);
+        // Voters with priority 0 never elect one of themselves.
+        if survivors.iter().all(|id| membership.priority(*id) == 0) {
+            voters.retain(|id| membership.priority(*id) == 0);
+        }
         let status = node.status();
         let non_voters = membership
             .members

@@ -279,6 +279,68 @@ fn contents(database: &Database) -> Vec<String> {
     contents
 }
 
+fn delete_one(filter: Document) -> BulkStatement {
+    BulkStatement::Delete(crate::support::delete(&filter, false))
+}
+
+fn upsert_three() -> BulkStatement {
+    let update = RawBson::Document(raw(&doc! {"$set": {"n": 0}}));
+    let statement = UpdateStatement {
+        upsert: true,
+        ..crate::support::update_one(&doc! {"_id": 3}, update)
+    };
+    BulkStatement::Update(statement, Default::default())
+}
+
+/// The statements on two documents, with and without a collation and an index.
+fn variants(statements: &[BulkStatement]) -> impl Iterator<Item = Case> {
+    (0..8).map(|bits| Case {
+        index: [Index::None, Index::Plain][bits & 1],
+        has_collation: bits & 2 != 0,
+        ordered: bits & 4 != 0,
+        is_retryable: false,
+        documents: vec![doc! {"_id": 3, "k": 5}, doc! {"_id": 4, "k": 5}],
+        statements: statements.to_vec(),
+    })
+}
+
+#[test]
+fn a_search_sees_a_document_that_the_bulk_deleted_and_inserted_again() {
+    let insert = BulkStatement::Insert(raw(&doc! {"_id": 3, "k": 5, "n": 1}));
+    for deletion in [doc! {}, doc! {"_id": 3}] {
+        for (again, search) in [
+            (upsert_three(), doc! {"k": null}),
+            (insert.clone(), doc! {"k": 5}),
+        ] {
+            let statements = [delete_one(deletion.clone()), again, delete_one(search)];
+            for case in variants(&statements) {
+                let (mut apart, mut whole) = (case.database(), case.database());
+                let expected = case.one_by_one(&mut apart);
+                let outcome = whole.write(case.together()).unwrap();
+                assert_eq!(outcome.statements, expected, "{case:?}");
+                assert_eq!(contents(&whole), contents(&apart), "{case:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_search_sees_what_an_upsert_inserted_after_another_client_deleted_its_match() {
+    for case in variants(&[upsert_three(), delete_one(doc! {"k": null})]) {
+        let mut database = case.database();
+        let outcome = database.write_with(case.together(), |database, proposed| {
+            if proposed == 0 {
+                let other = vec![delete_one(doc! {"_id": 3})];
+                let other = WritePlanner::bulk(WriteOptions::new(namespace()), other);
+                database.write(other).unwrap();
+            }
+        });
+        let deleted = StatementOutcome::Deleted { count: 1 };
+        assert_eq!(outcome.unwrap().statements[1], deleted, "{case:?}");
+        assert_eq!(contents(&database), [doc! {"_id": 4, "k": 5}.to_string()]);
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 

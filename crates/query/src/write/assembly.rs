@@ -45,9 +45,6 @@ struct Draft {
     places: Vec<usize>,
     /// The claims among them, by their places in the write.
     claims: BTreeMap<usize, ClaimOrder>,
-    /// If another client deletes the document of such an upsert, it inserts one that neither
-    /// `pending` nor the write journal shows to a later claim.
-    has_direct_upsert: bool,
     bytes: usize,
     /// Of the documents that are most likely changed.
     rewritten_bytes: usize,
@@ -153,7 +150,6 @@ impl WritePlanner {
             statements: Vec::new(),
             places: Vec::new(),
             claims: BTreeMap::new(),
-            has_direct_upsert: false,
             bytes: 0,
             rewritten_bytes: 0,
             examined: self.examined.load(Ordering::Relaxed),
@@ -269,9 +265,8 @@ impl WritePlanner {
             unreachable!("asked for a change");
         };
         if let Some(snapshot) = snapshot {
-            note_direct(change, draft, snapshot, &self.options)?;
+            note_direct(change, draft, snapshot, &self.options, environment)?;
         }
-        draft.has_direct_upsert |= change.upsert;
         let bytes = change.bytes();
         let operation = change.operation(Vec::new(), environment);
         let statement = self.statement(place, operation);
@@ -303,9 +298,6 @@ impl WritePlanner {
         }
         if change.multi && (is_last || series.is_some()) && draft.is_empty() {
             self.search = Some(Search::default());
-            return Ok(false);
-        }
-        if change.is_claim() && draft.has_direct_upsert {
             return Ok(false);
         }
         let mut request = change.search(None, &self.options, environment.now_ms);
@@ -354,7 +346,6 @@ impl WritePlanner {
         // Whether it has to put a document in is known only when the command was applied.
         draft.is_closed |=
             self.options.ordered && change.multi && change.upsert && !found.ids.is_empty();
-        draft.has_direct_upsert |= change.upserts_by_id();
         let bytes = change.bytes() + found.ids.len() * CANDIDATE_BYTES + found.id_bytes;
         let taken = if change.multi { found.ids.len() } else { 1 };
         let documents = found.documents.iter().take(taken);
@@ -400,7 +391,8 @@ impl WritePlanner {
             draft.is_closed = true;
         }
         let filter = Filter::parse_in(&change.filter, &context).map_err(CommandError::from)?;
-        let has_choice = !change.multi && (found.keys.len() > 1 || found.is_cut);
+        let has_several = found.keys.len() > 1 || found.is_cut;
+        let has_choice = !change.multi && has_several;
         let mut indexes = collection.iter().flat_map(|it| it.ready_indexes());
         let is_hinted = change.hint.is_some();
         let is_reordered = has_choice
@@ -409,19 +401,23 @@ impl WritePlanner {
             filter: &filter,
             filter_document: &change.filter,
             found: &found.keys,
+            has_several,
             is_sorted: change.sort.is_some() || is_reordered || filter.near().is_some(),
             takes_all: change.multi,
         };
         let Some(taken) = draft.pending.foresee(&question) else {
             return Ok(false);
         };
-        if found.ids.is_empty() && change.upsert {
-            let id = change.id_to_insert(environment);
-            let supplied = self.options.terms.supplied;
-            let inserted = change.upserted(&filter, id, &context, supplied);
-            let noted = inserted.and_then(|document| draft.pending.insert(&document));
+        if change.upsert && (found.ids.is_empty() || change.upserts_by_id()) {
+            let noted = change
+                .upserted(&filter, &context, &self.options, environment)
+                .and_then(|document| match found.ids.is_empty() {
+                    true => draft.pending.insert(&document),
+                    false => draft.pending.may_insert(&document),
+                });
             draft.is_closed |= noted.is_err();
-        } else if !found.ids.is_empty() {
+        }
+        if !found.ids.is_empty() {
             note_searched(change, draft, found, taken);
         }
         Ok(true)
@@ -519,10 +515,11 @@ fn note_searched(change: &Change, draft: &mut Draft, found: &SearchResult, taken
 
 /// Notes what a statement does to the documents whose `_id`s it names.
 fn note_direct(
-    change: &Change,
+    change: &mut Change,
     draft: &mut Draft,
     snapshot: &dyn ReadableState,
     options: &WriteOptions,
+    environment: &mut Environment<'_>,
 ) -> Result<(), QueryError> {
     let filter =
         Filter::parse_in(&change.filter, &checking(&options.terms)).map_err(CommandError::from)?;
@@ -530,13 +527,21 @@ fn note_direct(
         draft.is_closed = true;
         return Ok(());
     };
+    let collection = snapshot.catalog().collection(&options.namespace);
+    if change.upsert {
+        let own = collection.and_then(|collection| collection.collation.as_ref());
+        let context = change.context(options, environment.now_ms, own);
+        let noted = change
+            .upserted(&filter, &context, options, environment)
+            .and_then(|document| draft.pending.may_insert(&document));
+        draft.is_closed |= noted.is_err();
+    }
     let key = |id| keyspace::id_part_of(id).into();
     let Some(written) = change.written() else {
         draft.pending.delete(ids.into_iter().map(key).collect());
         return Ok(());
     };
     for id in ids {
-        let collection = snapshot.catalog().collection(&options.namespace);
         let stored = match collection {
             Some(collection) => {
                 collection.find_by_id(&IdKey::of(id), |key| snapshot.get_key(key))?

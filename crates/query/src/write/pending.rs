@@ -44,7 +44,8 @@ pub(super) struct PendingChanges {
     changed: BTreeMap<Id, Vec<Keys>>,
     /// Top-level fields that updates write; `None` if that may be any.
     fields: Option<BTreeSet<String>>,
-    has_new_documents: bool,
+    /// Documents that a statement may insert.
+    inserted: BTreeSet<Id>,
 }
 
 /// The keys of a document at one path, as an index has them; `None` if they are not known.
@@ -65,6 +66,8 @@ pub(super) struct Question<'q> {
     pub filter_document: &'q RawDocument,
     /// Documents that match in the snapshot, in the order in which they are taken.
     pub found: &'q [Id],
+    /// The snapshot has more than one match, or may have.
+    pub has_several: bool,
     /// Their order was asked for, or is that of an index in which documents may have moved.
     pub is_sorted: bool,
     /// All are taken, not the first that still matches.
@@ -88,7 +91,7 @@ impl PendingChanges {
             deleted: BTreeSet::new(),
             changed: BTreeMap::new(),
             fields: Some(BTreeSet::new()),
-            has_new_documents: false,
+            inserted: BTreeSet::new(),
         }
     }
 
@@ -103,12 +106,16 @@ impl PendingChanges {
     pub(super) fn foresee(&self, question: &Question<'_>) -> Option<Vec<Id>> {
         let (points, are_all) = self.points(question.filter);
         let is_apart = self.is_apart(question);
+        // A document that is deleted and inserted again loses its position among the others.
+        let is_in_place = |id: &Id| {
+            question.found.contains(id) && !(question.has_several && self.inserted.contains(id))
+        };
         let may_match_more = !is_apart
             && !points.iter().any(|point| {
                 let mut hits = self.hits(point);
                 match question.is_sorted {
                     true => hits.next().is_none(),
-                    false => hits.all(|id| question.found.contains(id)),
+                    false => hits.all(is_in_place),
                 }
             });
         if may_match_more {
@@ -145,21 +152,32 @@ impl PendingChanges {
             && (is_hinted || looks_at(filter, &leading.collect()))
     }
 
-    /// A document goes in.
+    /// A document is inserted.
     pub(super) fn insert(&mut self, document: &RawDocument) -> Result<(), DocumentError> {
-        let Some(id) = id_of(document)? else {
-            return Ok(());
-        };
-        let mut keys = Vec::with_capacity(self.paths.len());
-        for held in &mut self.paths {
-            let own = keys_of(document, &held.path, self.collation.as_ref());
-            held.hold(&own, &id);
-            keys.push(own);
+        if let Some(id) = id_of(document)? {
+            let keys = self.hold_inserted(&id, document);
+            self.deleted.remove(&id);
+            self.changed.insert(id, keys);
         }
-        self.deleted.remove(&id);
-        self.changed.insert(id, keys);
-        self.has_new_documents = true;
         Ok(())
+    }
+
+    /// An upsert inserts this if an earlier statement or another client has deleted its match.
+    pub(super) fn may_insert(&mut self, document: &RawDocument) -> Result<(), DocumentError> {
+        if let Some(id) = id_of(document)? {
+            self.hold_inserted(&id, document);
+        }
+        Ok(())
+    }
+
+    fn hold_inserted(&mut self, id: &Id, document: &RawDocument) -> Vec<Keys> {
+        self.inserted.insert(id.clone());
+        let hold = |held: &mut PathValues| {
+            let own = keys_of(document, &held.path, self.collation.as_ref());
+            held.hold(&own, id);
+            own
+        };
+        self.paths.iter_mut().map(hold).collect()
     }
 
     /// One of `documents` is changed, or all are; most likely `taken`.
@@ -201,8 +219,8 @@ impl PendingChanges {
         for held in &mut self.paths {
             held.unknown.insert(id.clone());
         }
+        self.inserted.insert(id.clone());
         self.changed.insert(id, vec![None; self.paths.len()]);
-        self.has_new_documents = true;
     }
 
     /// These go.
@@ -224,7 +242,7 @@ impl PendingChanges {
             return false;
         };
         let looks_elsewhere = || !question.is_sorted && !looks_at(question.filter_document, fields);
-        !self.has_new_documents && (fields.is_empty() || looks_elsewhere())
+        self.inserted.is_empty() && (fields.is_empty() || looks_elsewhere())
     }
 
     /// The conditions that fix a path, and whether there are no others.

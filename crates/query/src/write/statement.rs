@@ -428,7 +428,7 @@ impl Change {
     }
 
     /// The `_id` of the document that an upsert puts in, unless filter or update give one.
-    pub(super) fn id_to_insert(&mut self, environment: &mut Environment<'_>) -> Bson {
+    fn id_to_insert(&mut self, environment: &mut Environment<'_>) -> Bson {
         let generate = || (environment.generate_id)();
         Bson::ObjectId(*self.generated_id.get_or_insert_with(generate))
     }
@@ -443,12 +443,13 @@ impl Change {
 
     /// The document that an upsert puts in.
     pub(super) fn upserted(
-        &self,
+        &mut self,
         filter: &Filter,
-        id: Bson,
         context: &Context,
-        supplied: bool,
+        options: &WriteOptions,
+        environment: &mut Environment<'_>,
     ) -> Result<RawDocumentBuf, DocumentError> {
+        let id = self.id_to_insert(environment);
         let Action::Update {
             update,
             array_filters,
@@ -456,7 +457,9 @@ impl Change {
         else {
             return Err(DocumentError::bad_value("a delete cannot upsert"));
         };
-        if supplied && let Ok(new) = self.constants.get_document("new") {
+        if options.terms.supplied
+            && let Ok(new) = self.constants.get_document("new")
+        {
             return Ok(new.to_owned());
         }
         let context = context.clone().with_constants(&self.constants);

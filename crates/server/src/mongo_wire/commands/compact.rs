@@ -1,6 +1,7 @@
 //! `compact`: has this member's engine drop what nobody can read any more. All collections stand in
 //! the same tables, so it is all of them that are merged, whichever is named.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use database::Caller;
@@ -72,10 +73,18 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 /// Asks the engine, and waits for the end.
 async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let server = invocation.server;
+    let asked = Arc::downgrade(server.node.reader().engine());
     let wanted = server.node.request_full_compaction();
     let mut has_said = false;
     loop {
         let engine = server.node.metrics().engine;
+        // The new engine has no such request, and counts its compactions from zero.
+        if !asked.ptr_eq(&Arc::downgrade(server.node.reader().engine())) {
+            return Err(Failure::new(
+                Code::Interrupted,
+                "compact was interrupted: a snapshot from the leader replaced this member's data",
+            ));
+        }
         if engine.full_compactions >= wanted {
             return Ok(());
         }

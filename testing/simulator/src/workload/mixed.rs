@@ -239,6 +239,13 @@ impl Mixed {
         let repeatable = !is_write || operation.session.is_some() || !operation.maybe_done;
         let outcome = match outcome {
             Outcome::Done(Answer::Unsupported) if !operation.maybe_done => Outcome::Failed,
+            // As in MongoDB, a write error is not recorded in the session, so a delayed earlier
+            // attempt can still apply the statement.
+            Outcome::Done(Answer::Replied(reply))
+                if is_write && operation.maybe_done && reply.is_error() =>
+            {
+                Outcome::Unknown
+            }
             Outcome::Done(answer) if answer != Answer::Unsupported => Outcome::Done(answer),
             _ if repeatable && now < operation.give_up => {
                 state.operation = Some(operation);

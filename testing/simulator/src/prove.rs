@@ -7,14 +7,19 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
 use std::time::Instant;
 
 use crate::planted::{self, Patch};
 
 /// Seeds that the sources as they are must pass first.
 const SOUND_SEEDS: u64 = 50;
+/// Seeds per process. Few, so that the other CPUs stop soon after a finding.
+const SEEDS_PER_RUN: u64 = 4;
 /// Bytes of a finding in the table.
 const FINDING_SHOWN_MAX: usize = 110;
 
@@ -131,10 +136,38 @@ impl Place {
         }
     }
 
-    /// The first seed that finds something, and what.
+    /// The first seed that finds something, and what. Uses every CPU.
     fn hunt(&self, seeds_max: u64, arguments: &[String]) -> Result<Option<(u64, String)>, String> {
+        let next = AtomicU64::new(0);
+        let search = || loop {
+            let first = next.fetch_add(SEEDS_PER_RUN, Ordering::Relaxed);
+            if first >= seeds_max {
+                return Ok(None);
+            }
+            let found = self.run_seeds(first..seeds_max.min(first + SEEDS_PER_RUN), arguments);
+            if found != Ok(None) {
+                next.fetch_max(seeds_max, Ordering::Relaxed);
+                return found;
+            }
+        };
+        let cpus = thread::available_parallelism().map_or(1, usize::from);
+        let found: Result<Vec<_>, String> = thread::scope(|scope| {
+            let searches: Vec<_> = (0..cpus).map(|_| scope.spawn(search)).collect();
+            let results = searches.into_iter().map(|search| search.join());
+            results
+                .map(|result| result.map_err(|_| "a search panicked")?)
+                .collect()
+        });
+        Ok(found?.into_iter().flatten().min())
+    }
+
+    fn run_seeds(
+        &self,
+        seeds: Range<u64>,
+        arguments: &[String],
+    ) -> Result<Option<(u64, String)>, String> {
         let mut child = Command::new(self.build.join("sim/simulator"))
-            .args(["--seeds", &format!("0..{seeds_max}")])
+            .args(["--seeds", &format!("{seeds:?}")])
             .args(arguments)
             .stdout(Stdio::piped())
             .stderr(Stdio::null())

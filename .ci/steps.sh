@@ -3,6 +3,9 @@
 # shellcheck disable=SC2034 # The sourcing scripts use it.
 target=${CARGO_TARGET_DIR:-$PWD/target}
 
+# A machine that builds once has no use for incremental caches or line tables.
+[ -z "${CI:-}" ] || export CARGO_PROFILE_DEV_INCREMENTAL=false CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_TEST_DEBUG=false
+
 # Usage: require PROGRAM DEBIAN_PACKAGE
 require() {
     if ! command -v "$1" >/dev/null && [ "$(id -u)" = 0 ]; then

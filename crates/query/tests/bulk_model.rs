@@ -120,6 +120,8 @@ enum Index {
 struct Case {
     index: Index,
     has_collation: bool,
+    /// The collection generates `n` as a number, and `s` as the time of the last update.
+    has_generated_fields: bool,
     ordered: bool,
     is_retryable: bool,
     documents: Vec<Document>,
@@ -132,15 +134,17 @@ fn case() -> impl Strategy<Value = Case> {
     let flags = (
         index,
         prop::bool::weighted(0.2),
+        prop::bool::weighted(0.2),
         any::<bool>(),
         any::<bool>(),
     );
     (flags, documents).prop_flat_map(
-        |((index, has_collation, ordered, is_retryable), documents)| {
+        |((index, has_collation, has_generated_fields, ordered, is_retryable), documents)| {
             prop::collection::vec(statement(!is_retryable), 1..14).prop_map(move |statements| {
                 Case {
                     index,
                     has_collation,
+                    has_generated_fields,
                     ordered,
                     is_retryable,
                     documents: documents.clone(),
@@ -156,13 +160,15 @@ impl std::fmt::Debug for Case {
         let Case {
             index,
             has_collation,
+            has_generated_fields,
             ordered,
             is_retryable,
             ..
         } = self;
         writeln!(
             f,
-            "index {index:?}, collation {has_collation}, ordered {ordered}, retryable {is_retryable}"
+            "index {index:?}, collation {has_collation}, generated {has_generated_fields}, \
+             ordered {ordered}, retryable {is_retryable}"
         )?;
         for document in &self.documents {
             writeln!(f, "  {document}")?;
@@ -192,12 +198,23 @@ impl std::fmt::Debug for Case {
 impl Case {
     fn database(&self) -> Database {
         let mut database = Database::new();
+        let mut options = Document::new();
         if self.has_collation {
-            let options = raw(&doc! {"collation": {"locale": "en", "strength": 2}});
-            database.apply(state_machine::Command::CreateCollection {
+            options.insert("collation", doc! {"locale": "en", "strength": 2});
+        }
+        if self.has_generated_fields {
+            let rules = doc! {"autoIncrement": {"field": "n"}, "timestamps": {"updatedAt": "s"}};
+            options.insert("cstore", rules);
+        }
+        if !options.is_empty() {
+            let reply = database.apply(state_machine::Command::CreateCollection {
                 namespace: namespace(),
-                options,
+                options: raw(&options),
             });
+            assert!(
+                !matches!(reply, state_machine::Reply::Failed(_)),
+                "{reply:?}"
+            );
         }
         if self.index != Index::None {
             let unique = self.index == Index::Unique;
@@ -297,6 +314,7 @@ fn variants(statements: &[BulkStatement]) -> impl Iterator<Item = Case> {
     (0..8).map(|bits| Case {
         index: [Index::None, Index::Plain][bits & 1],
         has_collation: bits & 2 != 0,
+        has_generated_fields: false,
         ordered: bits & 4 != 0,
         is_retryable: false,
         documents: vec![doc! {"_id": 3, "k": 5}, doc! {"_id": 4, "k": 5}],
@@ -338,6 +356,28 @@ fn a_search_sees_what_an_upsert_inserted_after_another_client_deleted_its_match(
         let deleted = StatementOutcome::Deleted { count: 1 };
         assert_eq!(outcome.unwrap().statements[1], deleted, "{case:?}");
         assert_eq!(contents(&database), [doc! {"_id": 4, "k": 5}.to_string()]);
+    }
+}
+
+#[test]
+fn a_search_sees_the_fields_that_the_collection_generated_for_earlier_statements() {
+    let insert = BulkStatement::Insert(raw(&doc! {"_id": 3}));
+    let update = RawBson::Document(raw(&doc! {"$set": {"k": 1}}));
+    let update = crate::support::update_one(&doc! {"_id": 4}, update);
+    let update = BulkStatement::Update(update, Default::default());
+    let now = bson::DateTime::from_millis(1_000);
+    for statements in [
+        [insert, delete_one(doc! {"n": 2})],
+        [update.clone(), delete_one(doc! {"s": now})],
+        [update, delete_one(doc! {"s": {"$gte": now}})],
+    ] {
+        for mut case in variants(&statements) {
+            case.has_generated_fields = true;
+            case.documents = vec![doc! {"_id": 4, "s": "old"}];
+            let outcome = case.database().write(case.together()).unwrap();
+            let deleted = StatementOutcome::Deleted { count: 1 };
+            assert_eq!(outcome.statements[1], deleted, "{case:?}");
+        }
     }
 }
 

@@ -54,7 +54,7 @@ impl Rules {
     }
 
     /// The fields that an update may change without naming them.
-    pub(crate) fn generated_fields(&self) -> Vec<&str> {
+    pub fn generated_fields(&self) -> Vec<&str> {
         let times = self.timestamps.iter();
         let times = times.flat_map(|times| times.created.iter().chain(&times.updated));
         let sequence = self.sequence.iter().map(|it| &it.field);

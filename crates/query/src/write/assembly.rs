@@ -137,16 +137,20 @@ impl WritePlanner {
             let namespace = namespace.clone();
             return Err(CommandError::NotOnView { namespace }.into());
         }
-        let collation = snapshot.as_ref().and_then(|snapshot| {
-            let own = snapshot.catalog().collection(namespace);
-            let own = own.and_then(|collection| collection.collation.as_ref());
+        let collection = snapshot
+            .as_ref()
+            .and_then(|it| it.catalog().collection(namespace));
+        let collation = snapshot.as_ref().and_then(|_| {
+            let own = collection.and_then(|collection| collection.collation.as_ref());
             let change = self.first_searched()?;
             let context = change.context(&self.options, environment.now_ms, own);
             context.collation().cloned()
         });
+        let rules = collection.map(|collection| &*collection.rules);
+        let pending = PendingChanges::new(&self.fixed_paths, collation, rules);
         Ok(Draft {
             snapshot,
-            pending: PendingChanges::new(&self.fixed_paths, collation),
+            pending,
             statements: Vec::new(),
             places: Vec::new(),
             claims: BTreeMap::new(),
@@ -409,13 +413,13 @@ impl WritePlanner {
             return Ok(false);
         };
         if change.upsert && (found.ids.is_empty() || change.upserts_by_id()) {
-            let noted = change
-                .upserted(&filter, &context, &self.options, environment)
-                .and_then(|document| match found.ids.is_empty() {
-                    true => draft.pending.insert(&document),
-                    false => draft.pending.may_insert(&document),
-                });
-            draft.is_closed |= noted.is_err();
+            let inserted = change.upserted(&filter, &context, &self.options, environment);
+            if found.ids.is_empty() {
+                let noted = inserted.and_then(|document| draft.pending.insert(&document));
+                draft.is_closed |= noted.is_err();
+            } else {
+                draft.pending.may_insert(inserted.as_deref().ok());
+            }
         }
         if !found.ids.is_empty() {
             note_searched(change, draft, found, taken);
@@ -531,10 +535,8 @@ fn note_direct(
     if change.upsert {
         let own = collection.and_then(|collection| collection.collation.as_ref());
         let context = change.context(options, environment.now_ms, own);
-        let noted = change
-            .upserted(&filter, &context, options, environment)
-            .and_then(|document| draft.pending.may_insert(&document));
-        draft.is_closed |= noted.is_err();
+        let inserted = change.upserted(&filter, &context, options, environment);
+        draft.pending.may_insert(inserted.as_deref().ok());
     }
     let key = |id| keyspace::id_part_of(id).into();
     let Some(written) = change.written() else {

@@ -15,6 +15,7 @@ use document::key_encoding::{self, Direction};
 use document::path::{Path, index_keys_in};
 use document::{Collation, DocumentError};
 use query_language::filter::Filter;
+use state_machine::catalog::Rules;
 use state_machine::{IndexEntry, keyspace};
 
 use super::field_changes::{FieldChanges, Value, top_level};
@@ -36,6 +37,10 @@ pub(super) fn id_of(document: &RawDocument) -> Result<Option<Id>, DocumentError>
 #[derive(Debug)]
 pub(super) struct PendingChanges {
     collation: Option<Collation>,
+    /// Fields that the collection adds to a new document that lacks them.
+    generated: Vec<String>,
+    /// The field in which the collection records the time of each update.
+    updated_at: Option<String>,
     paths: Vec<PathValues>,
     /// Documents that a statement is expected to delete.
     deleted: BTreeSet<Id>,
@@ -79,7 +84,12 @@ type Point = (usize, Vec<Vec<u8>>);
 
 impl PendingChanges {
     /// None yet. `paths` are those that filters fix; strings are compared by `collation`.
-    pub(super) fn new(paths: &[String], collation: Option<Collation>) -> Self {
+    pub(super) fn new(
+        paths: &[String],
+        collation: Option<Collation>,
+        rules: Option<&Rules>,
+    ) -> Self {
+        let generated = rules.into_iter().flat_map(Rules::generated_fields);
         let held = |path: &String| PathValues {
             path: [(Path::parse(path.as_str()), Direction::Ascending)],
             by_key: BTreeMap::new(),
@@ -87,6 +97,8 @@ impl PendingChanges {
         };
         PendingChanges {
             collation,
+            generated: generated.map(str::to_owned).collect(),
+            updated_at: rules.and_then(|it| it.timestamps.as_ref()?.updated.clone()),
             paths: paths.iter().take(PATHS_MAX).map(held).collect(),
             deleted: BTreeSet::new(),
             changed: BTreeMap::new(),
@@ -162,18 +174,31 @@ impl PendingChanges {
         Ok(())
     }
 
-    /// An upsert inserts this if an earlier statement or another client has deleted its match.
-    pub(super) fn may_insert(&mut self, document: &RawDocument) -> Result<(), DocumentError> {
-        if let Some(id) = id_of(document)? {
-            self.hold_inserted(&id, document);
+    /// An upsert inserts a document if an earlier statement or another client has deleted its
+    /// match. `None` if that document is not known.
+    pub(super) fn may_insert(&mut self, document: Option<&RawDocument>) {
+        match document.and_then(|it| Some((id_of(it).ok()??, it))) {
+            Some((id, document)) => drop(self.hold_inserted(&id, document)),
+            // No stored document has the empty key.
+            None => self.hold_unknown(&Id::default()),
         }
-        Ok(())
+    }
+
+    fn hold_unknown(&mut self, id: &Id) {
+        self.inserted.insert(id.clone());
+        for held in &mut self.paths {
+            held.hold(&None, id);
+        }
     }
 
     fn hold_inserted(&mut self, id: &Id, document: &RawDocument) -> Vec<Keys> {
         self.inserted.insert(id.clone());
         let hold = |held: &mut PathValues| {
-            let own = keys_of(document, &held.path, self.collation.as_ref());
+            let name = top_level(held.path[0].0.as_str());
+            let is_generated = self.generated.iter().any(|it| it == name)
+                && document::raw::field(document, name).is_none();
+            let own =
+                keys_of(document, &held.path, self.collation.as_ref()).filter(|_| !is_generated);
             held.hold(&own, id);
             own
         };
@@ -193,7 +218,10 @@ impl PendingChanges {
             let mut keys = Vec::with_capacity(self.paths.len());
             for (place, held) in self.paths.iter_mut().enumerate() {
                 let (path, collation) = (&held.path, self.collation.as_ref());
-                let value = written.value_at(path[0].0.as_str());
+                let value = match path[0].0.as_str() {
+                    path if self.updated_at.as_deref() == Some(top_level(path)) => Value::Any,
+                    path => written.value_at(path),
+                };
                 let is_unchanged = matches!(value, Value::Unchanged);
                 let own = match value {
                     Value::Unchanged => keys_of(document, path, collation),
@@ -216,10 +244,7 @@ impl PendingChanges {
     /// A document that the snapshot does not show may be changed or put in.
     pub(super) fn update_unseen(&mut self, id: Id, written: &FieldChanges<'_>) {
         self.note_fields(written);
-        for held in &mut self.paths {
-            held.unknown.insert(id.clone());
-        }
-        self.inserted.insert(id.clone());
+        self.hold_unknown(&id);
         self.changed.insert(id, vec![None; self.paths.len()]);
     }
 
@@ -230,7 +255,9 @@ impl PendingChanges {
 
     fn note_fields(&mut self, written: &FieldChanges<'_>) {
         match (written.top_level_fields(), &mut self.fields) {
-            (Some(names), Some(fields)) => fields.extend(names.map(str::to_owned)),
+            (Some(names), Some(fields)) => {
+                fields.extend(names.map(str::to_owned).chain(self.updated_at.clone()))
+            }
             (None, _) => self.fields = None,
             (_, None) => {}
         }

@@ -142,23 +142,23 @@ impl Place {
         let search = || loop {
             let first = next.fetch_add(SEEDS_PER_RUN, Ordering::Relaxed);
             if first >= seeds_max {
-                return Ok(None);
+                return (first, Ok(None));
             }
             let found = self.run_seeds(first..seeds_max.min(first + SEEDS_PER_RUN), arguments);
             if found != Ok(None) {
                 next.fetch_max(seeds_max, Ordering::Relaxed);
-                return found;
+                return (first, found);
             }
         };
         let cpus = thread::available_parallelism().map_or(1, usize::from);
-        let found: Result<Vec<_>, String> = thread::scope(|scope| {
+        let earliest = thread::scope(|scope| {
             let searches: Vec<_> = (0..cpus).map(|_| scope.spawn(search)).collect();
-            let results = searches.into_iter().map(|search| search.join());
-            results
-                .map(|result| result.map_err(|_| "a search panicked")?)
-                .collect()
+            let ended = searches
+                .into_iter()
+                .map(|search| search.join().expect("a search does not panic"));
+            ended.min_by_key(|(first, _)| *first)
         });
-        Ok(found?.into_iter().flatten().min())
+        earliest.map_or(Ok(None), |(_, found)| found)
     }
 
     fn run_seeds(

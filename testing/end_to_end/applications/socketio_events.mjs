@@ -59,6 +59,8 @@ show('collection', { options: await events.options(), bounded: bytes <= CAPPED_B
 b.client.io.engine.close();
 await until(() => events.findOne({ 'data.sid': { $exists: true } }));
 for (const value of ['missed 1', 'missed 2', 'missed 3']) await send(a.server, value, a);
+// A server whose change stream is behind would deliver these events a second time, after the recovery.
+await a.server.serverSideEmitWithAck('name');
 await once(b.client.connect(), 'connect');
 await until(() => !b.client.recovered || b.received.length >= 3);
 show('recovered', [b.client.recovered, b.received]);

@@ -73,7 +73,19 @@ def _is_one_second_later(difference: Difference) -> bool:
 
 
 def _has_broken_text(result: Any) -> bool:
-    return any(isinstance(it, str) and any(c == "\ufffd" or "\udc80" <= c <= "\udcff" for c in it) for it in walk(result))
+    texts = (it for it in (*walk(result), *names(result)) if isinstance(it, str))
+    return any(c == "\ufffd" or "\udc80" <= c <= "\udcff" for it in texts for c in it)
+
+
+def _loses_small_addend(difference: Difference) -> bool:
+    """Whether we return an input wherever the results differ, and MongoDB is off by the rounding error of the largest input."""
+    inputs = [it for it in walk(difference.case.documents) if isinstance(it, int | float) and math.isfinite(it)]
+    expected, actual = ([it for it in walk(side) if not isinstance(it, dict | list)] for side in (difference.expected, difference.actual))
+    if not inputs or len(expected) != len(actual):
+        return False
+    error = math.ulp(max(map(abs, inputs)))
+    pairs = [(theirs, ours) for theirs, ours in zip(expected, actual, strict=True) if render(theirs) != render(ours)]
+    return bool(pairs) and all(type(a) is type(b) is float and b in inputs and 0 < abs(a - b) <= error for a, b in pairs)
 
 
 def _has_several_predicates(difference: Difference) -> bool:
@@ -177,6 +189,10 @@ RULES = [
     Rule(
         "A sliding window of decimals has the precision of the values in it. MongoDB keeps the trailing zeros of removed values.",
         lambda it: _uses(it, "window") and _equal_after(it, _without_trailing_zeros),
+    ),
+    Rule(
+        "The sum of a sliding window depends only on the values in it. MongoDB keeps the rounding error of removed values.",
+        lambda it: _uses(it, "window") and _uses(it, "$sum", "$avg") and _loses_small_addend(it),
     ),
     Rule(
         "An upsert writes the equalities of its filter in their order. MongoDB uses the order of a hash table.",

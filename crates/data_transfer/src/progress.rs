@@ -74,6 +74,16 @@ impl TransferProgress {
         self.0.set_position(done);
     }
 
+    /// So far, in one of several phases. Each has its own rate and estimate.
+    pub fn in_phase(&self, name: &str, unit: Unit, done: u64, total: u64) {
+        if self.0.message() != name {
+            self.say(name);
+            self.count(unit);
+            self.0.reset();
+        }
+        self.at_of(done, total);
+    }
+
     /// Goes on with another unit.
     pub fn count(&self, unit: Unit) {
         self.0.set_style(style(unit, true));

@@ -46,6 +46,9 @@ pub trait Caller: Sync {
         false
     }
 
+    /// Receives how much of a long operation is done, in any unit.
+    fn set_progress(&self, _done: u64, _total: u64) {}
+
     /// Stops a query when the operation is killed, or after `time_left`.
     fn interrupt(&self, _time_left: Option<Duration>) -> Interrupt {
         Interrupt::never()

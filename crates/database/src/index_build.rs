@@ -157,6 +157,9 @@ async fn scan(
             // Without the mark that nothing was written: the collection may have been created.
             return Err(ended.into_kind().into());
         }
+        if let Some(client) = client {
+            report_progress(client, index_id);
+        }
         let before = applied_index();
         let step = Command::IndexBuildChunk { index_id, limit };
         match catalog_reply(propose(database, &step).await?)? {
@@ -166,6 +169,19 @@ async fn scan(
             CatalogReply::IndexBuild(progress) => return Ok(progress),
             other => return Err(unexpected(&Reply::Catalog(other))),
         }
+    }
+}
+
+/// Reports the documents that the build has indexed, and those that the collection has now.
+fn report_progress(client: &OperationContext<'_>, index_id: u32) {
+    let snapshot = client.database.node.reader().snapshot();
+    let mut building = snapshot.catalog().building_indexes();
+    if let Some((_, collection)) = building.find(|(id, _)| *id == index_id)
+        && let Some(index) = collection.index_by_id(index_id)
+        && let Some(counts) = snapshot.counts(&collection.namespace)
+    {
+        let done = index.documents_indexed;
+        client.caller.set_progress(done, counts.documents.max(done));
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 
 use crate::runtime::{BoxFuture, Executor};
 use hand_off::HandOff;
-use idle_cores::IdleCores;
+use idle_cores::ScanWorkers;
 
 /// Runs timers and background tasks on a tokio runtime.
 pub struct TokioExecutor {
@@ -30,7 +30,7 @@ impl TokioExecutor {
             handle: Handle::current(),
             is_shared: true,
             hand_off: HandOff::default(),
-            workers: Some(Arc::new(IdleCores::of_machine())),
+            workers: Some(Arc::new(ScanWorkers::of_machine())),
         }
     }
 

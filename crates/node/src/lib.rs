@@ -28,6 +28,7 @@ mod error;
 mod events;
 mod flow_control;
 mod handle;
+mod idle_scan;
 mod monitoring;
 mod startup;
 mod workers;
@@ -74,6 +75,7 @@ pub use events::{
 };
 pub use flow_control::memory::{MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MemoryBudget, QueueLimits};
 pub use handle::{Node, ProposalKind};
+pub use idle_scan::scan_on_idle_cores;
 pub use monitoring::metrics::{
     BATCH_ENTRIES_BOUNDS, LogMetrics, Metrics, QueueBytes, REPLICATION_MICROS_BOUNDS,
     ReplicationMetrics,

@@ -13,6 +13,7 @@ mod clock;
 mod descriptors;
 mod disk;
 mod entropy;
+mod idle_cores;
 #[cfg(target_os = "macos")]
 #[allow(unsafe_code)]
 mod macos;
@@ -34,6 +35,7 @@ pub use clock::{Clock, OsClock, ProcessorWait};
 pub use descriptors::{DescriptorBudget, is_descriptor_shortage, mentions_descriptor_shortage};
 pub use disk::{DirEntry, Disk, DiskFile, OpenOptions, OsDisk, OsFile, OsLock, is_system_file};
 pub use entropy::{Entropy, OsEntropy};
+pub use idle_cores::IdleCores;
 pub use memory::{ProcessMemory, memory_limit_bytes, process_memory};
 pub use process_usage::{ProcessUsage, process_usage};
 pub use resources::{

@@ -68,8 +68,8 @@ pub use evaluation::{
 pub use expiry::ExpiredBatch;
 pub use machine::{AppliedPosition, StateMachine};
 pub use reader::{
-    CollectionCounts, EntryScan, ExtendedSnapshot, IndexVerification, PrefetchKey, ReadableState,
-    Reader, RetainedVersion, ScanProgress, Snapshot,
+    CollectionCounts, EntryScan, ExtendedSnapshot, FullScan, IndexVerification, Inspection,
+    PrefetchKey, ReadableState, Reader, RetainedVersion, Snapshot,
 };
 pub use reply::{
     CatalogReply, IndexBefore, IndexBuildProgress, Reply, ResultsReply, StatementProgress,

@@ -25,8 +25,6 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(120);
 const ATTEMPTS_MAX: usize = 5;
 /// Between two questions how far a member is.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
-/// What the progress counts: each document is read several times.
-const READS: &str = "reads";
 
 /// The flags of `check`.
 #[derive(clap::Args, Debug)]
@@ -93,11 +91,7 @@ pub(super) fn examine(directory: &Path) -> Result<DirectoryReport, CliError> {
     let progress = TransferProgress::of(Unit::Time, None, false);
     progress.say("verifying checksums");
     let examined = node::examine_directory_with(&OsDisk, directory, &|done, total| {
-        progress.at_of(done, total);
-        if done == 0 {
-            progress.count(Unit::Pieces);
-            progress.say(READS);
-        }
+        progress.in_phase("verifying indexes", Unit::Bytes, done, total);
     });
     progress.finish();
     examined.map_err(|error| CliError::Failed(error.to_string()))
@@ -205,8 +199,7 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
 
 /// On a terminal, shows how far the slowest member has come, until all are done or tell nothing.
 fn show_progress<T>(access: &Access, index: i64, asked: &[(String, JoinHandle<T>)]) {
-    let progress = TransferProgress::of(Unit::Pieces, Some(1), false);
-    progress.say(READS);
+    let progress = TransferProgress::of(Unit::Bytes, Some(1), false);
     let seen = asked.iter().filter(|_| !progress.is_hidden());
     let mut working: Vec<_> = seen
         .filter_map(|(address, thread)| {

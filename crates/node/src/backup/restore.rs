@@ -7,6 +7,8 @@
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::thread;
 
 use consensus::{EntryKind, HardState, LogIndex, LogPosition, NodeId, Term};
 use platform::{Disk, Entropy};
@@ -26,6 +28,7 @@ use crate::directory::identity::{Identity, hex};
 use crate::directory::layout;
 use crate::directory::small_file;
 use crate::error::StartError;
+use crate::scan_on_idle_cores;
 use crate::startup::last_resort::engines;
 use crate::startup::new_history::first_term;
 use crate::startup::recovery::{engine_root, log_dir, start_of};
@@ -33,6 +36,8 @@ use crate::startup::start::{random_id, take_directory};
 
 /// Stands in a directory while it is being restored.
 pub(crate) const RESTORING: &str = "restoring";
+/// Verified chunks that wait for the thread that writes the tables.
+const QUEUED_CHUNKS_MAX: usize = 4;
 
 /// Why there is no new cluster.
 #[derive(Debug, thiserror::Error)]
@@ -109,7 +114,12 @@ pub enum RestoreStep {
         documents: u64,
     },
     /// Comparing what was written with the backup.
-    Comparing,
+    Comparing {
+        /// Bytes of documents so far.
+        done: u64,
+        /// An estimate of their total.
+        of: u64,
+    },
     /// Replaying entries.
     Replaying {
         /// So far.
@@ -128,7 +138,7 @@ pub fn restore<D: Disk, R: Read>(
     backup: BackupReader<R>,
     archive: Option<(&Path, Until)>,
     now_ms: i64,
-    mut watch: impl FnMut(RestoreStep),
+    watch: impl Fn(RestoreStep) + Sync,
 ) -> Result<RestoreSummary, RestoreError> {
     refuse_used(disk, data_dir)?;
     let head = backup.head().clone();
@@ -156,7 +166,7 @@ pub fn restore<D: Disk, R: Read>(
         data_dir,
         now_ms,
     };
-    let outcome = work.run(backup, replay, &mut watch);
+    let outcome = work.run(backup, replay, &watch);
     if outcome.is_err() {
         work.clean_up();
     }
@@ -195,7 +205,7 @@ impl<D: Disk> Work<'_, D> {
         &self,
         backup: BackupReader<R>,
         replay: Option<(Archive<D>, Plan)>,
-        watch: &mut impl FnMut(RestoreStep),
+        watch: &(impl Fn(RestoreStep) + Sync),
     ) -> Result<RestoreSummary, RestoreError> {
         let head = backup.head().clone();
         let from = format!("cluster={}\nindex={}\n", hex(&head.cluster_id), head.index);
@@ -214,8 +224,7 @@ impl<D: Disk> Work<'_, D> {
         engine_dirs::make_current(self.disk, &root, &staged, LogIndex(head.index))?;
         let engine = engines().open(&staged, Callbacks::default())?;
         let mut machine = StateMachine::open(engine.clone())?;
-        watch(RestoreStep::Comparing);
-        compare(&machine.reader().snapshot(), &summary)?;
+        compare(&machine.reader().snapshot(), &summary, watch)?;
         let (mut replayed, mut last_ms, mut ends_before_time) = (0, None, false);
         if let Some((mut archive, plan)) = replay {
             replayed = replay_into(&mut machine, &*engine, &mut archive, plan.last, watch)?;
@@ -311,7 +320,7 @@ fn table_format(head: &BackupHead) -> TableFormat {
 fn import<R: Read>(
     staged: &Path,
     mut backup: BackupReader<R>,
-    watch: &mut impl FnMut(RestoreStep),
+    watch: &(impl Fn(RestoreStep) + Sync),
 ) -> Result<BackupSummary, RestoreError> {
     let head = backup.head().clone();
     let loader = engines().bulk_loader(staged, table_format(&head))?;
@@ -320,13 +329,29 @@ fn import<R: Read>(
         ImportError::Storage(fault) => RestoreError::Engine(fault),
         error => RestoreError::Backup(error.into()),
     };
-    while let Some(chunk) = backup.next_chunk()? {
-        import.chunk(chunk).map_err(failed)?;
-        watch(RestoreStep::Reading {
-            bytes: backup.offset(),
-            documents: backup.total().documents,
-        });
-    }
+    let (chunks, received) = mpsc::sync_channel::<Vec<u8>>(QUEUED_CHUNKS_MAX);
+    let write = || received.into_iter().try_for_each(|it| import.chunk(&it));
+    // Hashing the backup takes about as long as compressing the tables, so each has a thread.
+    thread::scope(|scope| {
+        let writer = thread::Builder::new().name("restore".to_owned());
+        let writer = writer
+            .spawn_scoped(scope, write)
+            .map_err(|source| StartError::io("start a thread to write", staged, source))?;
+        while let Some(chunk) = backup.next_chunk()? {
+            if chunks.send(chunk.to_vec()).is_err() {
+                break;
+            }
+            watch(RestoreStep::Reading {
+                bytes: backup.offset(),
+                documents: backup.total().documents,
+            });
+        }
+        drop(chunks);
+        let written = writer.join();
+        written
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            .map_err(failed)
+    })?;
     let summary = backup.finish()?;
     let applied = import.finish().map_err(failed)?;
     if (applied.index, applied.term) != (head.index, head.term) {
@@ -336,9 +361,18 @@ fn import<R: Read>(
 }
 
 /// Reads everything back.
-fn compare(snapshot: &Snapshot, summary: &BackupSummary) -> Result<(), RestoreError> {
+fn compare(
+    snapshot: &Snapshot,
+    summary: &BackupSummary,
+    watch: &(impl Fn(RestoreStep) + Sync),
+) -> Result<(), RestoreError> {
+    let report = |done, of| watch(RestoreStep::Comparing { done, of });
+    let bytes = snapshot.bytes_to_inspect(snapshot.catalog().collections(), false)?;
+    let scan = scan_on_idle_cores(bytes, &report);
     for collection in &summary.collections {
-        let found = snapshot.collection_hash(&collection.namespace)?;
+        let stored = snapshot.collection(&collection.namespace);
+        let found = stored.map(|it| snapshot.inspect(it, false, &scan));
+        let found = found.transpose()?.map(|it| it.hash);
         if found != Some(collection.hash) {
             return Err(RestoreError::OtherContent {
                 namespace: collection.namespace.to_string(),
@@ -355,7 +389,7 @@ fn replay_into<D: Disk>(
     engine: &dyn Engine,
     archive: &mut Archive<D>,
     last: u64,
-    watch: &mut impl FnMut(RestoreStep),
+    watch: &(impl Fn(RestoreStep) + Sync),
 ) -> Result<u64, RestoreError> {
     let first = machine.applied().index + 1;
     for index in first..=last {

@@ -52,12 +52,12 @@ pub fn examine_directory<D: Disk>(
     examine_directory_with(disk, data_dir, &|_, _| {})
 }
 
-/// [`examine_directory`]. Once the checksums are compared, `progress` hears how many documents have been
-/// read, and of how many; each is read once per index.
+/// [`examine_directory`]. Once the checksums are compared, `progress` receives the bytes of documents
+/// and indexes that have been read, and an estimate of their total.
 pub fn examine_directory_with<D: Disk>(
     disk: &D,
     data_dir: &Path,
-    progress: &dyn Fn(u64, u64),
+    progress: &(dyn Fn(u64, u64) + Sync),
 ) -> Result<DirectoryReport, StartError> {
     let _lock = lock_to_read(disk, data_dir)?;
     let mut report = DirectoryReport::default();

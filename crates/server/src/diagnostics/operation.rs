@@ -97,6 +97,10 @@ impl Caller for Operation {
         self.state.lock().cut_short
     }
 
+    fn set_progress(&self, done: u64, total: u64) {
+        self.state.lock().progress = Some(Progress { done, total });
+    }
+
     fn interrupt(&self, time_left: Option<Duration>) -> Interrupt {
         self.control_within(time_left).interrupt()
     }
@@ -234,11 +238,6 @@ impl Operation {
         }
         state.control = Some(self.own.clone());
         self.own.clone()
-    }
-
-    /// For `currentOp` to show.
-    pub(crate) fn set_progress(&self, done: u64, total: u64) {
-        self.state.lock().progress = Some(Progress { done, total });
     }
 
     fn report(&self) -> Report {

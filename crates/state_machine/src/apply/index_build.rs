@@ -32,6 +32,7 @@ pub(super) const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub(super) struct BuiltChunk {
     pub(super) last: Option<Vec<u8>>,
     pub(super) complete: bool,
+    pub(super) documents: u32,
 }
 
 pub(super) fn start(
@@ -90,12 +91,15 @@ pub(super) fn chunk(overlay: &mut Overlay<'_>, index_id: u32, limit: u32) -> Res
     };
     let scanned = scanned.map(<[u8]>::to_vec);
     match step(overlay, &collection, slowest, scanned, limit) {
-        Ok((BuiltChunk { last, complete }, advanced)) => {
+        Ok((chunk, advanced)) => {
             let state = IndexState::Building {
-                scanned: last,
-                complete,
+                scanned: chunk.last,
+                complete: chunk.complete,
             };
-            let collection = change_indexes(overlay, &advanced, |it| it.state = state.clone())?;
+            let collection = change_indexes(overlay, &advanced, |index| {
+                index.state = state.clone();
+                index.documents_indexed += u64::from(chunk.documents);
+            })?;
             Ok(progress(match collection.slowest_build_member(&index) {
                 Some(_) => IndexBuildProgress::More,
                 None => IndexBuildProgress::Complete,
@@ -218,6 +222,7 @@ fn scan(
             return Ok(BuiltChunk {
                 last,
                 complete: false,
+                documents: count,
             });
         }
         let (key, stored) = entry.or_fault()?;
@@ -244,5 +249,6 @@ fn scan(
     Ok(BuiltChunk {
         last,
         complete: true,
+        documents: count,
     })
 }

@@ -66,9 +66,9 @@ fn collect(
 ) -> Result<BuiltChunk, Stop> {
     let entries_max = ENTRIES_PER_DOCUMENT * limit.max(INDEX_BUILD_CHUNK_MAX) as usize;
     let (mut last, mut complete) = (None, true);
-    let (mut entries, mut bytes) = (0, 0);
-    for (count, entry) in (0..).zip(documents_after(overlay, collection, scanned)) {
-        let is_full = count == limit || entries >= entries_max || bytes > CHUNK_BYTES_MAX;
+    let (mut documents, mut entries, mut bytes) = (0, 0, 0);
+    for entry in documents_after(overlay, collection, scanned) {
+        let is_full = documents == limit || entries >= entries_max || bytes > CHUNK_BYTES_MAX;
         if is_full || runs.is_empty() || overlay.budget.stops_documents() {
             complete = false;
             break;
@@ -96,11 +96,16 @@ fn collect(
                 Err(fault) => return Err(fault),
             }
         }
+        documents += 1;
         bytes += stored.len();
         last = Some(key);
     }
     let last = last.as_deref().or(scanned).map(<[u8]>::to_vec);
-    Ok(BuiltChunk { last, complete })
+    Ok(BuiltChunk {
+        last,
+        complete,
+        documents,
+    })
 }
 
 /// The entries that one step adds to one index.

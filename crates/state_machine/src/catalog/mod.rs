@@ -138,6 +138,8 @@ pub struct IndexEntry {
     pub state: IndexState,
     /// The id of the first index of its build, until that is ready.
     pub(crate) build: Option<u32>,
+    /// The documents that its build has indexed since this member loaded the catalog. Not stored.
+    pub documents_indexed: u64,
     /// Whether any document ever had an array along a field: one document may then have several
     /// entries, and bounds need care. Never goes back to false.
     pub multikey: bool,

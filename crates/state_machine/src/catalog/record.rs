@@ -293,6 +293,7 @@ fn decode_index(input: &mut Input<'_>) -> Result<IndexEntry, DecodeError> {
         hidden: input.bool("hidden")?,
         multikey: input.bool("multikey")?,
         build: decode_build(input)?,
+        documents_indexed: 0,
         shadow: decode_shadow(input)?,
         state: match input.u8("index state")? {
             0 => IndexState::Ready,

@@ -428,6 +428,7 @@ impl IndexRequest {
             expire_after_seconds: self.expire_after_seconds,
             state,
             build: None,
+            documents_indexed: 0,
             multikey: false,
             shadow: None,
             attached: Attachment::default(),

@@ -3,32 +3,15 @@
 use md5::{Digest, Md5};
 use storage_engine::StorageFault;
 
-use super::{ScanProgress, Snapshot};
+use super::{FullScan, Snapshot};
 use crate::catalog::{CollectionEntry, IndexState, Namespace};
 
 impl Snapshot {
     /// MD5 over the collection's name, its indexes in order of name, and its documents in key
     /// order. `None` if there is no such collection. Reads the whole collection.
     pub fn collection_hash(&self, namespace: &Namespace) -> Result<Option<[u8; 16]>, StorageFault> {
-        self.collection_hash_with(namespace, &mut ScanProgress::default())
-    }
-
-    /// [`Snapshot::collection_hash`], telling how far it is.
-    pub fn collection_hash_with(
-        &self,
-        namespace: &Namespace,
-        progress: &mut ScanProgress<'_>,
-    ) -> Result<Option<[u8; 16]>, StorageFault> {
-        let Some(collection) = self.collection(namespace) else {
-            return Ok(None);
-        };
-        let mut digest = begin_digest(collection);
-        for entry in self.scan(collection.id) {
-            progress.advance();
-            let (_, document) = entry?;
-            digest.update(&*document);
-        }
-        Ok(Some(digest.finalize().into()))
+        let inspect = |it| Ok(self.inspect(it, false, &FullScan::default())?.hash);
+        self.collection(namespace).map(|it| inspect(it)).transpose()
     }
 }
 

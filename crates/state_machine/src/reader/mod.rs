@@ -7,10 +7,11 @@
 mod estimate;
 mod extended;
 mod failed_builds;
+mod full_scan;
 mod hash;
+mod inspect;
 mod places;
 mod prefetch;
-mod scan_progress;
 mod shared;
 mod snapshot;
 mod state;
@@ -19,9 +20,10 @@ mod verify_shadow;
 mod versions;
 
 pub use extended::ExtendedSnapshot;
+pub use full_scan::FullScan;
 pub(crate) use hash::begin_digest;
+pub use inspect::Inspection;
 pub use prefetch::PrefetchKey;
-pub use scan_progress::ScanProgress;
 pub(crate) use shared::{PublishedState, Shared};
 pub use snapshot::{RetainedVersion, Snapshot};
 pub use state::{EntryScan, ReadableState};

@@ -8,8 +8,7 @@ use bson::{Bson, RawDocument};
 use document::validate::{self, REQUEST_NESTING_MAX};
 use storage_engine::StorageFault;
 
-use super::{IndexVerification, ScanProgress, Snapshot};
-use crate::apply::next_record_id;
+use super::{IndexVerification, Snapshot};
 use crate::catalog::{CollectionEntry, IdKey, IndexEntry};
 use crate::keyspace::{self, DroppedSpace};
 
@@ -40,67 +39,69 @@ pub(super) fn missing(index: &IndexEntry, document: &RawDocument, places: &mut V
 }
 
 impl Snapshot {
-    /// Whether every document is valid BSON and is found by its `_id`.
-    pub(super) fn verify_documents(
+    /// Counts and names the documents that have a [`Snapshot::misfiling`].
+    pub(super) fn name_misfiled(
         &self,
         collection: &CollectionEntry,
+        next_record_id: u64,
         found: &mut IndexVerification,
-        progress: &mut ScanProgress<'_>,
     ) -> Result<(), StorageFault> {
-        let next = next_record_id(collection.id, |key| self.get_key(key))?;
         for entry in self.scan(collection.id) {
-            progress.advance();
             let (key, bytes) = entry?;
-            found.documents += 1;
-            found.bytes += bytes.len() as u64;
-            let document = RawDocument::from_bytes(&bytes).ok();
-            let unsound = document
-                .and_then(|document| validate::well_formed(document, REQUEST_NESTING_MAX).err());
-            if let (Some(document), Some(error)) = (document, unsound) {
+            if let Some((kind, place)) = self.misfiling(collection, next_record_id, &key, &bytes)? {
                 found.misfiled += 1;
-                let kind = "is not valid BSON";
-                let place = format!(
-                    "the document with _id {} {kind}: {error}; it is stored under key {}",
-                    id_of(document),
-                    digits(&key)
-                );
                 name(place, kind, &mut found.places);
-                continue;
             }
-            let is_filed = match IdKey::of_document(&bytes) {
-                _ if collection.time_series().is_some() => {
-                    let measurement = collection.time_series().zip(document);
-                    measurement.is_some_and(|(series, it)| series.is_stored_at(it, &key, next))
-                }
-                None => false,
-                // The next insert would overwrite it.
-                Some(_)
-                    if collection.id_map().is_some()
-                        && keyspace::record_id(&key).is_none_or(|id| id >= next) =>
-                {
-                    false
-                }
-                // Verifying `_id_` covers the rest.
-                Some(_) if collection.id_map() == Some(collection.indexes[0].id) => true,
-                Some(id) => {
-                    collection.locate(&id, |key| self.get_key(key))?.as_deref() == Some(&key[..])
-                }
-            };
-            if is_filed {
-                continue;
-            }
-            found.misfiled += 1;
-            let what = document.map_or("an invalid BSON value".to_owned(), |document| {
-                format!("the document with _id {}", id_of(document))
-            });
-            let kind = "is stored under the wrong key";
-            name(
-                format!("{what} {kind}: {}", digits(&key)),
-                kind,
-                &mut found.places,
-            );
         }
         Ok(())
+    }
+
+    /// The kind of error and its description, unless the document is valid BSON and is found by its
+    /// `_id`.
+    pub(super) fn misfiling(
+        &self,
+        collection: &CollectionEntry,
+        next_record_id: u64,
+        key: &[u8],
+        bytes: &[u8],
+    ) -> Result<Option<(&'static str, String)>, StorageFault> {
+        let document = RawDocument::from_bytes(bytes).ok();
+        if let Some(document) = document
+            && let Err(error) = validate::well_formed(document, REQUEST_NESTING_MAX)
+        {
+            let kind = "is not valid BSON";
+            let place = format!(
+                "the document with _id {} {kind}: {error}; it is stored under key {}",
+                id_of(document),
+                digits(key)
+            );
+            return Ok(Some((kind, place)));
+        }
+        let is_filed = match IdKey::of_document(bytes) {
+            _ if collection.time_series().is_some() => {
+                let measurement = collection.time_series().zip(document);
+                measurement.is_some_and(|(series, it)| series.is_stored_at(it, key, next_record_id))
+            }
+            None => false,
+            // The next insert would overwrite it.
+            Some(_)
+                if collection.id_map().is_some()
+                    && keyspace::record_id(key).is_none_or(|id| id >= next_record_id) =>
+            {
+                false
+            }
+            // Verifying `_id_` covers the rest.
+            Some(_) if collection.id_map() == Some(collection.indexes[0].id) => true,
+            Some(id) => collection.locate(&id, |key| self.get_key(key))?.as_deref() == Some(key),
+        };
+        if is_filed {
+            return Ok(None);
+        }
+        let what = document.map_or("an invalid BSON value".to_owned(), |document| {
+            format!("the document with _id {}", id_of(document))
+        });
+        let kind = "is stored under the wrong key";
+        Ok(Some((kind, format!("{what} {kind}: {}", digits(key)))))
     }
 
     /// Names entries of an index that no document calls for.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bson::RawDocument;
 use storage_engine::StorageFault;
 
-use super::{ScanProgress, Snapshot, places};
-use crate::catalog::{CappedWindow, CollectionEntry, IndexEntry, Namespace, damaged};
+use super::{Snapshot, places};
+use crate::catalog::{CollectionEntry, IndexEntry, damaged};
 use crate::keyspace;
 
 /// What [`Snapshot::verify_indexes`] found.
@@ -82,71 +82,16 @@ impl IndexVerification {
 }
 
 impl Snapshot {
-    /// Compares every ready index of a collection with its documents. `None` if there is no such
-    /// collection. Reads the whole collection once per index.
-    pub fn verify_indexes(
-        &self,
-        namespace: &Namespace,
-    ) -> Result<Option<IndexVerification>, StorageFault> {
-        self.verify_indexes_with(namespace, &mut ScanProgress::default())
-    }
-
-    /// How many documents are read if each collection is read as often as `passes` says.
-    pub fn documents_in_passes(&self, passes: impl Fn(&CollectionEntry) -> usize) -> u64 {
-        let each = self.catalog().collections().map(|collection| {
-            let counts = self.counts(&collection.namespace).unwrap_or_default();
-            counts.documents.saturating_mul(passes(collection) as u64)
-        });
-        each.fold(0, u64::saturating_add)
-    }
-
-    /// [`Snapshot::verify_indexes`], telling how far it is.
-    pub fn verify_indexes_with(
-        &self,
-        namespace: &Namespace,
-        progress: &mut ScanProgress<'_>,
-    ) -> Result<Option<IndexVerification>, StorageFault> {
-        let Some(collection) = self.collection(namespace) else {
-            return Ok(None);
-        };
-        let mut found = IndexVerification::default();
-        if collection.time_series().is_some() && collection.index_by_id(0).is_none() {
-            self.verify_documents(collection, &mut found, &mut ScanProgress::default())?;
-        }
-        for index in collection.ready_indexes() {
-            if index.is_id() {
-                self.verify_documents(collection, &mut found, progress)?;
-                continue;
-            }
-            if index.is_primary_key() {
-                // Callers expect one pass per index.
-                self.verify_documents(collection, &mut found, &mut ScanProgress::default())?;
-            }
-            self.verify_index(collection, index, &mut found, progress)?;
-            self.verify_shadow(index, &mut found)?;
-        }
-        if collection.cap().is_some() {
-            let window = CappedWindow::read(collection.id, |key| self.get_key(key))?;
-            let first = self.scan(collection.id).next().transpose()?;
-            let first = first.and_then(|(key, _)| keyspace::record_id(&key));
-            found.is_cap_miscounted = first.is_some_and(|first| first < window.head)
-                || (window.documents, window.bytes) != (found.documents, found.bytes);
-        }
-        Ok(Some(found))
-    }
-
     /// Every key a document calls for is looked up; that no other entry is there then follows from
     /// the number.
-    fn verify_index(
+    pub(super) fn verify_index(
         &self,
         collection: &CollectionEntry,
         index: &IndexEntry,
         found: &mut IndexVerification,
-        progress: &mut ScanProgress<'_>,
     ) -> Result<(), StorageFault> {
         let mut present = 0;
         for entry in self.scan(collection.id) {
-            progress.advance();
             let (key, document) = entry?;
             let document = RawDocument::from_bytes(&document)
                 .map_err(|error| damaged("verifying an index", error))?;

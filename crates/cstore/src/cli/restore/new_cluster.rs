@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use data_transfer::progress::TransferProgress;
+use data_transfer::progress::{TransferProgress, Unit};
 use indicatif::HumanCount;
 use node::{BackupHead, BackupSummary, RestoreStep, RestoreSummary, Until, hex};
 use platform::{Clock, OsClock, OsDisk, OsEntropy};
@@ -41,9 +41,11 @@ pub(super) fn run(args: &RestoreArgs, data_dir: &Path) -> Result<ExitCode, CliEr
     let progress = TransferProgress::new(length, args.quiet);
     let watch = |step: RestoreStep| match step {
         RestoreStep::Reading { bytes, documents } => progress.at(bytes, documents),
-        RestoreStep::Comparing => progress.say("verifying the restored data"),
+        RestoreStep::Comparing { done, of } => {
+            progress.in_phase("verifying the restored data", Unit::Bytes, done, of);
+        }
         RestoreStep::Replaying { done, of } => {
-            progress.say(&format!("{}/{} entries", HumanCount(done), HumanCount(of)));
+            progress.in_phase("archived entries", Unit::Pieces, done, of);
         }
     };
     let now_ms = OsClock::new().wall_ms();

@@ -1,30 +1,29 @@
 //! Whether what an engine holds agrees with itself: every index with its documents, the counts with
-//! both, and nothing that neither catalog nor reclaiming knows. Reads everything, once per index.
+//! both, and nothing that neither catalog nor reclaiming knows.
 
 use std::path::Path;
 
-use state_machine::{ScanProgress, StateMachine, StorageFault};
+use state_machine::{StateMachine, StorageFault};
 use storage_engine::Engines;
 
 use super::DirectoryReport;
+use crate::scan_on_idle_cores;
 
 /// Adds what was read, and what is wrong where, to `report`.
 pub(super) fn examine(
     engines: &dyn Engines,
     directory: &Path,
     report: &mut DirectoryReport,
-    progress: &dyn Fn(u64, u64),
+    progress: &(dyn Fn(u64, u64) + Sync),
 ) -> Result<(), StorageFault> {
     let machine = StateMachine::open(engines.open_to_read(directory)?)?;
     let snapshot = machine.reader().snapshot();
-    let total = snapshot.documents_in_passes(|collection| collection.ready_indexes().count());
-    let mut progress = ScanProgress::new(total, progress);
+    let bytes = snapshot.bytes_to_inspect(snapshot.catalog().collections(), true)?;
+    let scan = scan_on_idle_cores(bytes, progress);
     let (mut documents, mut entries, mut collections) = (0, 0, 0);
     for collection in snapshot.catalog().collections() {
         let namespace = &collection.namespace;
-        let found = snapshot
-            .verify_indexes_with(namespace, &mut progress)?
-            .unwrap_or_default();
+        let found = snapshot.inspect(collection, true, &scan)?.found;
         for error in found.errors() {
             report.damage.push(format!("{namespace}: {error}"));
         }

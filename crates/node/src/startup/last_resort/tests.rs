@@ -178,10 +178,14 @@ fn an_index_that_lacks_an_entry_is_found_in_a_stopped_directory() {
     };
     node.stop();
     drop((reader, node));
-    let told = std::cell::RefCell::new(Vec::new());
-    let progress = |done, total| told.borrow_mut().push((done, total));
+    let told = parking_lot::Mutex::new(Vec::new());
+    let progress = |done, total| told.lock().push((done, total));
     let sound = examine_directory_with(&OsDisk, &config.data_dir, &progress).expect("readable");
-    assert_eq!(told.take(), [(0, 60), (60, 60)]);
+    let told = told.into_inner();
+    let total = told[0].1;
+    // The start, the documents and two indexes.
+    assert!(told.len() == 4 && told.is_sorted() && total > 0, "{told:?}");
+    assert_eq!((told[0], told[3]), ((0, total), (total, total)));
     assert!(sound.damage.is_empty(), "{sound:?}");
     let compared = "30 documents, 60 index entries";
     assert!(

@@ -7,9 +7,10 @@
 //! `errors`, which says where its indexes and documents disagree, and so has the whole, for data
 //! that nothing leads to. `currentOp` shows how far it has come.
 
+use database::Caller;
 use document::raw::DocumentWriter;
-use node::hex;
-use state_machine::{ScanProgress, Snapshot};
+use node::{hex, scan_on_idle_cores};
+use state_machine::{Inspection, Snapshot};
 
 use super::{Command, CommandFuture};
 use crate::failure::{Code, Failure};
@@ -56,34 +57,21 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 fn hashes(
     snapshot: &Snapshot,
     verify: bool,
-    report: &dyn Fn(u64, u64),
+    report: &(dyn Fn(u64, u64) + Sync),
 ) -> Result<DocumentWriter, Failure> {
-    // One pass hashes, one counts.
-    let total = snapshot.documents_in_passes(|collection| {
-        2 + usize::from(verify) * collection.ready_indexes().count()
-    });
-    let mut progress = ScanProgress::new(total, report);
+    let bytes = snapshot.bytes_to_inspect(snapshot.catalog().collections(), verify)?;
+    let scan = scan_on_idle_cores(bytes, report);
     let mut fields = DocumentWriter::new();
     fields.i64("index", i64::try_from(snapshot.as_of()).unwrap_or(i64::MAX));
     fields.open_array("collections");
     for collection in snapshot.catalog().collections() {
-        let Some(hash) = snapshot.collection_hash_with(&collection.namespace, &mut progress)?
-        else {
-            continue;
-        };
+        let Inspection { hash, found } = snapshot.inspect(collection, verify, &scan)?;
         fields.push_open_document();
         fields.string("ns", &collection.namespace.to_string());
         fields.string("hash", &hex(&hash));
-        let mut documents = 0;
-        for entry in snapshot.scan(collection.id) {
-            entry?;
-            documents += 1;
-            progress.advance();
-        }
-        fields.i64("documents", documents);
+        fields.i64("documents", found.documents.cast_signed());
         if verify {
-            let found = snapshot.verify_indexes_with(&collection.namespace, &mut progress)?;
-            write_errors(&mut fields, &found.unwrap_or_default().errors());
+            write_errors(&mut fields, &found.errors());
         }
         fields.close();
     }

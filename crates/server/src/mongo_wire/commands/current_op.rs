@@ -300,6 +300,10 @@ fn write_command(report: &CommandReport, row: &mut DocumentWriter) -> Result<(),
         row.i64("done", whole(progress.done.into()));
         row.i64("total", whole(progress.total.into()));
         row.close();
+        let left = u128::from(progress.total.saturating_sub(progress.done));
+        if let Some(ms) = (report.running.as_millis() * left).checked_div(progress.done.into()) {
+            row.i64("secs_remaining", whole(ms.div_ceil(1000)));
+        }
     }
     if report.killed {
         row.bool("killPending", true);

@@ -1,7 +1,9 @@
 //! `validate`: whether a collection's indexes say what its documents say. Reads the whole
 //! collection.
 
+use database::Caller;
 use document::raw::DocumentWriter;
+use node::scan_on_idle_cores;
 use state_machine::{CollectionEntry, CommandError, IndexVerification, Namespace};
 
 use super::count::write_count;
@@ -41,12 +43,15 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if snapshot.catalog().is_view(&namespace) {
             return Err(CommandError::NotOnView { namespace }.into());
         }
-        let Some(found) = long(true, || snapshot.verify_indexes(&namespace))? else {
-            return Err(CommandError::NamespaceNotFound { namespace }.into());
-        };
         let Some(collection) = snapshot.collection(&namespace) else {
             return Err(CommandError::NamespaceNotFound { namespace }.into());
         };
+        let report = |done, total| invocation.session.operation.set_progress(done, total);
+        let found = long(true, || {
+            let bytes = snapshot.bytes_to_inspect([collection], true)?;
+            snapshot.inspect(collection, true, &scan_on_idle_cores(bytes, &report))
+        })?
+        .found;
         let mut fields = DocumentWriter::new();
         fields.string("ns", &namespace.to_string());
         fields.uuid("uuid", &collection.uuid);

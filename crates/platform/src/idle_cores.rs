@@ -1,0 +1,169 @@
+//! Runs optional work on the machine's idle cores.
+//!
+//! A core is idle if fewer threads are runnable on the whole machine than this process may use
+//! cores. That is conservative under a container's CPU quota, which workers would otherwise take
+//! from the Raft threads. Where the system does not report runnable threads, no core is idle.
+//! Each worker is a thread of its own with a low priority, so nothing remains after the work.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::thread;
+
+use crate::panics;
+
+/// Raft and client threads preempt a worker at once.
+const NICENESS: i32 = 15;
+
+/// Starts workers, fewer at a time than there are cores.
+pub struct IdleCores {
+    cores: usize,
+    runnable_threads: fn() -> Option<usize>,
+    stack_bytes: usize,
+    running: Arc<AtomicUsize>,
+}
+
+impl IdleCores {
+    /// For workers with stacks of this size.
+    pub fn of_machine(stack_bytes: usize) -> IdleCores {
+        IdleCores {
+            cores: thread::available_parallelism().map_or(1, usize::from),
+            runnable_threads: crate::runnable_threads,
+            stack_bytes,
+            running: Arc::default(),
+        }
+    }
+
+    /// Whether another worker would have a core to itself now.
+    pub fn has_idle_core(&self) -> bool {
+        self.running.load(Relaxed) + 1 < self.cores
+            && (self.runnable_threads)().is_some_and(|threads| threads < self.cores)
+    }
+
+    /// Whether threads are waiting for a core now, so that workers should exit.
+    pub fn is_busy(&self) -> bool {
+        (self.runnable_threads)().is_none_or(|threads| threads > self.cores)
+    }
+
+    /// Runs `work` on a worker, or drops it and returns false. Its panic ends nothing else.
+    pub fn spawn(&self, work: impl FnOnce() + Send + 'static) -> bool {
+        self.worker(work)
+            .is_some_and(|(thread, body)| thread.spawn(body).is_ok())
+    }
+
+    /// Calls `step` until it returns false, here and concurrently on workers while cores are idle.
+    /// Returns when every call has. Panics if one of them did.
+    pub fn repeat(&self, step: &(dyn Fn() -> bool + Sync)) {
+        let has_panicked = AtomicBool::new(false);
+        let help = || {
+            if panics::catch(|| while step() && !self.is_busy() {}).is_err() {
+                has_panicked.store(true, Relaxed);
+            }
+        };
+        thread::scope(|scope| {
+            while step() && !has_panicked.load(Relaxed) {
+                if self.has_idle_core()
+                    && let Some((thread, body)) = self.worker(help)
+                {
+                    // Without another thread, the work only takes longer.
+                    drop(thread.spawn_scoped(scope, body));
+                }
+            }
+        });
+        assert!(!has_panicked.into_inner(), "a worker has panicked");
+    }
+
+    /// Reserves a core until the returned body has run or is dropped.
+    fn worker<W: FnOnce() + Send>(
+        &self,
+        work: W,
+    ) -> Option<(thread::Builder, impl FnOnce() + Send + use<W>)> {
+        let others = self.running.fetch_add(1, Relaxed);
+        let running = Running(Arc::clone(&self.running));
+        let body = move || {
+            let _running = running;
+            // Without the lower priority, the worker still exits when the machine is busy.
+            let _ = crate::lower_thread_priority(NICENESS);
+            let _ = panics::catch(work);
+        };
+        let thread = thread::Builder::new().name("scan".to_owned());
+        (others + 1 < self.cores).then(|| (thread.stack_size(self.stack_bytes), body))
+    }
+}
+
+/// One count of [`IdleCores::running`].
+struct Running(Arc<AtomicUsize>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+    use std::sync::{Mutex, mpsc};
+
+    use super::*;
+
+    fn two_cores(runnable_threads: fn() -> Option<usize>) -> IdleCores {
+        IdleCores {
+            cores: 2,
+            runnable_threads,
+            ..IdleCores::of_machine(1 << 20)
+        }
+    }
+
+    #[test]
+    fn only_an_idle_core_is_offered() {
+        let state = |cores: IdleCores| (cores.has_idle_core(), cores.is_busy());
+        assert_eq!(state(two_cores(|| Some(1))), (true, false));
+        assert_eq!(state(two_cores(|| Some(2))), (false, false));
+        assert_eq!(state(two_cores(|| Some(3))), (false, true));
+        assert_eq!(state(two_cores(|| None)), (false, true));
+    }
+
+    #[test]
+    fn workers_leave_one_core_and_free_theirs_after_a_panic() {
+        let cores = two_cores(|| Some(1));
+        let (release, released) = mpsc::channel::<()>();
+        assert!(cores.spawn(move || released.recv().expect("fails on purpose")));
+        assert!(!cores.has_idle_core() && !cores.spawn(|| {}));
+        drop(release);
+        while !cores.has_idle_core() {
+            thread::yield_now();
+        }
+    }
+
+    #[test]
+    fn steps_spread_over_all_idle_cores() {
+        let cores = IdleCores {
+            cores: 64,
+            ..two_cores(|| Some(1))
+        };
+        let threads = Mutex::new(HashSet::new());
+        cores.repeat(&|| {
+            thread::yield_now();
+            let mut threads = threads.lock().unwrap();
+            threads.insert(thread::current().id());
+            threads.len() < 64
+        });
+        assert_eq!(cores.running.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn steps_stay_on_the_calling_thread_of_a_busy_machine() {
+        let (caller, steps) = (thread::current().id(), AtomicUsize::new(0));
+        two_cores(|| Some(2)).repeat(&|| {
+            assert_eq!(thread::current().id(), caller);
+            steps.fetch_add(1, Relaxed) < 1_000
+        });
+    }
+
+    #[test]
+    fn the_panic_of_a_worker_reaches_the_caller() {
+        let caller = thread::current().id();
+        let step = || thread::current().id() == caller || panic!("fails on purpose");
+        assert!(panics::catch(|| two_cores(|| Some(1)).repeat(&step)).is_err());
+    }
+}

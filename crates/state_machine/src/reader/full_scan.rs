@@ -1,0 +1,88 @@
+//! Reads whole collections and indexes in batches, on the threads that the caller lends, and reports
+//! the progress.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+use storage_engine::{Slice, StorageFault};
+
+use super::EntryScan;
+
+/// A batch ends after this many bytes.
+const BATCH_BYTES: usize = 256 << 10;
+/// Only one thread at a time holds a larger batch, which bounds the memory for large documents.
+const SHARED_BATCH_BYTES_MAX: usize = 2 * BATCH_BYTES;
+
+/// Calls a step until it returns false, on any number of threads; returns when every call has.
+pub type Repeat<'a> = &'a (dyn Fn(&(dyn Fn() -> bool + Sync)) + Sync);
+
+pub(super) type Batch = [(Slice, Slice)];
+
+/// The threads and the progress of some scans. The default is serial and reports nothing.
+pub struct FullScan<'a> {
+    repeat: Repeat<'a>,
+    report: &'a (dyn Fn(u64, u64) + Sync),
+    done_bytes: AtomicU64,
+    total_bytes: u64,
+}
+
+impl<'a> FullScan<'a> {
+    /// `report` receives the bytes that were read and `total_bytes`, which may be an estimate.
+    pub fn new(
+        repeat: Repeat<'a>,
+        total_bytes: u64,
+        report: &'a (dyn Fn(u64, u64) + Sync),
+    ) -> Self {
+        report(0, total_bytes);
+        FullScan {
+            repeat,
+            report,
+            done_bytes: AtomicU64::new(0),
+            total_bytes,
+        }
+    }
+
+    /// Passes each batch to `in_order`, one at a time, and then to `in_parallel`.
+    pub(super) fn read(
+        &self,
+        entries: EntryScan,
+        in_order: impl FnMut(&Batch) + Send,
+        in_parallel: impl Fn(&Batch) -> Result<(), StorageFault> + Sync,
+    ) -> Result<(), StorageFault> {
+        let (source, in_order) = (Mutex::new(entries.fuse()), Mutex::new(in_order));
+        let fault = Mutex::new(None);
+        let step = || {
+            let mut source = source.lock();
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            while bytes < BATCH_BYTES
+                && let Some((key, value)) = source.next().transpose()?
+            {
+                bytes += key.len() + value.len();
+                batch.push((key, value));
+            }
+            let done = self.done_bytes.fetch_add(bytes as u64, Relaxed) + bytes as u64;
+            (self.report)(done.min(self.total_bytes), self.total_bytes);
+            // Locked before the source is released, so that no batch overtakes another.
+            let mut in_order = in_order.lock();
+            let _source = (bytes > SHARED_BATCH_BYTES_MAX).then_some(source);
+            in_order(&batch);
+            drop(in_order);
+            in_parallel(&batch).map(|()| bytes >= BATCH_BYTES)
+        };
+        (self.repeat)(&|| {
+            let is_sound = fault.lock().is_none();
+            is_sound
+                && step().unwrap_or_else(|error| {
+                    fault.lock().get_or_insert(error);
+                    false
+                })
+        });
+        fault.into_inner().map_or(Ok(()), Err)
+    }
+}
+
+impl Default for FullScan<'_> {
+    fn default() -> Self {
+        Self::new(&|step| while step() {}, 0, &|_, _| {})
+    }
+}

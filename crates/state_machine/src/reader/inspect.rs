@@ -1,0 +1,181 @@
+//! Hashes and verifies a collection in one sequential pass over its documents and one over each index.
+//!
+//! The entries that the documents require are compared with the stored ones by an order-independent
+//! sum of their hashes. Only where that differs does `verify` look up each entry, to name the
+//! differences.
+
+use std::sync::Arc;
+
+use bson::RawDocument;
+use md5::Digest;
+use parking_lot::Mutex;
+use storage_engine::StorageFault;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+
+use super::full_scan::Batch;
+use super::{FullScan, IndexVerification, Snapshot, begin_digest};
+use crate::apply::next_record_id;
+use crate::catalog::{CappedWindow, CollectionEntry, IndexEntry, Namespace};
+use crate::keyspace;
+
+/// The result of [`Snapshot::inspect`].
+pub struct Inspection {
+    /// As [`Snapshot::collection_hash`].
+    pub hash: [u8; 16],
+    /// Only the counts of documents and bytes, unless indexes were verified.
+    pub found: IndexVerification,
+}
+
+/// A multiset of index entries.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct EntrySum {
+    entries: u64,
+    hashes: u128,
+}
+
+impl EntrySum {
+    fn add(&mut self, key: &[u8], value: &[u8]) {
+        self.merge(EntrySum {
+            entries: 1,
+            hashes: xxh3_128_with_seed(key, xxh3_64(value)),
+        });
+    }
+
+    fn merge(&mut self, other: EntrySum) {
+        self.entries += other.entries;
+        self.hashes = self.hashes.wrapping_add(other.hashes);
+    }
+}
+
+impl Snapshot {
+    /// Compares every ready index of a collection with its documents. `None` if there is no such
+    /// collection.
+    pub fn verify_indexes(
+        &self,
+        namespace: &Namespace,
+    ) -> Result<Option<IndexVerification>, StorageFault> {
+        let inspect = |it| Ok(self.inspect(it, true, &FullScan::default())?.found);
+        self.collection(namespace).map(|it| inspect(it)).transpose()
+    }
+
+    /// About how many bytes [`Snapshot::inspect`] reads of these collections.
+    pub fn bytes_to_inspect<'c>(
+        &self,
+        collections: impl IntoIterator<Item = &'c Arc<CollectionEntry>>,
+        verify: bool,
+    ) -> Result<u64, StorageFault> {
+        let mut bytes = 0;
+        for collection in collections {
+            let counts = self.counts(&collection.namespace).unwrap_or_default();
+            // A key with a record id; other keys are seldom much longer.
+            bytes += counts.bytes + counts.documents * (keyspace::PREFIX_BYTES as u64 + 8);
+            if verify {
+                bytes += self.estimated_index_bytes(collection)?;
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Hashes and counts a collection of this snapshot; with `verify`, also compares its ready
+    /// indexes with its documents.
+    pub fn inspect(
+        &self,
+        collection: &CollectionEntry,
+        verify: bool,
+        scan: &FullScan<'_>,
+    ) -> Result<Inspection, StorageFault> {
+        let indexes = collection.ready_indexes().map(|index| &**index);
+        let indexes: Vec<&IndexEntry> = indexes.filter(|it| verify && !it.is_id()).collect();
+        let next = next_record_id(collection.id, |key| self.get_key(key))?;
+        let (mut digest, mut found) = (begin_digest(collection), IndexVerification::default());
+        let count = |batch: &Batch| {
+            for (_, document) in batch {
+                digest.update(&**document);
+                found.documents += 1;
+                found.bytes += document.len() as u64;
+            }
+        };
+        // `None` once a document has shown that the index needs a closer look.
+        let required = Mutex::new(vec![Some(EntrySum::default()); indexes.len()]);
+        let has_misfiled = Mutex::new(false);
+        let check = |batch: &Batch| {
+            for (key, document) in batch.iter().filter(|_| verify) {
+                if self.misfiling(collection, next, key, document)?.is_some() {
+                    *has_misfiled.lock() = true;
+                }
+            }
+            for (at, index) in indexes.iter().enumerate() {
+                let of_batch = self.required_entries(index, batch)?;
+                match (&mut required.lock()[at], of_batch) {
+                    (Some(sum), Some(of_batch)) => sum.merge(of_batch),
+                    (sum, _) => *sum = None,
+                }
+            }
+            Ok(())
+        };
+        scan.read(self.scan(collection.id), count, check)?;
+
+        if has_misfiled.into_inner() {
+            self.name_misfiled(collection, next, &mut found)?;
+        }
+        for (index, required) in indexes.into_iter().zip(required.into_inner()) {
+            let stored = self.stored_entries(index, scan)?;
+            if required == Some(stored) {
+                found.entries += stored.entries;
+                found.keys.insert(index.name.clone(), stored.entries);
+            } else {
+                self.verify_index(collection, index, &mut found)?;
+            }
+            self.verify_shadow(index, &mut found)?;
+        }
+        if verify && collection.cap().is_some() {
+            let window = CappedWindow::read(collection.id, |key| self.get_key(key))?;
+            let first = self.scan(collection.id).next().transpose()?;
+            let first = first.and_then(|(key, _)| keyspace::record_id(&key));
+            found.is_cap_miscounted = first.is_some_and(|first| first < window.head)
+                || (window.documents, window.bytes) != (found.documents, found.bytes);
+        }
+        Ok(Inspection {
+            hash: digest.finalize().into(),
+            found,
+        })
+    }
+
+    /// `None` if a document cannot be indexed, or needs a multikey flag that the index lacks.
+    fn required_entries(
+        &self,
+        index: &IndexEntry,
+        documents: &Batch,
+    ) -> Result<Option<EntrySum>, StorageFault> {
+        let mut sum = EntrySum::default();
+        for (key, document) in documents {
+            let Ok(document) = RawDocument::from_bytes(document) else {
+                return Ok(None);
+            };
+            let id = keyspace::id_part(key);
+            let stemming = index.stored_stemming(document, id, |entry| self.get_key(entry))?;
+            let keys = index.keys_with(document, stemming).ok();
+            let Some((keys, _)) = keys.filter(|(_, multikey)| index.multikey || !multikey) else {
+                return Ok(None);
+            };
+            let value = keyspace::index_entry_value(index.unique, id);
+            for fields in keys {
+                let key = keyspace::index_entry_key(index.id, index.unique, &fields, id);
+                sum.add(&key, &value);
+            }
+        }
+        Ok(Some(sum))
+    }
+
+    fn stored_entries(
+        &self,
+        index: &IndexEntry,
+        scan: &FullScan<'_>,
+    ) -> Result<EntrySum, StorageFault> {
+        let mut sum = EntrySum::default();
+        let add = |batch: &Batch| batch.iter().for_each(|(key, value)| sum.add(key, value));
+        let entries = self.prefix(&keyspace::index_prefix(index.id));
+        scan.read(entries, add, |_| Ok(()))?;
+        Ok(sum)
+    }
+}

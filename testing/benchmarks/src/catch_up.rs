@@ -1,4 +1,4 @@
-//! `catch-up`: what writers notice of a member that was away for a million writes and catches up by snapshot.
+//! `catch-up`: what writers notice of a member that was away for a million writes and catches up.
 //!
 //! Promises: one load of paced writers runs throughout, and each of its writes is timed from when it was due, so that a
 //! stall is not hidden by the writers that wait for it. Undisturbed is the same load on the same data, twice: right before
@@ -32,6 +32,9 @@ pub(crate) struct CatchUpArgs {
     /// Writes that the member misses
     #[arg(long, default_value_t = 1_000_000)]
     writes: u64,
+    /// Catch up from the WAL, as with default settings, instead of by snapshot
+    #[arg(long)]
+    from_wal: bool,
     /// Rate of the measured background writes, per second
     #[arg(long, default_value_t = 1_000)]
     rate: u64,
@@ -60,7 +63,8 @@ pub(crate) fn run(args: &CatchUpArgs) -> Result<bool, ScenarioError> {
     let directory = create_directory(&args.work_dir)?;
     let program = args.cstore.clone().unwrap_or_else(beside_this_program);
     eprintln!("starting three members");
-    let mut cluster = cluster::start_cstore(&program, &directory)?;
+    let short_wal = (!args.from_wal).then(|| "--log-retained-entries=50000".to_owned());
+    let mut cluster = cluster::start_members(&program, &directory, MEMBERS, short_wal.as_slice())?;
     let leader = cluster.wait_ready()?;
     let away = (0..MEMBERS).rfind(|member| cluster.clients()[*member] != leader);
     let away = away.expect("of several members one does not lead");
@@ -114,8 +118,10 @@ fn measure(
     let started = Instant::now();
     let reached = wait_for_lag(args, cluster, leader, away, u64::MAX)?;
     let caught_up = wait_for_lag(args, cluster, leader, away, LAG_MAX)?;
-    if generation() == first {
-        return Err(ScenarioError::NoSnapshot);
+    match (generation() == first, args.from_wal) {
+        (true, false) => return Err(ScenarioError::NoSnapshot),
+        (false, true) => return Err(ScenarioError::UnexpectedSnapshot),
+        _ => {}
     }
     eprintln!(
         "it has caught up; measuring the baseline for {} s",
@@ -159,7 +165,7 @@ fn report(phases: &Phases, timed: &[Timed]) -> bool {
     let line = |name: &str, span: Span| paced::print_line(name, span, timed);
     let before = line("baseline, before", phases.before);
     line("member startup", phases.starting);
-    let during = line("snapshot transfer", phases.catching_up);
+    let during = line("catching up", phases.catching_up);
     let after = line("baseline, after", phases.after);
     let factor = during / before.max(after);
     println!(

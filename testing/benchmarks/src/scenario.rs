@@ -26,6 +26,8 @@ pub(crate) enum ScenarioError {
     NotCaughtUp(u64, Option<u64>),
     #[error("the member caught up from the WAL, without a snapshot transfer; raise --writes")]
     NoSnapshot,
+    #[error("the member needed a snapshot transfer; lower --writes")]
+    UnexpectedSnapshot,
     #[error("the node is not ready after {0:?}: {1}")]
     NotServing(Duration, LoadError),
     #[error("{what}: expected {expected}, got {answer}")]

@@ -78,6 +78,9 @@ fn one_step_reads_each_document_once_and_looks_up_no_ascending_key() {
     assert!(effect.batch.is_sorted());
     host.apply(&step);
     assert_eq!(positions(&host), [200; 3]);
+    let snapshot = host.snapshot();
+    let indexes = &snapshot.collection(&places()).expect("it exists").indexes;
+    assert!(indexes[1..].iter().all(|it| it.documents_indexed == 200));
 }
 
 #[test]

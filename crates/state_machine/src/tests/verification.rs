@@ -1,10 +1,14 @@
 //! What a verification finds when indexes, documents and catalog do not agree: planted straight
 //! into the engine.
 
-use bson::{doc, rawdoc};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use super::host::{Host, create_index, insert, places};
-use crate::{IndexVerification, keyspace};
+use bson::{doc, rawdoc};
+use md5::Digest;
+
+use super::host::{Host, create_index, insert, places, write};
+use crate::reader::begin_digest;
+use crate::{FullScan, IndexVerification, keyspace};
 
 fn host() -> Host {
     let mut host = Host::new().clustered();
@@ -160,4 +164,65 @@ fn a_document_under_a_foreign_key_and_stray_data_are_named() {
         strays,
         ["found entries of an index that is not in the catalog (id 4711)"]
     );
+}
+
+#[test]
+fn entries_that_exchanged_their_documents_are_found_although_the_count_is_right() {
+    let host = host();
+    let snapshot = host.snapshot();
+    let index = snapshot.collection(&places()).and_then(|it| it.index("u"));
+    let prefix = keyspace::index_prefix(index.expect("it exists").id);
+    let entries: Result<Vec<_>, _> = snapshot.prefix(&prefix).take(2).collect();
+    let entries = entries.expect("readable");
+    for (from, to) in [(0, 1), (1, 0)] {
+        plant(
+            &host,
+            entries[to].0.to_vec(),
+            Some(entries[from].1.to_vec()),
+        );
+    }
+    let found = verify(&host);
+    assert_eq!((found.missing["u"], found.superfluous["u"]), (2, 2));
+    assert!(found.is_index_sound("a"));
+}
+
+#[test]
+fn an_array_in_an_index_that_is_not_multikey_is_found_although_the_entries_are_right() {
+    let host = host();
+    let key = keyspace::document_key(collection(&host).0, bson::RawBsonRef::Int32(7));
+    let document = rawdoc! { "_id": 7, "a": [1], "u": 107 };
+    plant(&host, key, Some(document.into_bytes()));
+    let found = verify(&host);
+    assert_eq!(found.not_multikey, ["a"]);
+    assert!(found.missing.is_empty() && found.superfluous.is_empty());
+}
+
+#[test]
+fn several_threads_give_the_hash_and_the_findings_of_one() {
+    let mut host = host();
+    // Many batches, of which some are too large to share.
+    let document = |id: i32| {
+        let text = "x".repeat(if id % 100 == 0 { 600_000 } else { 10_000 });
+        insert(doc! { "_id": id, "a": [id, -1], "u": -id, "text": text })
+    };
+    host.write_all(write((20..600).map(document).collect()));
+    let on_threads = |step: &(dyn Fn() -> bool + Sync)| {
+        std::thread::scope(|scope| (0..8).for_each(|_| drop(scope.spawn(|| while step() {}))));
+    };
+    for is_sound in [true, false] {
+        let (snapshot, done) = (host.snapshot(), AtomicU64::new(0));
+        let collection = snapshot.collection(&places()).expect("it exists");
+        let report = |bytes, _| assert!(done.swap(bytes, Relaxed) <= bytes);
+        let scan = FullScan::new(&on_threads, u64::MAX, &report);
+        let inspection = snapshot.inspect(collection, true, &scan).expect("readable");
+        let mut digest = begin_digest(collection);
+        for entry in snapshot.scan(collection.id) {
+            digest.update(&*entry.expect("readable").1);
+        }
+        assert_eq!(inspection.hash, <[u8; 16]>::from(digest.finalize()));
+        assert_eq!(inspection.found, verify(&host));
+        assert_eq!(inspection.found.is_sound(), is_sound);
+        assert!(done.into_inner() > inspection.found.bytes);
+        plant(&host, entry_of_index_a(&host, 500).0, None);
+    }
 }

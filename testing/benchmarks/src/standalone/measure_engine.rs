@@ -2,6 +2,7 @@
 //! `cargo run --release -p benchmarks -F bench --bin measure_engine [documents]`.
 
 use std::ops::Bound;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use storage_engine::{Engine, LsmEngine, Options};
@@ -9,6 +10,8 @@ use storage_engine::{Engine, LsmEngine, Options};
 const BATCH: u64 = 64;
 const DOCUMENT_BYTES: usize = 250;
 const READS: u64 = 200_000;
+/// As many as a terabyte has in format 3. In format 4 it has about 4,000.
+const MANY_TABLES: u64 = 65_536;
 
 fn mixed(number: u64) -> u64 {
     let mut mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -100,6 +103,29 @@ fn resident() -> String {
     line.unwrap_or("unknown").trim().to_owned()
 }
 
+/// Times a start on tables of one incompressible block each.
+fn open_many_tables(dir: &Path) {
+    let options = Options {
+        table_bytes: 1,
+        memtable_bytes: u64::MAX,
+        ..Options::default()
+    };
+    let engine = LsmEngine::open(dir, options).expect("opens");
+    for number in 0..MANY_TABLES {
+        let words = (0..1_024).flat_map(|word| mixed(number << 10 | word).to_be_bytes());
+        engine.write(number + 1, &[(key(b'd', number), Some(words.collect()))]);
+    }
+    engine.flush_all().expect("flushes");
+    engine.compact_all().expect("compacts");
+    drop(engine);
+    let start = Instant::now();
+    let engine = LsmEngine::open(dir, Options::default()).expect("opens");
+    let found = engine.get(&key(b'd', MANY_TABLES / 2), MANY_TABLES);
+    assert!(found.expect("reads").is_some());
+    let (took, tables) = (start.elapsed(), engine.stats().tables);
+    println!("open and first read with {tables} tables: {took:?}");
+}
+
 fn main() {
     let documents: u64 = std::env::args()
         .nth(1)
@@ -167,5 +193,7 @@ fn main() {
     engine.write(version + 1, &batch_of(documents * 2));
     reads(&engine, "reopened, small memtable", documents, version);
     drop(engine);
+    std::fs::remove_dir_all(&dir).expect("it is ours");
+    open_many_tables(&dir);
     let _ = std::fs::remove_dir_all(dir);
 }

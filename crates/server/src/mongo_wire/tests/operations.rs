@@ -145,6 +145,35 @@ async fn connections_that_wait_are_shown_when_asked_for_and_gone_when_they_end()
     server.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn an_index_build_shows_its_progress_and_an_estimate() {
+    let (server, mut client) = filled().await;
+    let documents: Vec<Document> = (1_000..5_000).map(|id| doc! {"_id": id}).collect();
+    let insert = doc! {"insert": "c", "documents": documents, "$db": "test"};
+    client.command(&insert).await;
+    let mut builder = server.connect().await;
+    // A build may end between two questions, so there is always another one.
+    let building = async {
+        loop {
+            let index = doc! {"key": {"a": 1}, "name": "a"};
+            let create = doc! {"createIndexes": "c", "indexes": [index], "$db": "test"};
+            builder.command(&create).await;
+            let drop = doc! {"dropIndexes": "c", "index": "a", "$db": "test"};
+            builder.command(&drop).await;
+        }
+    };
+    let asked = doc! {"currentOp": 1, "secs_remaining": {"$gte": 0}, "$db": "admin"};
+    let row = tokio::select! {
+        () = building => unreachable!("it never ends"),
+        row = asked_until(&mut client, &asked, |rows| rows.first()?.as_document().cloned()) => row,
+    };
+    let progress = row.get_document("progress").expect("it is reported");
+    assert_eq!(progress.get_i64("total").ok(), Some(5_000), "{row}");
+    let done = progress.get_i64("done").expect("a number");
+    assert!((1_000..=5_000).contains(&done), "{row}");
+    server.stop().await;
+}
+
 /// A command of a newer format was refused there: "a member has 1: upgrade every member first".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_takes_every_command_from_its_first_moment_on() {

@@ -5,8 +5,8 @@
 //! from the Raft threads. Where the system does not report runnable threads, no core is idle.
 //! Each worker is a thread of its own with a low priority, so nothing remains after the work.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use crate::panics;
@@ -44,7 +44,7 @@ impl IdleCores {
         (self.runnable_threads)().is_none_or(|threads| threads > self.cores)
     }
 
-    /// Runs `work` on a worker, or drops it and returns false. Its panic ends nothing else.
+    /// Runs `work` on a worker, or drops it and returns false. A panic in it is ignored.
     pub fn spawn(&self, work: impl FnOnce() + Send + 'static) -> bool {
         self.worker(work)
             .is_some_and(|(thread, body)| thread.spawn(body).is_ok())
@@ -53,14 +53,17 @@ impl IdleCores {
     /// Calls `step` until it returns false, here and concurrently on workers while cores are idle.
     /// Returns when every call has. Panics if one of them did.
     pub fn repeat(&self, step: &(dyn Fn() -> bool + Sync)) {
-        let has_panicked = AtomicBool::new(false);
-        let help = || {
-            if panics::catch(|| while step() && !self.is_busy() {}).is_err() {
-                has_panicked.store(true, Relaxed);
-            }
+        let first_panic = OnceLock::new();
+        let step = || {
+            first_panic.get().is_none()
+                && panics::catch(step).unwrap_or_else(|panic| {
+                    first_panic.get_or_init(|| panic);
+                    false
+                })
         };
+        let help = || while step() && !self.is_busy() {};
         thread::scope(|scope| {
-            while step() && !has_panicked.load(Relaxed) {
+            while step() {
                 if self.has_idle_core()
                     && let Some((thread, body)) = self.worker(help)
                 {
@@ -69,7 +72,9 @@ impl IdleCores {
                 }
             }
         });
-        assert!(!has_panicked.into_inner(), "a worker has panicked");
+        if let Some(panic) = first_panic.into_inner() {
+            panic.resume();
+        }
     }
 
     /// Reserves a core until the returned body has run or is dropped.
@@ -164,6 +169,7 @@ mod tests {
     fn the_panic_of_a_worker_reaches_the_caller() {
         let caller = thread::current().id();
         let step = || thread::current().id() == caller || panic!("fails on purpose");
-        assert!(panics::catch(|| two_cores(|| Some(1)).repeat(&step)).is_err());
+        let panic = panics::catch(|| two_cores(|| Some(1)).repeat(&step)).unwrap_err();
+        assert!(panic.to_string().ends_with("fails on purpose"), "{panic}");
     }
 }

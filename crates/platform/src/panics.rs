@@ -30,6 +30,18 @@ pub struct Panic {
     reason: Option<&'static str>,
 }
 
+impl Panic {
+    /// Continues the panic on this thread, with its original location.
+    pub(crate) fn resume(self) -> ! {
+        assert!(CATCHING.get() > 0, "{self}");
+        PLACE.set(self.place);
+        match self.reason {
+            Some(reason) => std::panic::resume_unwind(Box::new(reason)),
+            None => std::panic::resume_unwind(Box::new(())),
+        }
+    }
+}
+
 impl fmt::Display for Panic {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let place = self.place.as_deref();

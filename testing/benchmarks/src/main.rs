@@ -58,7 +58,7 @@ struct Cli {
 enum Sub {
     /// Measure write latency during a backup, then verify a restore
     Backup(BackupArgs),
-    /// Measure write latency during a snapshot transfer
+    /// Measure write latency while a member catches up
     CatchUp(CatchUpArgs),
     /// Compare the CPU cost of the clustered and insertion-order layouts on one node
     Layouts(LayoutsArgs),

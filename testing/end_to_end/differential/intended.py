@@ -78,14 +78,14 @@ def _has_broken_text(result: Any) -> bool:
 
 
 def _loses_small_addend(difference: Difference) -> bool:
-    """Whether we return an input wherever the results differ, and MongoDB is off by the rounding error of the largest input."""
+    """Whether each difference is a 0 from MongoDB where we return an input that is below the rounding error of the largest one."""
     inputs = [it for it in walk(difference.case.documents) if isinstance(it, int | float) and math.isfinite(it)]
     expected, actual = ([it for it in walk(side) if not isinstance(it, dict | list)] for side in (difference.expected, difference.actual))
     if not inputs or len(expected) != len(actual):
         return False
     error = math.ulp(max(map(abs, inputs)))
     pairs = [(theirs, ours) for theirs, ours in zip(expected, actual, strict=True) if render(theirs) != render(ours)]
-    return bool(pairs) and all(type(a) is type(b) is float and b in inputs and 0 < abs(a - b) <= error for a, b in pairs)
+    return bool(pairs) and all(type(a) is type(b) is float and a == 0 and b in inputs and 0 < abs(b) < min(error, 1) for a, b in pairs)
 
 
 def _has_several_predicates(difference: Difference) -> bool:

@@ -52,8 +52,8 @@ pub fn examine_directory<D: Disk>(
     examine_directory_with(disk, data_dir, &|_, _| {})
 }
 
-/// [`examine_directory`]. Once the checksums are compared, `progress` receives the bytes of documents
-/// and indexes that have been read, and an estimate of their total.
+/// [`examine_directory`]. Once the checksums are compared, `progress` receives the bytes of
+/// documents and indexes that have been read, and an estimate of their total.
 pub fn examine_directory_with<D: Disk>(
     disk: &D,
     data_dir: &Path,

@@ -62,6 +62,18 @@ struct State {
 pub(crate) struct Progress {
     pub done: u64,
     pub total: u64,
+    /// The time and `done` of the first report. A command can join work that is under way.
+    first: (Instant, u64),
+}
+
+impl Progress {
+    /// At the rate since the first report.
+    pub fn seconds_remaining(&self) -> Option<u128> {
+        let (since, before) = self.first;
+        let left = u128::from(self.total.saturating_sub(self.done));
+        let ms = (since.elapsed().as_millis() * left).checked_div((self.done - before).into())?;
+        Some(ms.div_ceil(1000))
+    }
 }
 
 impl State {
@@ -98,7 +110,11 @@ impl Caller for Operation {
     }
 
     fn set_progress(&self, done: u64, total: u64) {
-        self.state.lock().progress = Some(Progress { done, total });
+        let progress = &mut self.state.lock().progress;
+        // A count that falls belongs to the next index.
+        let continued = progress.filter(|it| it.done <= done);
+        let first = continued.map_or_else(|| (Instant::now(), done), |it| it.first);
+        *progress = Some(Progress { done, total, first });
     }
 
     fn interrupt(&self, time_left: Option<Duration>) -> Interrupt {

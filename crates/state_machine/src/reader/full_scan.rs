@@ -1,4 +1,4 @@
-//! Reads whole collections and indexes in batches, on the threads that the caller lends, and reports
+//! Reads whole collections and indexes in batches, on threads that the caller lends, and reports
 //! the progress.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -10,20 +10,27 @@ use super::EntryScan;
 
 /// A batch ends after this many bytes.
 const BATCH_BYTES: usize = 256 << 10;
+/// Or after this many entries, because each can keep a whole block in memory.
+const BATCH_ENTRIES: usize = 1_024;
 /// Only one thread at a time holds a larger batch, which bounds the memory for large documents.
 const SHARED_BATCH_BYTES_MAX: usize = 2 * BATCH_BYTES;
+/// Dense enough to reach every partition of a Bloom filter.
+const LOOKUP_INTERVAL: usize = 256;
 
 /// Calls a step until it returns false, on any number of threads; returns when every call has.
 pub type Repeat<'a> = &'a (dyn Fn(&(dyn Fn() -> bool + Sync)) + Sync);
 
 pub(super) type Batch = [(Slice, Slice)];
 
-/// The threads and the progress of some scans. The default is serial and reports nothing.
+/// The threads and the progress of some scans. The default is serial, reports nothing and looks up
+/// every index entry.
 pub struct FullScan<'a> {
     repeat: Repeat<'a>,
     report: &'a (dyn Fn(u64, u64) + Sync),
     done_bytes: AtomicU64,
-    total_bytes: u64,
+    total_bytes: AtomicU64,
+    /// One in so many index entries is also looked up, because a scan uses no Bloom filter.
+    pub(super) lookup_interval: usize,
 }
 
 impl<'a> FullScan<'a> {
@@ -38,8 +45,19 @@ impl<'a> FullScan<'a> {
             repeat,
             report,
             done_bytes: AtomicU64::new(0),
-            total_bytes,
+            total_bytes: AtomicU64::new(total_bytes),
+            lookup_interval: LOOKUP_INTERVAL,
         }
+    }
+
+    /// Replaces a part of the total.
+    pub(super) fn correct_total(&self, estimated_bytes: u64, bytes: u64) {
+        let others = self
+            .total_bytes
+            .load(Relaxed)
+            .saturating_sub(estimated_bytes);
+        self.total_bytes
+            .store(others.saturating_add(bytes), Relaxed);
     }
 
     /// Passes each batch to `in_order`, one at a time, and then to `in_parallel`.
@@ -54,20 +72,22 @@ impl<'a> FullScan<'a> {
         let step = || {
             let mut source = source.lock();
             let (mut batch, mut bytes) = (Vec::new(), 0);
-            while bytes < BATCH_BYTES
+            let is_full =
+                |batch: &Batch, bytes| bytes >= BATCH_BYTES || batch.len() == BATCH_ENTRIES;
+            while !is_full(&batch, bytes)
                 && let Some((key, value)) = source.next().transpose()?
             {
                 bytes += key.len() + value.len();
                 batch.push((key, value));
             }
             let done = self.done_bytes.fetch_add(bytes as u64, Relaxed) + bytes as u64;
-            (self.report)(done.min(self.total_bytes), self.total_bytes);
+            (self.report)(done, done.max(self.total_bytes.load(Relaxed)));
             // Locked before the source is released, so that no batch overtakes another.
             let mut in_order = in_order.lock();
             let _source = (bytes > SHARED_BATCH_BYTES_MAX).then_some(source);
             in_order(&batch);
             drop(in_order);
-            in_parallel(&batch).map(|()| bytes >= BATCH_BYTES)
+            in_parallel(&batch).map(|()| is_full(&batch, bytes))
         };
         (self.repeat)(&|| {
             let is_sound = fault.lock().is_none();
@@ -83,6 +103,9 @@ impl<'a> FullScan<'a> {
 
 impl Default for FullScan<'_> {
     fn default() -> Self {
-        Self::new(&|step| while step() {}, 0, &|_, _| {})
+        FullScan {
+            lookup_interval: 1,
+            ..Self::new(&|step| while step() {}, 0, &|_, _| {})
+        }
     }
 }

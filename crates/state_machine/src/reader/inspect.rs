@@ -1,10 +1,11 @@
-//! Hashes and verifies a collection in one sequential pass over its documents and one over each index.
+//! Hashes and verifies a collection in one pass over its documents and one over each index.
 //!
 //! The entries that the documents require are compared with the stored ones by an order-independent
 //! sum of their hashes. Only where that differs does `verify` look up each entry, to name the
 //! differences.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bson::RawDocument;
 use md5::Digest;
@@ -30,6 +31,7 @@ pub struct Inspection {
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct EntrySum {
     entries: u64,
+    bytes: u64,
     hashes: u128,
 }
 
@@ -37,12 +39,14 @@ impl EntrySum {
     fn add(&mut self, key: &[u8], value: &[u8]) {
         self.merge(EntrySum {
             entries: 1,
+            bytes: (key.len() + value.len()) as u64,
             hashes: xxh3_128_with_seed(key, xxh3_64(value)),
         });
     }
 
     fn merge(&mut self, other: EntrySum) {
         self.entries += other.entries;
+        self.bytes += other.bytes;
         self.hashes = self.hashes.wrapping_add(other.hashes);
     }
 }
@@ -86,7 +90,8 @@ impl Snapshot {
     ) -> Result<Inspection, StorageFault> {
         let indexes = collection.ready_indexes().map(|index| &**index);
         let indexes: Vec<&IndexEntry> = indexes.filter(|it| verify && !it.is_id()).collect();
-        let next = next_record_id(collection.id, |key| self.get_key(key))?;
+        let next = verify.then(|| next_record_id(collection.id, |key| self.get_key(key)));
+        let next = next.transpose()?.unwrap_or_default();
         let (mut digest, mut found) = (begin_digest(collection), IndexVerification::default());
         let count = |batch: &Batch| {
             for (_, document) in batch {
@@ -97,11 +102,11 @@ impl Snapshot {
         };
         // `None` once a document has shown that the index needs a closer look.
         let required = Mutex::new(vec![Some(EntrySum::default()); indexes.len()]);
-        let has_misfiled = Mutex::new(false);
+        let has_misfiled = AtomicBool::new(false);
         let check = |batch: &Batch| {
             for (key, document) in batch.iter().filter(|_| verify) {
                 if self.misfiling(collection, next, key, document)?.is_some() {
-                    *has_misfiled.lock() = true;
+                    has_misfiled.store(true, Relaxed);
                 }
             }
             for (at, index) in indexes.iter().enumerate() {
@@ -118,9 +123,14 @@ impl Snapshot {
         if has_misfiled.into_inner() {
             self.name_misfiled(collection, next, &mut found)?;
         }
-        for (index, required) in indexes.into_iter().zip(required.into_inner()) {
+        let required = required.into_inner();
+        if verify {
+            let bytes = required.iter().flatten().map(|sum| sum.bytes).sum();
+            scan.correct_total(self.estimated_index_bytes(collection)?, bytes);
+        }
+        for (index, required) in indexes.into_iter().zip(required) {
             let stored = self.stored_entries(index, scan)?;
-            if required == Some(stored) {
+            if let Some(stored) = stored.filter(|_| stored == required) {
                 found.entries += stored.entries;
                 found.keys.insert(index.name.clone(), stored.entries);
             } else {
@@ -167,15 +177,23 @@ impl Snapshot {
         Ok(Some(sum))
     }
 
+    /// `None` if a lookup does not return what the scan did.
     fn stored_entries(
         &self,
         index: &IndexEntry,
         scan: &FullScan<'_>,
-    ) -> Result<EntrySum, StorageFault> {
+    ) -> Result<Option<EntrySum>, StorageFault> {
         let mut sum = EntrySum::default();
         let add = |batch: &Batch| batch.iter().for_each(|(key, value)| sum.add(key, value));
         let entries = self.prefix(&keyspace::index_prefix(index.id));
-        scan.read(entries, add, |_| Ok(()))?;
-        Ok(sum)
+        let has_missed = AtomicBool::new(false);
+        let look_up = |batch: &Batch| {
+            for (key, value) in batch.iter().step_by(scan.lookup_interval) {
+                has_missed.fetch_or(self.get_key(key)?.as_deref() != Some(&**value), Relaxed);
+            }
+            Ok(())
+        };
+        scan.read(entries, add, look_up)?;
+        Ok((!has_missed.into_inner()).then_some(sum))
     }
 }

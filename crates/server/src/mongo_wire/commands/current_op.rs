@@ -300,9 +300,8 @@ fn write_command(report: &CommandReport, row: &mut DocumentWriter) -> Result<(),
         row.i64("done", whole(progress.done.into()));
         row.i64("total", whole(progress.total.into()));
         row.close();
-        let left = u128::from(progress.total.saturating_sub(progress.done));
-        if let Some(ms) = (report.running.as_millis() * left).checked_div(progress.done.into()) {
-            row.i64("secs_remaining", whole(ms.div_ceil(1000)));
+        if let Some(seconds) = progress.seconds_remaining() {
+            row.i64("secs_remaining", whole(seconds));
         }
     }
     if report.killed {

@@ -152,7 +152,7 @@ async fn an_index_build_shows_its_progress_and_an_estimate() {
     let insert = doc! {"insert": "c", "documents": documents, "$db": "test"};
     client.command(&insert).await;
     let mut builder = server.connect().await;
-    // A build may end between two questions, so there is always another one.
+    // A build may end between two polls, so there is always another one.
     let building = async {
         loop {
             let index = doc! {"key": {"a": 1}, "name": "a"};

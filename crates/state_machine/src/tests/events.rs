@@ -103,6 +103,26 @@ fn the_second_edition_reports_differences_and_net_changes() {
 }
 
 #[test]
+fn a_collection_that_is_created_across_a_rise_of_the_level_has_the_order_of_its_events() {
+    for (edition, stored) in [(Edition::Second, [1, 2, 3]), (Edition::CURRENT, [3, 1, 2])] {
+        let mut host = Host::new();
+        let mut transaction = begin(&host);
+        let inserts = [3, 1, 2].map(|id| insert(doc! {"_id": id}));
+        let command = Command::Write(write([inserts.to_vec(), vec![set(3, "n", 1)]].concat()));
+        let executed = transaction.execute(command, Edition::Second);
+        transaction.keep(executed.expect("the engine is sound"));
+        let commit = Command::CommitTransaction(written(&transaction, 1));
+        assert_eq!(host.apply_in(edition, &commit), Reply::Committed);
+        let document = |id| match id {
+            3 => doc! {"_id": 3, "n": 1},
+            _ => doc! {"_id": id},
+        };
+        assert_eq!(host.documents(), stored.map(document));
+        assert!(events(&host).ends_with(&[3, 1, 2].map(|id| doc! {"insert": document(id)})));
+    }
+}
+
+#[test]
 fn a_write_of_the_same_bytes_can_count_from_the_third_edition_on() {
     let mut host = Host::new();
     host.one(insert(doc! {"_id": 1, "l": [1]}));

@@ -11,7 +11,8 @@ use super::{Transaction, document};
 use crate::changes::{PendingEvent, PendingEvents};
 use crate::command::{DocumentVersion, EventOrder};
 
-/// The id of each collection in a commit, and the keys of its changes, which ascend.
+/// The id of each collection in a commit, and the keys of its changes. They ascend if the commit
+/// reports statements.
 pub(super) type CommittedKeys<'t> = Vec<(u32, Vec<&'t [u8]>)>;
 
 impl Transaction {

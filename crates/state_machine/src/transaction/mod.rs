@@ -20,6 +20,7 @@ mod savepoint;
 mod view;
 mod write_set;
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bson::RawDocumentBuf;
@@ -325,8 +326,17 @@ impl Transaction {
         &self,
         collection: &CollectionEntry,
     ) -> Result<(Vec<&[u8]>, Vec<DocumentChange>), StorageFault> {
+        let mut writes: Vec<_> = self.writes_to(collection).collect();
+        // An early edition has created it clustered. If the feature level has risen since, the
+        // commit creates it with record ids, which follow the order of the changes.
+        if !self.reports_statements && !self.view.is_of_snapshot(collection) {
+            let events = self.events.iter().enumerate().rev();
+            let mut first_writes = BTreeMap::new();
+            first_writes.extend(events.map(|(position, event)| (&*event.key, position)));
+            writes.sort_by_key(|(key, _)| first_writes.get(key.as_slice()).copied());
+        }
         let (mut keys, mut changes) = (Vec::new(), Vec::new());
-        for (key, new) in self.writes_to(collection) {
+        for (key, new) in writes {
             let old = self.view.before(key)?;
             let change = match (old, new) {
                 (None, Some(new)) => document(new).map(DocumentChange::Insert),

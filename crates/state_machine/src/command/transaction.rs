@@ -31,8 +31,8 @@ pub struct CollectionChanges {
     /// What the transaction knows of it.
     pub collection: KnownCollection,
     /// One change per document, in key order. With record ids, inserts therefore come last and in
-    /// insertion order, and one may reuse the `_id` of a delete before it. For a new collection,
-    /// a commit with [`EventOrder::Documents`] lists them in insertion order in either layout.
+    /// insertion order, and one may reuse the `_id` of a delete before it. For a new collection they
+    /// are in the order of their insert events in either layout.
     pub documents: Vec<DocumentChange>,
 }
 

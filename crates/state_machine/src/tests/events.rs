@@ -3,8 +3,11 @@
 use bson::{Bson, Document, RawDocument, doc};
 
 use super::host::{Host, delete, insert, places, raw, update, updated, write};
-use super::transactions::{begin, change, commit, people, set, written};
-use crate::{ChangeKind, ChangedEntry, Command, Edition, Operation, Reply, Transaction};
+use super::transactions::{begin, change, commit, people, run, set, written};
+use crate::{
+    ChangeKind, ChangedEntry, Command, DocumentChange, DocumentVersion, Edition, EventOrder,
+    Operation, Reply, StatementEvent, Transaction,
+};
 
 fn owned(document: &RawDocument) -> Bson {
     Document::try_from(document).expect("it is valid").into()
@@ -120,6 +123,25 @@ fn a_collection_that_is_created_across_a_rise_of_the_level_has_the_order_of_its_
         assert_eq!(host.documents(), stored.map(document));
         assert!(events(&host).ends_with(&[3, 1, 2].map(|id| doc! {"insert": document(id)})));
     }
+}
+
+#[test]
+fn a_commit_lists_the_documents_of_a_new_clustered_collection_as_they_were_inserted() {
+    let mut transaction = begin(&Host::new());
+    let options = raw(doc! {"clusteredIndex": {"key": {"_id": 1}, "unique": true}});
+    let namespace = places();
+    run(
+        &mut transaction,
+        Command::CreateCollection { namespace, options },
+    );
+    let mut statements = [2, 3, 1].map(|id| insert(doc! {"_id": id})).to_vec();
+    statements.extend([delete(doc! {"_id": 2}, vec![]), insert(doc! {"_id": 2})]);
+    change(&mut transaction, places(), statements);
+    let commit = written(&transaction, 1);
+    let expected = [3, 1, 2].map(|id| DocumentChange::Insert(raw(doc! {"_id": id})));
+    assert_eq!(commit.collections[0].documents, expected);
+    let last = (0, StatementEvent::Insert(DocumentVersion::Final(2)));
+    assert!(matches!(commit.order, EventOrder::Statements(it) if it.ends_with(&[last])));
 }
 
 #[test]

@@ -9,10 +9,9 @@ use storage_engine::Slice;
 
 use super::{Transaction, document};
 use crate::changes::{PendingEvent, PendingEvents};
-use crate::command::{DocumentVersion, EventOrder};
+use crate::command::{DocumentVersion, EventOrder, StatementEvent};
 
-/// The id of each collection in a commit, and the keys of its changes. They ascend if the commit
-/// reports statements.
+/// The id of each collection in a commit, and the keys of its changes.
 pub(super) type CommittedKeys<'t> = Vec<(u32, Vec<&'t [u8]>)>;
 
 impl Transaction {
@@ -41,19 +40,38 @@ impl Transaction {
         }
         let ids = committed.iter().map(|(id, _)| *id);
         let positions: BTreeMap<u32, u32> = ids.zip(0..).collect();
+        let places = committed
+            .iter()
+            .flat_map(|(_, keys)| keys.iter().copied().zip(0..));
+        let places: BTreeMap<&[u8], u32> = places.collect();
         let events = self.events.iter().filter_map(|pending| {
             let collection = *positions.get(&pending.collection)?;
-            let (_, keys) = &committed[collection as usize];
-            let version = |bytes: &Slice| self.version(keys, &pending.key, bytes);
+            let version = |bytes: &Slice| self.version(&places, &pending.key, bytes);
             Some((collection, pending.event.map(version)))
         });
         EventOrder::Statements(events.collect())
     }
 
-    fn version(&self, keys: &[&[u8]], key: &[u8], bytes: &Slice) -> DocumentVersion {
+    /// For each key of a new collection, the position of the event that reports its insert.
+    pub(super) fn insert_positions(&self, collection_id: u32) -> BTreeMap<&[u8], usize> {
+        let mut positions = BTreeMap::new();
+        for (position, pending) in self.events.iter().enumerate() {
+            if pending.collection == collection_id
+                && matches!(pending.event, StatementEvent::Insert(_))
+            {
+                let known = positions.entry(&*pending.key).or_insert(position);
+                // Net changes report a document that was deleted and inserted again only once.
+                if self.reports_statements {
+                    *known = position;
+                }
+            }
+        }
+        positions
+    }
+
+    fn version(&self, places: &BTreeMap<&[u8], u32>, key: &[u8], bytes: &Slice) -> DocumentVersion {
         let stored = self.view.writes().get(key).and_then(Option::as_ref);
-        let position = keys.binary_search(&key).ok();
-        match position.and_then(|position| u32::try_from(position).ok()) {
+        match places.get(key).copied() {
             Some(position) if stored.is_some_and(|it| it[..] == bytes[..]) => {
                 DocumentVersion::Final(position)
             }

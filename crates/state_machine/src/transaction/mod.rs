@@ -20,7 +20,6 @@ mod savepoint;
 mod view;
 mod write_set;
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bson::RawDocumentBuf;
@@ -28,7 +27,7 @@ use document::Edition;
 use storage_engine::{Slice, StorageFault};
 
 use crate::apply::{self, Effect, SessionCache, encode_next};
-use crate::catalog::{CollectionEntry, IdKey, Namespace, StoredDocument};
+use crate::catalog::{CollectionEntry, IdKey, Layout, Namespace, StoredDocument};
 use crate::changes::{ChangeRecord, PendingEvent};
 use crate::command::{
     CollectionChanges, Command, DocumentChange, KnownCollection, Operation, SessionStamp,
@@ -327,13 +326,11 @@ impl Transaction {
         collection: &CollectionEntry,
     ) -> Result<(Vec<&[u8]>, Vec<DocumentChange>), StorageFault> {
         let mut writes: Vec<_> = self.writes_to(collection).collect();
-        // An early edition has created it clustered. If the feature level has risen since, the
-        // commit creates it with record ids, which follow the order of the changes.
-        if !self.reports_statements && !self.view.is_of_snapshot(collection) {
-            let events = self.events.iter().enumerate().rev();
-            let mut first_writes = BTreeMap::new();
-            first_writes.extend(events.map(|(position, event)| (&*event.key, position)));
-            writes.sort_by_key(|(key, _)| first_writes.get(key.as_slice()).copied());
+        // If the feature level or the default layout has changed since, the commit creates it with
+        // record ids, which follow the order of the changes.
+        if collection.layout == Layout::Clustered && !self.view.is_of_snapshot(collection) {
+            let inserts = self.insert_positions(collection.id);
+            writes.sort_by_cached_key(|(key, _)| inserts.get(key.as_slice()).copied());
         }
         let (mut keys, mut changes) = (Vec::new(), Vec::new());
         for (key, new) in writes {

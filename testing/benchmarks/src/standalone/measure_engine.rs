@@ -107,7 +107,7 @@ fn resident() -> String {
 fn open_many_tables(dir: &Path) {
     let options = Options {
         table_bytes: 1,
-        memtable_bytes: u64::MAX,
+        memtable_bytes: 1 << 30,
         ..Options::default()
     };
     let engine = LsmEngine::open(dir, options).expect("opens");
@@ -130,7 +130,8 @@ fn main() {
     let documents: u64 = std::env::args()
         .nth(1)
         .and_then(|count| count.parse().ok())
-        .unwrap_or(1_000_000);
+        .unwrap_or(1_000_000_u64)
+        .next_multiple_of(BATCH);
     let dir = std::env::temp_dir().join(format!("engine-measure-{}", std::process::id()));
     let open = Instant::now();
     let engine = LsmEngine::open(&dir, Options::default()).expect("opens");

@@ -10,8 +10,8 @@ use storage_engine::{Engine, LsmEngine, Options};
 const BATCH: u64 = 64;
 const DOCUMENT_BYTES: usize = 250;
 const READS: u64 = 200_000;
-/// As many as a terabyte has in format 3. In format 4 it has about 4,000.
-const MANY_TABLES: u64 = 65_536;
+/// The tables of a terabyte in format 4, with full upper runs, and in format 3.
+const TABLE_COUNTS: [u64; 2] = [6_144, 65_536];
 
 fn mixed(number: u64) -> u64 {
     let mut mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -104,14 +104,14 @@ fn resident() -> String {
 }
 
 /// Times a start on tables of one incompressible block each.
-fn open_many_tables(dir: &Path) {
+fn open_many_tables(dir: &Path, count: u64) {
     let options = Options {
         table_bytes: 1,
         memtable_bytes: 1 << 30,
         ..Options::default()
     };
     let engine = LsmEngine::open(dir, options).expect("opens");
-    for number in 0..MANY_TABLES {
+    for number in 0..count {
         let words = (0..1_024).flat_map(|word| mixed(number << 10 | word).to_be_bytes());
         engine.write(number + 1, &[(key(b'd', number), Some(words.collect()))]);
     }
@@ -120,7 +120,7 @@ fn open_many_tables(dir: &Path) {
     drop(engine);
     let start = Instant::now();
     let engine = LsmEngine::open(dir, Options::default()).expect("opens");
-    let found = engine.get(&key(b'd', MANY_TABLES / 2), MANY_TABLES);
+    let found = engine.get(&key(b'd', count / 2), count);
     assert!(found.expect("reads").is_some());
     let (took, tables) = (start.elapsed(), engine.stats().tables);
     println!("open and first read with {tables} tables: {took:?}");
@@ -194,7 +194,9 @@ fn main() {
     engine.write(version + 1, &batch_of(documents * 2));
     reads(&engine, "reopened, small memtable", documents, version);
     drop(engine);
-    std::fs::remove_dir_all(&dir).expect("it is ours");
-    open_many_tables(&dir);
+    for count in TABLE_COUNTS {
+        std::fs::remove_dir_all(&dir).expect("it is ours");
+        open_many_tables(&dir, count);
+    }
     let _ = std::fs::remove_dir_all(dir);
 }
